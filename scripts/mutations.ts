@@ -1,25 +1,24 @@
 /**
- * Puts known bugs into the code, one at a time, and checks that the tests catch each. If they don't, they have a gap, and
- * the run fails. Works on a copy in a temporary folder.
+ * Mutation testing: applies the mutants of `scripts/mutants`, one at a time, and checks that a test kills each. Works on a
+ * copy in a temporary folder.
  *
- *   npm run mutations -- [--only NAME,NAME] [--list]
+ *   npm run mutations -- [--only NAME,NAME] [--list | --check]
  *
- * `NAME` is the id of a bug, or a table: `apply` for `packages/domain/test/mutations/apply.json`. CONTRIBUTING.md describes
- * the tables.
+ * `NAME` is the id of a mutant or the name of a table. `--check` runs no test: it only checks that each mutant still applies
+ * and that its test file exists.
  */
 import { spawn } from "node:child_process"
 import * as Fs from "node:fs"
 import * as Os from "node:os"
 import * as Path from "node:path"
 import { parseArgs } from "node:util"
-import { root } from "./house/files.ts"
-import { changedFiles, type KnownBug, load } from "./mutations/load.ts"
+import { changedFiles, load, type Mutant, root, testFiles } from "./mutants/load.ts"
 
-/** Time limit for a test with a bug, because it may hang, which counts as caught. Passing tests must be much faster. */
-const maxRunMillis = 60_000
-const maxPassMillis = 30_000
+/** Time limit for tests without a mutant. With one, they may take three times as long as they did, plus `slackMillis`. */
+const maxBaselineMillis = 600_000
+const slackMillis = 60_000
 
-/** Limits of a simulation with a bug. */
+/** Limits of a simulation with a mutant. */
 const maxSeeds = 2_000
 const maxSimulationMillis = 900_000
 
@@ -46,19 +45,10 @@ const copyTree = (): string => {
 }
 
 interface TestReport {
-  readonly numTotalTests: number
   readonly testResults: ReadonlyArray<{
     readonly message: string
     readonly assertionResults: ReadonlyArray<{ readonly status: string; readonly fullName: string }>
   }>
-}
-
-/** Splits `WEFT_SCALE=full some.test.ts -t "a name"` into its parts. */
-const parseTest = (test: string) => {
-  const [before, name] = test.split(" -t ") as [string, string | undefined]
-  const words = before.trim().split(/\s+/)
-  const settings = Object.fromEntries(words.slice(0, -1).map((word) => word.split("=") as [string, string]))
-  return { file: words.at(-1)!, name: name?.trim().replace(/^["']|["']$/g, ""), settings }
 }
 
 /** Runs a command and returns its output. `undefined`: it had to be killed, with all its child processes. */
@@ -89,28 +79,24 @@ const run = (
     })
   })
 
-/** Runs a test in the copy. Returns its first failure, or "" if all passed. Throws if no test ran. */
-const runTest = async (copy: string, test: string): Promise<string> => {
-  const { file, name, settings } = parseTest(test)
+/** Runs the tests of a mutant. Returns the first failure, or "" if all passed. Throws if no test ran. */
+const runTests = async (copy: string, mutant: Mutant, maxMillis: number): Promise<string> => {
   const report = Path.join(copy, "report.json")
   Fs.rmSync(report, { force: true })
-  const args = [
-    "node_modules/vitest/vitest.mjs",
-    "run",
-    file,
-    "--reporter=json",
-    `--outputFile=${report}`,
-    "--testTimeout=30000"
-  ]
-  if (name !== undefined) args.push("-t", name)
-  if ((await run(copy, [process.execPath, ...args], maxRunMillis, settings)) === undefined) return "(the test hangs)"
-  if (!Fs.existsSync(report)) throw new Error(`${test} gave no report: does it exist?`)
-  const { numTotalTests, testResults } = JSON.parse(Fs.readFileSync(report, "utf8")) as TestReport
+  const { testName, ...wholeFile } = mutant
+  const args = ["node_modules/vitest/vitest.mjs", "run", ...testFiles(mutant), "--bail=1", "--testTimeout=30000"]
+  args.push("--reporter=json", `--outputFile=${report}`, ...(testName === undefined ? [] : ["-t", testName]))
+  const output = await run(copy, [process.execPath, ...args], maxMillis, mutant.env)
+  if (output === undefined) return "(the test hangs)"
+  if (!Fs.existsSync(report)) throw new Error(`${mutant.test} gave no report: ${output}`)
+  const { testResults } = JSON.parse(Fs.readFileSync(report, "utf8")) as TestReport
   const results = testResults.flatMap((result) => result.assertionResults)
-  if (numTotalTests === 0 || !results.some(({ status }) => status === "passed" || status === "failed")) {
-    throw new Error(`${test} ran no test: ${testResults.map((result) => result.message).join("\n")}`)
+  if (results.some(({ status }) => status === "passed" || status === "failed")) {
+    return results.find(({ status }) => status === "failed")?.fullName ?? ""
   }
-  return results.find(({ status }) => status === "failed")?.fullName ?? ""
+  // The name only saves time. If the test was reworded, the whole file runs.
+  if (testName !== undefined) return runTests(copy, wholeFile, maxMillis)
+  throw new Error(`${mutant.test} ran no test: ${testResults.map((result) => result.message).join("\n")}`)
 }
 
 /** Runs seeds of the Raft simulation until one fails. Returns the broken rule, or "" if none failed. */
@@ -122,66 +108,70 @@ const simulate = async (copy: string, overrides: object): Promise<string> => {
   return /seed \d+ FAILED: .*/.exec(text)?.[0] ?? `(the simulation ended with: ${text.trim().split("\n").at(-1)})`
 }
 
-/** What caught a bug: the first failed test and, for bugs with a simulation, the broken rule. "" if nothing did. */
-const judge = async (copy: string, bug: KnownBug): Promise<ReadonlyArray<string>> => {
-  const files = [...changedFiles(copy, bug)].map(([file, text]) => ({ path: Path.join(copy, file), text }))
-  const before = files.map(({ path }) => Fs.readFileSync(path, "utf8"))
-  for (const { path, text } of files) Fs.writeFileSync(path, text)
+/** What killed a mutant: the first failed test and, if it has a simulation, the broken rule. "" if nothing did. */
+const kill = async (copy: string, mutant: Mutant, maxMillis: number): Promise<ReadonlyArray<string>> => {
+  const files = changedFiles(mutant)
+  for (const [path, text] of files) Fs.writeFileSync(Path.join(copy, path), text)
   try {
-    const failed = await runTest(copy, bug.test)
-    return bug.simulation === undefined ? [failed] : [failed, await simulate(copy, bug.simulation)]
+    const failed = await runTests(copy, mutant, maxMillis)
+    return mutant.simulation === undefined ? [failed] : [failed, await simulate(copy, mutant.simulation)]
   } finally {
-    files.forEach(({ path }, i) => Fs.writeFileSync(path, before[i]!))
+    for (const path of files.keys()) Fs.copyFileSync(Path.join(root, path), Path.join(copy, path))
   }
 }
 
-const { values: args } = parseArgs({ options: { only: { type: "string" }, list: { type: "boolean" } } })
+/** Why a mutant can't be tried, if there is a reason. */
+const faultOf = (mutant: Mutant): ReadonlyArray<string> => {
+  try {
+    if (all.filter(({ id }) => id === mutant.id).length > 1) throw new Error("another mutant has this id")
+    changedFiles(mutant)
+    testFiles(mutant)
+    return []
+  } catch (error) {
+    return [`${mutant.table} ${mutant.id}: ${(error as Error).message}`]
+  }
+}
+
+const { values: args } = parseArgs({
+  options: { only: { type: "string" }, list: { type: "boolean" }, check: { type: "boolean" } }
+})
+const all = load()
 const only = args.only?.split(",")
-const bugs = load().filter(({ id, table }) => only === undefined || only.includes(id) || only.includes(table))
-if (bugs.length === 0) throw new Error(`no known bug or table is called ${args.only}`)
+const unknown = only?.find((name) => !all.some(({ id, table }) => name === id || name === table))
+if (unknown !== undefined) throw new Error(`no mutant or table is called ${unknown}`)
+const mutants = all.filter(({ id, table }) => only === undefined || only.includes(id) || only.includes(table))
 if (args.list === true) {
-  for (const { description, id, table } of bugs) console.log(`${table} ${id}: ${description}`)
+  for (const { description, id, table } of mutants) console.log(`${table} ${id}: ${description}`)
   process.exit()
 }
-
-/** One copy of the packages for each processor. */
-const copies = Array.from({ length: Os.availableParallelism() }, copyTree)
-process.on("exit", () => copies.forEach((copy) => Fs.rmSync(copy, { recursive: true, force: true })))
-
-/** Runs a check for each item. Each copy takes the next one when it is free. */
-const forEach = async <A>(items: Iterable<A>, check: (copy: string, item: A) => Promise<void>): Promise<void> => {
-  const rest = [...items]
-  await Promise.all(
-    copies.map(async (copy) => {
-      while (rest.length > 0) await check(copy, rest.shift()!)
-    })
-  )
+const faults = mutants.flatMap(faultOf)
+if (args.check === true || faults.length > 0) {
+  console.log([...faults, `${mutants.length - faults.length} of ${mutants.length} mutants apply`].join("\n"))
+  process.exit(faults.length === 0 ? 0 : 1)
 }
 
-/** Tests that fail or are too slow without any bug, so they cannot be used. */
-const unfit = new Map<string, string>()
-await forEach(new Set(bugs.map((bug) => bug.test)), async (copy, test) => {
-  const started = performance.now()
-  const failed = await runTest(copy, test)
-  const millis = Math.round(performance.now() - started)
-  if (failed !== "") unfit.set(test, `fails without any bug: ${failed}`)
-  else if (millis > maxPassMillis) unfit.set(test, `takes ${millis} ms: name a shorter one`)
-})
-let caught = 0
-await forEach(bugs, async (copy, bug) => {
-  const reason = unfit.get(bug.test)
-  if (reason !== undefined) {
-    console.log(`? ${bug.id.padEnd(28)} ${bug.test} ${reason}`)
-    return
+/** Mutants with the same tests, which run once without a mutant. */
+const groups = [...Map.groupBy(mutants, ({ env, test, testName }) => JSON.stringify([test, testName, env])).values()]
+let killed = 0
+
+const work = async (copy: string): Promise<void> => {
+  process.on("exit", () => Fs.rmSync(copy, { recursive: true, force: true }))
+  for (let group = groups.shift(); group !== undefined; group = groups.shift()) {
+    const started = performance.now()
+    const failed = await runTests(copy, group[0]!, maxBaselineMillis)
+    const maxMillis = 3 * (performance.now() - started) + slackMillis
+    for (const mutant of group) {
+      if (failed !== "") {
+        console.log(`? ${mutant.id.padEnd(28)} ${mutant.test} fails without a mutant: ${failed}`)
+        continue
+      }
+      const by = await kill(copy, mutant, maxMillis)
+      const isKilled = !by.includes("")
+      if (isKilled) killed++
+      console.log(`${isKilled ? "✓" : "✗"} ${mutant.id.padEnd(28)} ${by.map((one) => one || "SURVIVED").join("; ")}`)
+    }
   }
-  const started = performance.now()
-  const by = await judge(copy, bug)
-  const seconds = ((performance.now() - started) / 1000).toFixed(1).padStart(5)
-  const isCaught = by.every((one) => one !== "")
-  if (isCaught) caught++
-  console.log(
-    `${isCaught ? "✓" : "✗"} ${bug.id.padEnd(28)} ${seconds} s  ${by.map((one) => one || "NOT CAUGHT").join("; ")}`
-  )
-})
-console.log(`known bugs: ${caught} of ${bugs.length} caught`)
-process.exitCode = caught === bugs.length ? 0 : 1
+}
+await Promise.all(Array.from({ length: Os.availableParallelism() }, copyTree).map(work))
+console.log(`${killed} of ${mutants.length} mutants killed`)
+process.exitCode = killed === mutants.length ? 0 : 1

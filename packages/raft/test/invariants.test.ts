@@ -1,5 +1,5 @@
 /**
- * Checks that the invariants can fail. Some known bugs are put into the running classes, and the simulation must stop at
+ * Checks that the invariants can fail. Some mutants are put into the running classes, and the simulation must stop at
  * each within a few seeds. `npm run mutations` has many more.
  */
 import { assert, describe, it } from "@effect/vitest"
@@ -65,7 +65,7 @@ describe("the invariants can fail", () => {
           return this["results"][index & this["mask"]]
         }
     )
-    // Alone it is harmless, because the core already answers Superseded. `answer-by-index-alone` in `mutations/replication.json` changes both.
+    // Alone it is harmless, because the core already answers Superseded. `answer-by-index-alone` in `raft-replication.json` changes both.
     assert.match(rule, /nothing was noticed/)
   })
 
