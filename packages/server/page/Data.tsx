@@ -1,6 +1,6 @@
 /** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
 import { useState } from "preact/hooks"
-import type { CollectionStatus, Part, Row } from "../src/AdminRpcs.ts"
+import type { CollectionStatus, Part, Row } from "../src/protocol/AdminRpcs.ts"
 import { call, usePoll } from "./client.ts"
 import { shortNumber, time } from "./format.ts"
 

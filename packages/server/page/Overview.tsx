@@ -1,5 +1,5 @@
 /** The view "Overview" of the web page. It shows how busy and how healthy the store is. */
-import type { Cluster, Overview as State } from "../src/AdminRpcs.ts"
+import type { Cluster, Overview as State } from "../src/protocol/AdminRpcs.ts"
 import { bytes, duration, shortNumber, time } from "./format.ts"
 import { Plot } from "./Plot.tsx"
 

@@ -2,7 +2,7 @@
  * The views "Locks" and "Tuples" of the web page. They show who holds and who waits for locks, and which tuples
  * programs wait for.
  */
-import type { LockRequest } from "../src/AdminRpcs.ts"
+import type { LockRequest } from "../src/protocol/AdminRpcs.ts"
 import { usePoll } from "./client.ts"
 
 export const Locks = () => {

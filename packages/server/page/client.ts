@@ -14,7 +14,7 @@ import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Socket from "effect/socket/Socket"
 import { useEffect, useState } from "preact/hooks"
-import { AdminRpcs } from "../src/AdminRpcs.ts"
+import { AdminRpcs } from "../src/protocol/AdminRpcs.ts"
 
 /** The calls of `AdminRpcs`. */
 export class Admin extends Context.Service<

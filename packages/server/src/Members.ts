@@ -20,9 +20,9 @@ import { Replica } from "@weft/backends/Replica"
 import * as StoreError from "@weft/domain/StoreError"
 import type { RaftError } from "@weft/raft/RaftError"
 import { clusterOf } from "./admin/overview.ts"
-import { Cluster } from "./AdminRpcs.ts"
-import { protocolError } from "./internal/protocolError.ts"
-import { defaultRetry, untilAnswered } from "./internal/untilAnswered.ts"
+import { Cluster } from "./protocol/AdminRpcs.ts"
+import { protocolError } from "./protocol/protocolError.ts"
+import { defaultRetry, untilAnswered } from "./client/retry.ts"
 
 export class MemberRpcs extends RpcGroup.make(
   Rpc.make("Members.list", { success: Cluster, error: StoreError.StoreError }),

@@ -27,9 +27,9 @@ import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import * as PrometheusMetrics from "effect/observability/PrometheusMetrics"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
-import { healthOf } from "./internal/health.ts"
-import { checkPort, portProblem } from "./internal/listen.ts"
-import { RecentSpans } from "./internal/recentSpans.ts"
+import { healthOf } from "./monitoring/health.ts"
+import { checkPort, portProblem } from "./serve/listen.ts"
+import { RecentSpans } from "./monitoring/recentSpans.ts"
 
 /** The port that the guide uses for `weft serve --http-port`. */
 export const defaultPort = 7412

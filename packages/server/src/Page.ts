@@ -24,8 +24,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { layerHandlers } from "./admin/handlers.ts"
 import { loadOf } from "./admin/load.ts"
 import { pageFiles } from "./admin/pageFiles.ts"
-import { AdminRpcs } from "./AdminRpcs.ts"
-import { audited } from "./internal/withAuditLog.ts"
+import { AdminRpcs } from "./protocol/AdminRpcs.ts"
+import { audited } from "./auth/withAuditLog.ts"
 
 export interface Options {
   /** What people must know to use the page. */

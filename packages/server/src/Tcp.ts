@@ -19,10 +19,10 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type Certificates, connectToAny, protocolOptions } from "./internal/connectToAny.ts"
-import { checkSafety, listen, type ListenOptions } from "./internal/listen.ts"
-import { User } from "./Rights.ts"
-import { layerSerialization } from "./StoreRpcs.ts"
+import { type Certificates, connectToAny, protocolOptions } from "./client/failover.ts"
+import { checkSafety, listen, type ListenOptions } from "./serve/listen.ts"
+import { User } from "./auth/Rights.ts"
+import { layerSerialization } from "./protocol/StoreRpcs.ts"
 
 export interface ServerOptions extends ListenOptions {
   /** 0: any free port. */

@@ -6,7 +6,7 @@ import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { TestClock } from "effect/testing"
 import { assert, describe, it } from "@effect/vitest"
 import { takeFromBucket, takeFromWindow } from "../src/core/rateLimits.ts"
-import { withCallTimeouts } from "../src/internal/callTimeouts.ts"
+import { withCallTimeouts } from "../src/client/callTimeouts.ts"
 
 const hourMillis = 3_600_000
 

@@ -17,7 +17,7 @@ import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as Interruptions from "@weft/domain/testing/collections/interruptionLaws"
 import * as Collections from "../src/Collections.ts"
-import { lastCallsOf } from "../src/internal/callMemory.ts"
+import { lastCallsOf } from "../src/serve/idempotency.ts"
 import { type Format, protocol, proxy, serve, throughCuts } from "./connection.ts"
 
 const seed = Prng.chooseSeed()

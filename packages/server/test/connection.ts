@@ -23,8 +23,8 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import * as Scope from "effect/Scope"
 import * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
-import * as RemoteBackend from "../src/RemoteBackend.ts"
-import { layerHandlers, layerSerialization, StoreRpcs } from "../src/StoreRpcs.ts"
+import * as RemoteBackend from "../src/client/RemoteBackend.ts"
+import { layerHandlers, layerSerialization, StoreRpcs } from "../src/protocol/StoreRpcs.ts"
 
 const serialization = {
   ndjson: RpcSerialization.layerNdjson,

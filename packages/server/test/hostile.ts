@@ -5,7 +5,7 @@ import { runInNewContext } from "node:vm"
 import * as Effect from "effect/Effect"
 import { expect } from "vitest"
 import * as Prng from "@weft/domain/testing/Prng"
-import { introduce } from "../src/internal/handshake.ts"
+import { introduce } from "../src/protocol/handshake.ts"
 
 const count = process.env["WEFT_SCALE"] === "full" ? 100_000 : 100
 const seed = Prng.chooseSeed()

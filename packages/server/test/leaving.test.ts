@@ -5,8 +5,8 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
-import { connectToAny } from "../src/internal/connectToAny.ts"
-import { greet } from "../src/internal/handshake.ts"
+import { connectToAny } from "../src/client/failover.ts"
+import { greet } from "../src/protocol/handshake.ts"
 import { run } from "./served.ts"
 
 it("a connection that breaks after its client has left does not end the client's process", () =>

@@ -5,8 +5,8 @@ import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { expect, it } from "vitest"
 import type { Change } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
-import { inMessages, inOneMessage, maxFrameBytes } from "../src/internal/messageSize.ts"
-import { layerSerialization } from "../src/StoreRpcs.ts"
+import { inMessages, inOneMessage, maxFrameBytes } from "../src/protocol/messageSize.ts"
+import { layerSerialization } from "../src/protocol/StoreRpcs.ts"
 
 const value = new Value(new Uint8Array(50 * 1024 * 1024))
 

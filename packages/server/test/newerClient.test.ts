@@ -29,11 +29,11 @@ const changes: Readonly<Record<string, ReadonlyArray<readonly [find: RegExp, rep
     [/(client\("Store\.commit", \{ requests)/, "$1: requests.map((each) => ({ ...each, urgency: 3 }))"],
     [/    outcome: \(id\) => (.*)"Store\.outcome", \{ id \}(.*)/, '$&,\n    describe: $1"Store.describe", undefined$2']
   ],
-  "internal/operations.ts": [
+  "collections/operations.ts": [
     [/const at = \{ key: k,/, "const at = { urgency: Schema.Number, key: k,"],
     [/    has: (\w+)\("read", \{ key: k \}/, '    describe: $1("write", {}, Schema.Void, () => Effect.void),\n$&']
   ],
-  "internal/handles.ts": [
+  "collections/handles.ts": [
     [/(send\("set", \{ key, value) \}/, "$1, urgency: 3 }"],
     [/    has: \(key\) => send/, '    describe: send("describe"),\n$&']
   ]

@@ -22,10 +22,10 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { AdminRpcs } from "../src/AdminRpcs.ts"
+import { AdminRpcs } from "../src/protocol/AdminRpcs.ts"
 import * as Page from "../src/Page.ts"
 import * as RemoteStore from "../src/RemoteStore.ts"
-import { audit } from "../src/Rights.ts"
+import { audit } from "../src/auth/Rights.ts"
 import { serve } from "./served.ts"
 
 const served = (options?: Page.Options, store = MemoryBackend.layer()): Layer.Layer<HttpServer | Backend> =>

@@ -6,8 +6,8 @@ import * as Fiber from "effect/Fiber"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
-import { rememberedMillis } from "../src/internal/callId.ts"
-import { RecentCalls } from "../src/internal/RecentCalls.ts"
+import { rememberedMillis } from "../src/protocol/callId.ts"
+import { RecentCalls } from "../src/serve/RecentCalls.ts"
 
 const idOf = (series: string, sequence = 1) => ({ series, sequence })
 

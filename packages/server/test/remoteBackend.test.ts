@@ -18,8 +18,8 @@ import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { BackendSuite } from "@weft/domain/testing"
 import * as StoreError from "@weft/domain/StoreError"
-import * as RemoteBackend from "../src/RemoteBackend.ts"
-import { layerHandlers, StoreRpcs } from "../src/StoreRpcs.ts"
+import * as RemoteBackend from "../src/client/RemoteBackend.ts"
+import { layerHandlers, StoreRpcs } from "../src/protocol/StoreRpcs.ts"
 import * as RpcServer from "effect/rpc/RpcServer"
 import {
   type Format,

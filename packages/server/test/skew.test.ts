@@ -18,8 +18,8 @@ import { DMap, DRef, Store, type StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Collections from "../src/Collections.ts"
-import * as RemoteBackend from "../src/RemoteBackend.ts"
-import { layerHandlers, protocol as protocolNumber, StoreRpcs } from "../src/StoreRpcs.ts"
+import * as RemoteBackend from "../src/client/RemoteBackend.ts"
+import { layerHandlers, protocol as protocolNumber, StoreRpcs } from "../src/protocol/StoreRpcs.ts"
 import { listen, protocol, storeServer } from "./connection.ts"
 
 const run = <A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>

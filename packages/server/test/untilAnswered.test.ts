@@ -7,8 +7,8 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import * as StoreError from "@weft/domain/StoreError"
-import { withoutDefects } from "../src/internal/defects.ts"
-import { untilAnswered } from "../src/internal/untilAnswered.ts"
+import { withoutDefects } from "../src/serve/defects.ts"
+import { untilAnswered } from "../src/client/retry.ts"
 
 const refusal = StoreError.make(new StoreError.Unavailable({ message: "there is no leader" }))
 

@@ -12,9 +12,9 @@ import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { type CleanupAction, cleanupPrefix, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { Access, mayUse } from "../src/core/Access.ts"
-import { withRights } from "../src/internal/withRights.ts"
-import { rights } from "../src/Rights.ts"
+import { Access, mayUse } from "../src/auth/Access.ts"
+import { withRights } from "../src/auth/withRights.ts"
+import { rights } from "../src/auth/Rights.ts"
 import { run } from "./served.ts"
 
 const value = new Value(new Uint8Array(3))

@@ -12,8 +12,8 @@ import type * as DRef from "@weft/domain/DRef"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import { make as storeError, Undecodable } from "@weft/domain/StoreError"
 import * as Collections from "../src/Collections.ts"
-import { StoreRpcs } from "../src/StoreRpcs.ts"
-import { followedOf } from "../src/Wire.ts"
+import { StoreRpcs } from "../src/protocol/StoreRpcs.ts"
+import { followedOf } from "../src/protocol/Wire.ts"
 
 const json = Schema.toCodecJson(followedOf<string, number>(Schema.String, Schema.Int))
 const decode = (text: string) => Schema.decodeUnknownSync(json)(JSON.parse(text))

@@ -12,7 +12,7 @@ import type * as Catalog from "@weft/domain/Catalog"
 import type * as DJobs from "@weft/domain/DJobs"
 import type * as DQueue from "@weft/domain/DQueue"
 import { Stamp, type Part as KeyPart } from "@weft/domain/Key"
-import type { Row } from "../AdminRpcs.ts"
+import type { Row } from "../protocol/AdminRpcs.ts"
 
 type Read<A> = Effect.Effect<A, StoreError, Store>
 

@@ -4,7 +4,7 @@ import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { LockRequest } from "../AdminRpcs.ts"
+import type { LockRequest } from "../protocol/AdminRpcs.ts"
 
 /** The requests of all trees of locks, then those for semaphores and for locks with modes. */
 export const lockRequests: Effect.Effect<ReadonlyArray<LockRequest>, StoreError, Store> = Effect.gen(function* () {

@@ -8,7 +8,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import { contendedOn } from "@weft/domain/extension"
 import type * as RaftNode from "@weft/raft/RaftNode"
-import type { Cluster, Load, Member, Overview } from "../AdminRpcs.ts"
+import type { Cluster, Load, Member, Overview } from "../protocol/AdminRpcs.ts"
 
 /** Slow transactions that are shown. */
 const maxContended = 10

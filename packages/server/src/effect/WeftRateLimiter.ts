@@ -21,7 +21,7 @@ import * as DMap from "@weft/domain/DMap"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import * as Rules from "../core/rateLimits.ts"
-import { outsideTransactions } from "../internal/outsideTransactions.ts"
+import { outsideTransactions } from "../serve/outsideTransactions.ts"
 import { uniqueKey } from "./internal/shortKey.ts"
 
 export interface Options {

@@ -20,7 +20,7 @@ import * as DSet from "@weft/domain/DSet"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as WeftCluster from "../../src/effect/WeftCluster.ts"
-import { outsideTransactions } from "../../src/internal/outsideTransactions.ts"
+import { outsideTransactions } from "../../src/serve/outsideTransactions.ts"
 import { existingSessions } from "../../src/effect/internal/RunnerSessions.ts"
 import { Registered } from "../../src/effect/internal/ShardLocks.ts"
 

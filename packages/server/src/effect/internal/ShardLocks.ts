@@ -15,7 +15,7 @@ import { Store } from "@weft/domain"
 import * as DMap from "@weft/domain/DMap"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { outsideTransactions } from "../../internal/outsideTransactions.ts"
+import { outsideTransactions } from "../../serve/outsideTransactions.ts"
 import { existingSessions, type RunnerSessions } from "./RunnerSessions.ts"
 
 /** Different numbers that a snowflake id can have for its machine. */

@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import { Store } from "@weft/domain"
 import * as Tx from "@weft/domain/Tx"
 import { envelopeOf, Messages } from "./Messages.ts"
-import { outsideTransactions } from "../../internal/outsideTransactions.ts"
+import { outsideTransactions } from "../../serve/outsideTransactions.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
 import { shortKey } from "./shortKey.ts"
 

@@ -1,0 +1,52 @@
+/**
+ * The rights of a server's users, and the log of what they have changed. Both are ordinary collections of the served
+ * store, which only administrators can use.
+ *
+ * ```ts
+ * yield* Rights.rights.set("shop", { read: ["prices"], write: ["orders", "stock*"] })
+ * ```
+ *
+ * The server checks the rights within each commit. So a right that was taken away ends with the next commit.
+ */
+import * as Context from "effect/Context"
+import * as Schema from "effect/Schema"
+import * as DMap from "@weft/domain/DMap"
+import * as DTopic from "@weft/domain/DTopic"
+import { reserved } from "./Access.ts"
+
+/**
+ * The user for whom a server runs a call. `Tcp.layerServer` provides it. With another transport, provide it yourself. With
+ * `undefined`, the default, the call may do everything.
+ */
+export const User = Context.Reference<string | undefined>("@weft/server/User", { defaultValue: () => undefined })
+
+const Names = Schema.Array(Schema.String)
+
+/** Names of collections. `shop*` stands for all names that begin with `shop`, and `*` for all. */
+export const Entry = Schema.Struct({
+  read: Names,
+  /** Users may also read what they may write. */
+  write: Names
+})
+
+/** The rights of each user, by name. A user without an entry may do nothing. */
+export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {
+  key: Schema.String,
+  value: Entry
+})
+
+export const Commit = Schema.Struct({
+  /** `undefined`: an administrator. */
+  user: Schema.optionalKey(Schema.String),
+  /** The session and the number of the transaction, as in `Store.changes`. */
+  session: Schema.String,
+  sequence: Schema.Int,
+  /** Names of the first 20 collections that it has written. `*`: it has deleted a range of keys of several. */
+  collections: Names
+})
+
+/** Every commit of a client that has changed a collection, if the server has `audit`. Kept for 90 days. */
+export const audit: DTopic.DTopic<typeof Commit.Type> = DTopic.make(`${reserved}audit`, {
+  value: Commit,
+  timeToLive: "90 days"
+})

@@ -1,0 +1,93 @@
+/**
+ * Writes the audit log of a server: who has changed which collections. A record is part of the commit that it
+ * describes.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schedule from "effect/Schedule"
+import type * as Scope from "effect/Scope"
+import { Backend } from "@weft/domain/Backend"
+import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
+import { decodePart } from "@weft/domain/core/keys/KeyDecode"
+import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import { withDeadline } from "@weft/domain/core/values/ValueMetadata"
+import { Description } from "@weft/domain/extension"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import { audit, type Commit } from "./Rights.ts"
+
+/** Names of collections in one record. */
+const maxNames = 20
+
+const { base } = Description.of(audit)!
+
+/** Registers the schema of the records in a store, and returns its number. Removes old records until the scope ends. */
+export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> = Effect.gen(function* () {
+  // Reading the oldest record removes those that have expired.
+  yield* Effect.forkScoped(Effect.repeat(Effect.ignore(audit.values(1)), Schedule.spaced("1 hour")))
+  return yield* base.operation("audit", (tx) => base.registerSchema(tx))
+})
+
+/** Returns the store with a record of each commit. `user`: `undefined` for an administrator. */
+export const withAuditLog = (
+  backend: Backend["Service"],
+  user: string | undefined,
+  schemaNumber: number
+): Backend["Service"] => {
+  const recorded = (request: CommitRequest, nowMillis: number): CommitRequest => {
+    const collections = namesOf(request.writes)
+    if (request.id === undefined || collections.length === 0) return request
+    const commit: typeof Commit.Type = { ...request.id, ...(user !== undefined && { user }), collections }
+    const value = withDeadline(base.codec!.encode(commit, schemaNumber, base.items), nowMillis + base.timeToLiveMillis)
+    return {
+      ...request,
+      writes: [...request.writes, { _tag: "Append", prefix: base.items, index: 0, suffix: "", value }]
+    }
+  }
+  return {
+    capabilities: backend.capabilities,
+    read: (request) => backend.read(request),
+    commit: (requests) =>
+      Effect.flatMap(Clock.currentTimeMillis, (now) => backend.commit(requests.map((each) => recorded(each, now)))),
+    changes: (request) => backend.changes(request),
+    outcome: (id) => backend.outcome(id)
+  }
+}
+
+/** The collections that some writes change. Cells of Weft itself belong to none. */
+const namesOf = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
+  const names = new Set<string>()
+  for (const write of writes) {
+    const name =
+      write._tag === "DeleteRange"
+        ? nameOf(write.start, write.end)
+        : nameOf(write._tag === "Append" ? write.prefix : write.key)
+    if (name !== undefined) names.add(name)
+    if (names.size === maxNames) break
+  }
+  return [...names]
+}
+
+const firstName = String.fromCharCode(typeBytes.string)
+const afterNames = prefixEnd(firstName)
+
+/** `*` if the range has keys of several collections, which only a foreign client deletes at once. */
+const nameOf = (start: Key, end: Key = successor(start)): string | undefined => {
+  if (end <= firstName || start >= afterNames) return undefined
+  try {
+    const { next, part } = decodePart(start, 0)
+    return end <= prefixEnd(start.slice(0, next)) ? String(part) : "*"
+  } catch {
+    return "*"
+  }
+}
+
+/** Returns the store of the context with a record of each commit, for administrators who use it within the server. */
+export const audited: Effect.Effect<Backend["Service"], StoreError, Backend | Scope.Scope> = Effect.gen(function* () {
+  const backend = yield* Backend
+  const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend))), Store)
+  return withAuditLog(backend, undefined, yield* Effect.provideService(openAudit, Store, store))
+})

@@ -1,0 +1,144 @@
+/**
+ * Restricts a store to what one user may read and write.
+ *
+ * - **A commit** also checks that the user's rights are unchanged since the server looked. So a right that was taken
+ *   away ends with the next commit, whatever runs at the same time.
+ * - **A read** is answered only if the user had the right at the version that it shows.
+ * - **A stream of changes** has only what the user may read. It begins anew when the rights change.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import type { Backend } from "@weft/domain/Backend"
+import type { Change, ChangesRequest, CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import type { Version } from "@weft/domain/core/commits/Version"
+import { Store } from "@weft/domain/Store"
+import * as StoreError from "@weft/domain/StoreError"
+import { Access } from "./Access.ts"
+import { rights } from "./Rights.ts"
+
+/** The rights of a user at a version. 0: they have never been set. */
+interface KnownRights {
+  readonly version: Version
+  readonly access: Access
+}
+
+const noAccess = new Access({ read: [], write: [] })
+
+/** Returns the store as `user` may use it. `store` is the same one, and contains the collection of rights. */
+export const withRights = (backend: Backend["Service"], store: Store.Shape, user: string): Backend["Service"] => {
+  /** The key of the user's rights in the store. */
+  const rightsKey = encode([rights.name, true, user])
+  let known: KnownRights = { version: -1, access: noAccess }
+
+  const latest = Effect.map(rights.getVersioned(user), (found) => {
+    const version = Option.isSome(found) ? found.value.version : 0
+    if (version !== known.version) {
+      known = { version, access: Option.isSome(found) ? new Access(found.value.value) : noAccess }
+    }
+    return known
+  }).pipe(Effect.provideService(Store, store))
+
+  const read: Backend["Service"]["read"] = (request) =>
+    Effect.gen(function* () {
+      const reply = yield* backend.read({ ...request, keys: [...request.keys, rightsKey] })
+      const cells = reply.cells.slice(0, -1)
+      // A reply for an older version has older rights.
+      const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version
+      const { access } = isSame ? known : yield* latest
+      const key = access.unreadableKey(request)
+      if (key !== undefined) return yield* Effect.fail(StoreError.make(denied(user, key)))
+      // Keys that have changed since the version that the client knows. Leave out those that the user may not read.
+      if (typeof reply.changed !== "object") return { ...reply, cells }
+      const changed = reply.changed.filter((each) => access.unreadableKey({ keys: [each], ranges: [] }) === undefined)
+      return { ...reply, cells, changed }
+    })
+
+  const commit: Backend["Service"]["commit"] = (requests) =>
+    Effect.gen(function* () {
+      const isAllowed =
+        known.version >= 0 && requests.every((request) => known.access.forbiddenKey(request) === undefined)
+      const { access, version } = isAllowed ? known : yield* latest
+      const refused = requests.map((request) => access.forbiddenKey(request))
+      const checked = requests.map((request, i) => {
+        if (refused[i] !== undefined) return withoutEffect(request)
+        return request.seal ? request : { ...request, reads: [...request.reads, { key: rightsKey, version }] }
+      })
+      const replies = yield* backend.commit(checked)
+      return replies.map((reply, i) => answer(requests[i]!, reply, refused[i]))
+    })
+
+  const answer = ({ id }: CommitRequest, reply: Reply, refused: Key | undefined): Reply => {
+    if (refused !== undefined) {
+      // Without a conflict, this may be a copy of a commit that took effect when the user still had the right.
+      if (reply._tag !== "Conflict" && id !== undefined) return reply
+      const isReadable = known.access.unreadableKey({ keys: [refused], ranges: [] }) === undefined
+      return { _tag: "Refused", reason: "Denied", key: refused, message: deniedWrite(user, refused, isReadable) }
+    }
+    if (reply._tag !== "Conflict") return reply
+    const keys = reply.keys.filter(({ key }) => key !== rightsKey)
+    if (keys.length < reply.keys.length) known = { version: -1, access: noAccess }
+    return { ...reply, keys }
+  }
+
+  const changes = (request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>
+    Stream.unwrap(
+      Effect.map(latest, ({ access, version }) => {
+        const asked = request.ranges ?? []
+        const key = access.unreadableKey({ keys: [], ranges: asked })
+        if (key !== undefined) return Stream.fail(StoreError.make(denied(user, key)))
+        let from = request.from
+        const ranges = [
+          ...(asked.length > 0 ? asked : access.readable),
+          { start: rightsKey, end: prefixEnd(rightsKey) }
+        ]
+        const isUpToDate = (change: Change): boolean =>
+          change._tag !== "Commit" || change.version <= version || change.changes.every(({ key }) => key !== rightsKey)
+        return backend.changes({ ...request, ranges }).pipe(
+          Stream.takeWhile(isUpToDate),
+          // The rights may have changed in a gap.
+          Stream.takeUntil((change) => change._tag === "Gap"),
+          Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
+          Stream.map((change) => withoutKey(change, rightsKey)),
+          Stream.concat(Stream.suspend(() => changes({ ...request, from })))
+        )
+      })
+    )
+
+  return { capabilities: backend.capabilities, read, commit, changes, outcome: (id) => backend.outcome(id) }
+}
+
+/**
+ * Takes the place of a refused request. With `seal`, the store commits nothing under its id, now or later. Requests that
+ * depend on it have no effect either. If it is a copy of one that took effect, the store says so.
+ */
+const withoutEffect = (request: CommitRequest): CommitRequest => ({
+  ...request,
+  reads: [],
+  ranges: [],
+  writes: [],
+  ...(request.id !== undefined && { seal: true as const })
+})
+
+const withoutKey = (change: Change, cell: Key): Change => {
+  if (change._tag !== "Commit") return change
+  const changes = change.changes.filter(({ key }) => key !== cell)
+  return changes.length > 0 ? { ...change, changes } : { _tag: "Progress", version: change.version }
+}
+
+/** Who reads an index that is not up to date also writes to it. So a user who may only read must hear why that fails. */
+const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
+  const [, map] = /^\((".*"), null, "(?:indexes|by|todo|build)"/.exec(format(key)) ?? []
+  return map === undefined || !isReadable
+    ? denied(user, key).message
+    : `An index of ${map} is not up to date, and user ${JSON.stringify(user)} may not change it. Nothing was read or written. Let a program that declares this index, and may write to ${map}, read it once`
+}
+
+const denied = (user: string, key: Key): StoreError.Denied =>
+  new StoreError.Denied({
+    message: `User ${JSON.stringify(user)} may not use ${format(key)}. Nothing was read or written. Ask an administrator for the right`,
+    key
+  })

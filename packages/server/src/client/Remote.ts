@@ -1,0 +1,156 @@
+/**
+ * The connection of a client to a server, over which remote handles use the collections in the server's store. It
+ * repeats calls whose answer was lost.
+ *
+ * Remote handles require the service `Remote` instead of `Store`. So the types reject them inside a transaction.
+ */
+import * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Base64Url from "effect/encoding/Base64Url"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import type * as RpcClient from "effect/rpc/RpcClient"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { NamespaceMismatch, wholeOption } from "@weft/domain/extension"
+import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
+import { Transaction } from "@weft/domain/Transaction"
+import { make as makeClient, noHeaders } from "./calls.ts"
+import type { Mode } from "../collections/call.ts"
+import { type CallId, rememberedMillis, toHeaders } from "../protocol/callId.ts"
+import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
+import { defaultRetry } from "./retry.ts"
+
+/** How a connection repeats calls. */
+export interface RemoteOptions {
+  /** Pause after a call without an answer. Default: exponential from 50 ms to 1 s, with jitter. */
+  readonly retry?: Schedule.Schedule<unknown> | undefined
+  /**
+   * How long a call is repeated before it fails: a read with `Unavailable`, a write with `CommitUnknown`. Default 30
+   * seconds. At most half an hour, because servers remember results for an hour. An interrupted write waits this long
+   * for its result. An interrupted take waits until the server has put back what it took.
+   */
+  readonly timeout?: Duration.Input | undefined
+  /**
+   * Maximum number of calls, waits and streams at once, including repeated ones. The next one fails with
+   * `LimitExceeded` and is not sent. Default 10,000.
+   */
+  readonly maxCalls?: number | undefined
+}
+
+/** Sends calls to the server. `tag` is the name of the remote operation. */
+export interface RemoteShape {
+  /** Calls an operation that has one result. `mode` says whether the call may be repeated. */
+  readonly call: (tag: string, mode: Mode, payload: unknown) => Effect.Effect<any, StoreError>
+  /** Calls an operation whose result is a stream. */
+  readonly feed: (tag: string, payload: unknown) => Stream.Stream<any, StoreError>
+}
+
+/** The connection that remote handles use. */
+export class Remote extends Context.Service<Remote, RemoteShape>()("@weft/Store/remote") {}
+
+const maxTimeoutMillis = rememberedMillis / 2
+
+/** Makes a connection for a group, over the protocol in the context. Calls with a tag in `waits` may take any time. */
+export const make = (
+  group: RpcGroup.RpcGroup<any>,
+  waits: ReadonlySet<string>,
+  options: RemoteOptions = {}
+): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
+  Effect.gen(function* () {
+    const given = Duration.toMillis(Duration.fromInputUnsafe(options.timeout ?? "30 seconds"))
+    const timeoutMillis = Math.min(given, maxTimeoutMillis)
+    const retry = options.retry ?? defaultRetry
+    const { ask, listen } = yield* makeClient({ group, waits, retry, timeoutMillis })
+    const ids = new CallIds()
+    const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
+
+    const write = (tag: string, payload: unknown, mode: Mode) => {
+      const id = ids.next()
+      const lost = (loss: string) => unknownOutcome(tag, id, loss)
+      const asked = Effect.onExitPrimitive(ask(tag, payload, toHeaders(id), lost), (exit) => {
+        if (mode !== "write" && (Exit.hasInterrupts(exit) || isTooLong(exit))) return giveBack(tag, id, lost)
+        ids.release(id)
+        return undefined
+      })
+      return mode === "write" ? Effect.uninterruptible(asked) : asked
+    }
+
+    /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
+    const giveBack = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
+      const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.giveBack`, id, noHeaders, lost)
+      return Effect.andThen(
+        Effect.retry(asked, Schedule.upTo(retry, { duration: timeoutMillis })),
+        Effect.sync(() => ids.release(id))
+      )
+    }
+
+    return {
+      call: (tag, mode, payload) =>
+        open.call(tag, (fiber) => {
+          const defect = misplaced(tag, fiber)
+          if (defect !== undefined) return Effect.die(defect)
+          return mode === "read" || mode === "wait"
+            ? ask(tag, payload, noHeaders, (loss) => unavailable(tag, loss))
+            : write(tag, payload, mode)
+        }),
+      feed: (tag, payload) =>
+        open.stream(
+          tag,
+          Stream.unwrap(
+            Effect.withFiber((fiber) => {
+              const defect = misplaced(tag, fiber)
+              return defect === undefined
+                ? Effect.succeed(listen(tag, payload, (loss) => unavailable(tag, loss)))
+                : Effect.die(defect)
+            })
+          )
+        )
+    }
+  })
+
+/** Whether the server has taken too much for one answer. */
+const isTooLong = (exit: Exit.Exit<unknown, StoreError>): boolean => {
+  const reason = Option.getOrUndefined(Exit.findErrorOption(exit))?.reason
+  return reason?._tag === "LimitExceeded" && reason.limit === "maxFrameBytes"
+}
+
+/** The defect of a remote call inside a transaction, which it can't join. */
+const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>
+  Context.getOrUndefined(context, Transaction) === undefined ? undefined : new NamespaceMismatch(tag, Remote.key)
+
+const unavailable = (tag: string, loss: string): StoreError =>
+  storeError(new Unavailable({ message: `${tag} was not answered: ${loss}. Nothing was changed; try again later` }))
+
+const unknownOutcome = (tag: string, { sequence, series }: CallId, loss: string): StoreError =>
+  storeError(
+    new CommitUnknown({
+      message:
+        `${tag} was sent and not answered: ${loss}. It has taken effect once or not at all; ` +
+        `look at what it should have changed before you do it again`,
+      session: series,
+      sequence
+    })
+  )
+
+/** 96 random bits in 16 characters. Up to 32 characters, an id is decoded several times as fast. */
+const newSeries = (): string => Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
+
+/** Numbers the calls of one client. As many series are open as calls were ever under way at once. */
+class CallIds {
+  readonly #ended: Array<CallId> = []
+
+  next(): CallId {
+    const last = this.#ended.pop() ?? { series: newSeries(), sequence: 0 }
+    return { series: last.series, sequence: last.sequence + 1 }
+  }
+
+  /** The call has ended, and the client needs its result no more. */
+  release(id: CallId): void {
+    this.#ended.push(id)
+  }
+}

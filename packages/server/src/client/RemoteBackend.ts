@@ -1,0 +1,236 @@
+/**
+ * Uses the store of another program over RPC, as if it were a local one. Transactions run in this process and commit
+ * there, so collections, locks and tuple spaces work as on any store.
+ *
+ * ```ts
+ * const store = Store.layer(RemoteBackend.layer()) // needs an RpcClient.Protocol
+ * ```
+ *
+ * If a call gets no answer, it is sent again: the connection may have broken, or the server may have been replaced. Each
+ * commit has an id, so it takes effect only once.
+ *
+ * Cost: one round trip per read of a transaction, and one per batch of commits.
+ */
+import * as Cause from "effect/Cause"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schedule from "effect/Schedule"
+import * as Stream from "effect/Stream"
+import * as RpcClient from "effect/rpc/RpcClient"
+import { Backend, type ChangesRequest } from "@weft/domain/Backend"
+import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { sizeOf } from "@weft/domain/core/commits/Writes"
+import * as StoreError from "@weft/domain/StoreError"
+import { LeaveServer } from "./leaveServer.ts"
+import { maxFrameBytes } from "../protocol/messageSize.ts"
+import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
+import { reportContended } from "./reportContended.ts"
+import {
+  defaultRetry,
+  hasLostStore,
+  isAnswer,
+  refusalForNow,
+  untilAnswered,
+  wasNotSent,
+  whyUnanswered
+} from "./retry.ts"
+import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
+
+export interface Options {
+  /** Pause after a call without an answer. Default: exponential from 50 ms to 1 s, with jitter. */
+  readonly retry?: Schedule.Schedule<unknown> | undefined
+  /**
+   * How long a call is repeated before it fails: a read with `Unavailable`, a commit with `CommitUnknown`. Choose a
+   * longer time than the server needs to restart. Default 30 seconds.
+   */
+  readonly timeout?: Duration.Input | undefined
+  /** Headers of every call, such as a token. */
+  readonly headers?: Readonly<Record<string, string>> | undefined
+}
+
+/** Opens the remote store. Fails with a `StoreError` if the server does not answer or speaks another protocol. */
+export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError.StoreError, RpcClient.Protocol> =>
+  Layer.effect(Backend, make(options))
+
+export const make = Effect.fnUntraced(function* (options: Options = {}) {
+  const client = yield* RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true })
+  // After the client has closed, no call gets an answer.
+  let isClosed = false
+  yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
+  const retry = Schedule.while(options.retry ?? defaultRetry, () => !isClosed)
+  const millis = Duration.toMillis(Duration.fromInputUnsafe(options.timeout ?? "30 seconds"))
+  const leaveServer = yield* LeaveServer
+  const ask = <A, E>(call: Effect.Effect<A, E>) =>
+    Effect.mapError(untilAnswered(call, retry, millis, false, leaveServer), orUnavailable)
+  const orProtocolError = <A>(name: string, asked: Effect.Effect<A, StoreError.StoreError>) =>
+    Effect.catchDefect(asked, (defect) => Effect.fail(protocolError(name, defect)))
+
+  const { limits, ...supported } = yield* ask(client("Store.open", { protocol }, { headers: options.headers })).pipe(
+    // A server without these RPCs answers with a defect.
+    Effect.catchDefect((defect) => Effect.fail(notAStore(defect)))
+  )
+  const { identity } = supported
+  const headers = identity === undefined ? options.headers : { ...options.headers, [identityHeader]: identity }
+  const seen = seenVersions(supported.reads === "local", leaveServer)
+
+  const commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> =>
+    Effect.suspend(() => {
+      const bytes = requests.reduce((sum, request) => sum + bytesOf(request), 0)
+      if (bytes > maxBatchBytes) return batchTooLarge(requests.length, bytes)
+      let wasLost = false
+      const copy = client("Store.commit", { requests }, { headers }).pipe(
+        Effect.tap(seen.noteCommits),
+        Effect.tapCause((cause) => Effect.sync(() => void (wasLost ||= !isAnswer(cause) && !wasNotSent(cause))))
+      )
+      const asked = Effect.catchDefect(untilAnswered(copy, retry, millis, false, leaveServer), (defect) => {
+        const error = protocolError("Store.commit", defect)
+        return Effect.fail(isUnknownCall(defect) ? error : error.message)
+      })
+      return Effect.matchEffect(asked, {
+        onFailure: (error) => Effect.fail(typeof error === "string" ? unknownOutcome(requests, error) : error),
+        onSuccess: (replies) =>
+          // A copy without an answer may have taken effect and been forgotten.
+          wasLost && replies.some(({ _tag }) => _tag === "TooOld")
+            ? Effect.fail(unknownOutcome(requests, "the server has forgotten the first copy"))
+            : Effect.succeed(replies)
+      })
+    })
+
+  const open = ({ progress = false, ...request }: ChangesRequest) =>
+    client("Store.changes", { request: { ...request, progress } }, { headers })
+  const changes = (request: ChangesRequest) => continuing(open, request, { retry, millis, leaveServer })
+
+  const capabilities = { ...supported, reach: "network", limits } as const
+  yield* reportContended(capabilities, (transactions) => client("Store.contended", { transactions }, { headers }))
+
+  return Backend.of({
+    capabilities,
+    read: (request) =>
+      orProtocolError("Store.read", ask(seen.refuseOlder(request, client("Store.read", { request }, { headers })))),
+    commit,
+    changes,
+    outcome: (id) => orProtocolError("Store.outcome", ask(client("Store.outcome", { id }, { headers })))
+  })
+})
+
+/** How a call is repeated. `LeaveServer` explains `leaveServer`. */
+interface Repetition {
+  readonly retry: Schedule.Schedule<unknown>
+  readonly millis: number
+  readonly leaveServer: (() => Effect.Effect<void>) | undefined
+}
+
+/** Continues after the last change if the connection breaks, or at the next server if this one can't reach its store. */
+const continuing = <E>(
+  open: (request: ChangesRequest) => Stream.Stream<Change, E>,
+  request: ChangesRequest,
+  { leaveServer, millis, retry }: Repetition
+): Stream.Stream<Change, StoreError.StoreError> =>
+  Stream.suspend(() => {
+    let from = request.from
+    let wasOpen = false
+    let lostSince = 0
+    const rest = Stream.suspend(() => {
+      const start = from
+      const leave = leaveServer?.()
+      return open({ ...request, from }).pipe(
+        Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
+        Stream.catchCause((cause): Stream.Stream<never, StoreError.StoreError | string> => {
+          const died = defectOf(cause)
+          if (died !== undefined) return Stream.fail(protocolError("Store.changes", died.defect))
+          wasOpen = !wasNotSent(cause)
+          if (!isAnswer(cause)) return Stream.fail(whyUnanswered(cause))
+          const refused = refusalForNow(cause)
+          if (leave === undefined || !hasLostStore(refused)) return Stream.failCause(cause)
+          wasOpen = from !== start
+          return Stream.fromEffect(Effect.andThen(leave, Effect.fail(refused.message)))
+        })
+      )
+    })
+    // The time limit applies to one interruption. The stream may have been open for hours before the next one.
+    const whileLost = Schedule.while(retry, ({ attempt, input, now }) => {
+      if (wasOpen || attempt === 1) lostSince = now
+      return typeof input === "string" && now - lostSince <= millis
+    })
+    return Stream.mapError(Stream.retry(rest, whileLost), orUnavailable)
+  })
+
+/**
+ * The newest version that a client has seen. If servers read locally, the next one may be behind the last one. The client
+ * must not go back with it, so it tries the others.
+ */
+const seenVersions = (isLocal: boolean, leaveServer = () => Effect.void) => {
+  let newest = -1
+  const note = (version: number): void => void (newest = Math.max(newest, version))
+  return {
+    noteCommits: (replies: ReadonlyArray<Reply>) =>
+      Effect.sync(() => {
+        for (const reply of replies) if (reply._tag === "Committed") note(reply.version)
+      }),
+    refuseOlder: <E>({ at }: ReadRequest, asked: Effect.Effect<ReadReply, E>): Effect.Effect<ReadReply, E | string> => {
+      if (!isLocal || at !== undefined) return asked
+      return Effect.suspend(() => {
+        const seenBefore = newest
+        const leave = leaveServer()
+        return Effect.tap(asked, ({ version }) => {
+          note(version)
+          return version < seenBefore
+            ? Effect.andThen(leave, Effect.fail("the server is behind the last one"))
+            : Effect.void
+        })
+      })
+    }
+  }
+}
+
+/** Longest batch of commits in bytes. The rest of a message is for names and numbers. */
+const maxBatchBytes = maxFrameBytes / 2
+
+/** Bytes of the keys and values of a request. */
+const bytesOf = ({ ranges, reads, writes }: CommitRequest): number => {
+  let bytes = reads.reduce((sum, { key }) => sum + key.length, 0)
+  for (const { entries = [] } of ranges) for (const { key } of entries) bytes += key.length
+  return writes.reduce((sum, write) => sum + sizeOf(write), bytes)
+}
+
+/**
+ * The result of a batch that is too large for one message. A single request is refused. Several requests fail together,
+ * and the engine then sends each one alone.
+ */
+const batchTooLarge = (count: number, bytes: number): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> => {
+  const message = `The commits of this batch have ${bytes} bytes together, more than the ${maxBatchBytes} of one message. Nothing was written. Commit less at once`
+  const exceeded = { limit: "requestBytes", max: maxBatchBytes, actual: bytes }
+  return count === 1
+    ? Effect.succeed([{ _tag: "Refused", reason: "LimitExceeded", message, exceeded }])
+    : Effect.fail(StoreError.make(new StoreError.LimitExceeded({ message, ...exceeded })))
+}
+
+const orUnavailable = (error: StoreError.StoreError | string): StoreError.StoreError =>
+  typeof error === "string" ? unavailable(error) : error
+
+const unavailable = (why: string): StoreError.StoreError =>
+  StoreError.make(
+    new StoreError.Unavailable({
+      message: `The remote store did not answer: ${why}. Nothing was written. Check that the server runs, and try again`
+    })
+  )
+
+const notAStore = (cause: unknown): StoreError.StoreError =>
+  StoreError.make(
+    new StoreError.Unavailable({
+      message: `The server does not serve a store, or has another version of @weft/server: ${Cause.pretty(Cause.die(cause))}. Nothing was read or written`,
+      cause
+    })
+  )
+
+const unknownOutcome = (requests: ReadonlyArray<CommitRequest>, why: string): StoreError.StoreError => {
+  const id = requests.find((request) => request.id !== undefined)?.id
+  if (id === undefined) return unavailable(why)
+  return StoreError.make(
+    new StoreError.CommitUnknown({
+      message: `The remote store did not confirm a commit: ${why}. It took effect whole, or not at all. Ask Store.outcome`,
+      ...id
+    })
+  )
+}

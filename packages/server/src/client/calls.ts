@@ -1,0 +1,122 @@
+/** Sends the calls of an RPC client, and repeats each one until there is a result or its time is over. */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import * as SchemaIssue from "effect/SchemaIssue"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import type * as Rpc from "effect/rpc/Rpc"
+import * as RpcClient from "effect/rpc/RpcClient"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
+import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
+import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
+import { isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
+
+/** No headers. Only calls that write have an id there, so that a repeated one takes effect once. */
+export const noHeaders: Readonly<Record<string, string>> = {}
+
+/** Calls a server. */
+export interface Client {
+  /**
+   * Repeats a call until there is a result or the time is over. Then it fails with what `lost` makes of the message of
+   * the last loss. A server that shuts down interrupts its calls, which counts as a loss.
+   */
+  readonly ask: (
+    tag: string,
+    payload: unknown,
+    headers: Readonly<Record<string, string>>,
+    lost: Lost
+  ) => Effect.Effect<unknown, StoreError>
+  /** Opens a stream. It fails with what `lost` makes of the message if the connection breaks. */
+  readonly listen: (tag: string, payload: unknown, lost: Lost) => Stream.Stream<unknown, StoreError>
+}
+
+/** Makes the error of a call without an answer. */
+type Lost = (loss: string) => StoreError
+
+export interface Options {
+  readonly group: RpcGroup.RpcGroup<any>
+  /** Tags of calls that may take any time. */
+  readonly waits: ReadonlySet<string>
+  readonly retry: Schedule.Schedule<unknown>
+  /** How long other calls are repeated. */
+  readonly timeoutMillis: number
+}
+
+type Send = (tag: string, payload: unknown, options: { readonly headers: Readonly<Record<string, string>> }) => unknown
+
+/** Makes a client for the calls of `group`. Sends them with the `RpcClient.Protocol` of the context. */
+export const make = ({
+  group,
+  retry,
+  timeoutMillis,
+  waits
+}: Options): Effect.Effect<Client, never, RpcClient.Protocol | Scope.Scope> =>
+  Effect.gen(function* () {
+    const clock = yield* Clock.Clock
+    const protocol = yield* withCallTimeouts(yield* RpcClient.Protocol, timeoutMillis, waits)
+    const client = yield* Effect.provideService(
+      RpcClient.make(group, { flatten: true, disableTracing: true }),
+      RpcClient.Protocol,
+      protocol
+    )
+    // Here the group is known only by its tags. `Collections.remote` has the types.
+    const send = client as unknown as Send
+
+    /** The error if the protocol cannot encode a payload. Then it was not sent. */
+    const unencodable = (tag: string, payload: unknown): StoreError | undefined => {
+      const { payloadSchema }: Rpc.AnyWithProps = group.requests.get(tag)!
+      const encoded = Schema.encodeUnknownExit(protocol.codecFor(payloadSchema) as Schema.Codec<unknown>)(payload)
+      return Exit.isFailure(encoded) ? invalidPayload(tag, Cause.squash(encoded.cause)) : undefined
+    }
+
+    return {
+      ask: (tag, payload, headers, lost) => {
+        const endMillis = waits.has(tag) ? Number.POSITIVE_INFINITY : steadyMillis(clock) + timeoutMillis
+        let call: Effect.Effect<unknown, unknown>
+        try {
+          call = send(tag, payload, { headers }) as typeof call
+        } catch (error) {
+          return Effect.fail(invalidPayload(tag, error))
+        }
+        return Effect.catchCause(call, (cause) => {
+          const millis = endMillis - steadyMillis(clock)
+          const result = isAnswer(cause)
+            ? Effect.failCause(cause)
+            : millis <= 0
+              ? Effect.fail(lost(whyUnanswered(cause)))
+              : Effect.mapError(untilAnswered(call, retry, millis, !wasNotSent(cause)), (loss) =>
+                  typeof loss === "string" ? lost(loss) : loss
+                )
+          return Effect.catchDefect(result, (defect) => {
+            // The call is too long, and was not sent.
+            if (defect instanceof StoreError) return Effect.fail(defect)
+            const error = unencodable(tag, payload) ?? protocolError(tag, defect)
+            const mayHaveWritten = headers !== noHeaders && error.reason._tag === "Denied" && !isUnknownCall(defect)
+            return Effect.fail(mayHaveWritten ? lost(error.message) : error)
+          })
+        })
+      },
+      listen: (tag, payload, lost) =>
+        Stream.suspend(() => send(tag, payload, { headers: noHeaders }) as Stream.Stream<unknown, unknown>).pipe(
+          Stream.catchCause((cause): Stream.Stream<never, StoreError> => {
+            const died = defectOf(cause)
+            if (died !== undefined) return Stream.fail(unencodable(tag, payload) ?? protocolError(tag, died.defect))
+            return isAnswer(cause) ? Stream.failCause(cause) : Stream.fail(lost(whyUnanswered(cause)))
+          })
+        )
+    }
+  })
+
+const formatIssue = SchemaIssue.makeFormatterDefault()
+
+/** The payload does not fit the Schema of the call. */
+const invalidPayload = (tag: string, error: unknown): StoreError => {
+  const issue = error instanceof Error ? error.cause : undefined
+  const detail = SchemaIssue.isIssue(issue) ? formatIssue(issue) : String(error)
+  return storeError(new InvalidInput({ message: `${tag} was not sent: ${detail}. Nothing was changed` }))
+}

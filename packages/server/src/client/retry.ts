@@ -1,0 +1,116 @@
+/** Repeats a call to a server whose answer was lost, and tells lost answers from errors that the server has sent. */
+import type * as Cause from "effect/Cause"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import { RpcClientError } from "effect/rpc/RpcClientError"
+import { Denied, make, StoreError } from "@weft/domain/StoreError"
+import { isFault } from "../serve/defects.ts"
+
+export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
+  Schedule.exponential("50 millis"),
+  Schedule.spaced("1 second")
+]).pipe(Schedule.jittered)
+
+/**
+ * Whether the server has reported the result of the call. If it doesn't know the outcome of a commit, the client asks
+ * again.
+ */
+export const isAnswer = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
+  cause.reasons.every(
+    (reason) =>
+      reason._tag === "Die" ||
+      (reason._tag === "Fail" && reason.error instanceof StoreError && reason.error.reason._tag !== "CommitUnknown")
+  )
+
+/** Says why a call got no answer. */
+export const whyUnanswered = (cause: Cause.Cause<unknown>): string => {
+  const reason = cause.reasons[0]
+  if (reason?._tag !== "Fail") return "the server stopped while it worked on the call"
+  const error = notOpened(reason.error) ?? reason.error
+  return error instanceof Error ? error.message : String(error)
+}
+
+/** Why the connection could not be opened. This may be what the server has said (`handshake.ts`). */
+const notOpened = (error: unknown): unknown =>
+  error instanceof RpcClientError && error.reason._tag === "SocketOpenError" ? error.reason.cause : undefined
+
+export const wasNotSent = (cause: Cause.Cause<unknown>): boolean =>
+  cause.reasons.some((reason) => reason._tag === "Fail" && notOpened(reason.error) !== undefined)
+
+/** The error of a server that will never let this client in. */
+const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined => {
+  const reason = cause.reasons[0]
+  const denial = reason?._tag === "Fail" ? notOpened(reason.error) : undefined
+  return denial instanceof Denied ? make(denial) : undefined
+}
+
+/**
+ * Repeats a call until there is a result or `millis` are over. Then it fails with the message of the last loss. A
+ * server that shuts down interrupts its calls, which counts as a loss. `wasLost`: the answer was lost once already.
+ * `leaveServer`: if the server can't reach its store, the call is repeated on another one (`LeaveServer`).
+ */
+export const untilAnswered = <A, E>(
+  sent: Effect.Effect<A, E>,
+  retry: Schedule.Schedule<unknown>,
+  millis: number,
+  wasLost = false,
+  leaveServer?: () => Effect.Effect<void>
+): Effect.Effect<A, StoreError | string> =>
+  Effect.suspend(() => {
+    let isLost = wasLost
+    let lastLoss = `no answer within ${millis} ms`
+    /** The last answer, unless a copy of the call may still have an effect. */
+    let refusal: StoreError | undefined
+    let leave: Effect.Effect<void> | undefined
+    const copy = Effect.suspend(() => {
+      refusal = undefined
+      leave = leaveServer?.()
+      return sent
+    })
+    return copy.pipe(
+      Effect.map((value) => Effect.succeed(value)),
+      Effect.catchCause((cause) => {
+        // A result of the server ends the call. Everything else leads to a repetition.
+        if (isAnswer(cause)) {
+          const refused = refusalForNow(cause)
+          const leaving = hasLostStore(refused) ? leave : undefined
+          if (refused === undefined || !(isLost || leaving !== undefined))
+            return Effect.succeed(Effect.failCause(cause))
+          lastLoss = refused.message
+          if (!isLost) refusal = refused
+          return Effect.andThen(leaving ?? Effect.void, Effect.fail(lastLoss))
+        }
+        const denial = isLost ? undefined : denialOf(cause)
+        if (denial !== undefined) return Effect.succeed(Effect.fail(denial))
+        isLost ||= !wasNotSent(cause)
+        lastLoss = whyUnanswered(cause)
+        return Effect.fail(lastLoss)
+      }),
+      (asked) => Effect.retry(asked, retry.pipe(Schedule.upTo({ duration: millis }))),
+      Effect.timeoutOrElse({
+        duration: Number.isFinite(millis) ? millis : Duration.infinity,
+        orElse: () => Effect.fail(lastLoss)
+      }),
+      Effect.mapError((loss) => refusal ?? loss),
+      Effect.flatten
+    )
+  })
+
+/**
+ * The error of a server that may answer later. After a lost answer, it says only that the repeated call had no effect.
+ * The first one may have had one.
+ */
+export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
+  for (const failure of cause.reasons) {
+    if (failure._tag !== "Fail") continue
+    const { reason } = failure.error
+    if (reason._tag === "Unavailable" || (reason._tag === "LimitExceeded" && reason.limit === "maxCalls"))
+      return failure.error
+  }
+  return undefined
+}
+
+/** Whether a server can't reach its store, so that another one may do better. */
+export const hasLostStore = (refused: StoreError | undefined): refused is StoreError =>
+  refused?.reason._tag === "Unavailable" && !isFault(refused)

@@ -1,0 +1,112 @@
+/**
+ * Records metrics of a store for its server: commits, conflicts, errors and times. Also logs failures of the store, such
+ * as a full disk. Costs about a microsecond per call.
+ */
+import * as Clock from "effect/Clock"
+import type * as Context from "effect/Context"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Metric from "effect/Metric"
+import type { Backend } from "@weft/domain/Backend"
+import type { Conflict, Reply } from "@weft/domain/core/commits/Commit"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import type { Reason, StoreError } from "@weft/domain/StoreError"
+import { occasionally } from "../serve/throttledLog.ts"
+
+const millisBoundaries = Metric.exponentialBoundaries({ start: 0.125, factor: 2, count: 18 })
+
+const requests = Metric.counter("weft_server_requests_total", {
+  description: "Transactions that clients have sent, by outcome",
+  incremental: true
+})
+const outcomes: Record<Reply["_tag"], Metric.Counter<number>> = {
+  Committed: Metric.withAttributes(requests, { outcome: "committed" }),
+  Conflict: Metric.withAttributes(requests, { outcome: "conflict" }),
+  TooOld: Metric.withAttributes(requests, { outcome: "too_old" }),
+  Refused: Metric.withAttributes(requests, { outcome: "refused" })
+}
+const conflicts = Metric.counter("weft_server_conflicts_total", {
+  description: "Lost transactions, by key",
+  incremental: true
+})
+const batchSize = Metric.histogram("weft_server_batch_requests", {
+  description: "Transactions of a batch",
+  boundaries: Metric.exponentialBoundaries({ start: 1, factor: 2, count: 14 })
+})
+const commitMillis = Metric.histogram("weft_server_commit_millis", {
+  description: "Time that the store took for a batch, in milliseconds",
+  boundaries: millisBoundaries
+})
+const readMillis = Metric.histogram("weft_server_read_millis", {
+  description: "Time that the store took for a read, in milliseconds",
+  boundaries: millisBoundaries
+})
+const errors = Metric.counter("weft_server_errors_total", {
+  description: "Calls that the store could not answer, by reason",
+  incremental: true
+})
+/** Tells of a full disk, for example. Then reads may still work. */
+export const lastRefusal = Metric.gauge("weft_server_last_refusal_seconds", {
+  description: "When the store could not take a batch, in seconds since 1970. 0 if it has taken one since"
+})
+
+/** Number of keys with a conflict count of their own. Further keys count as "other". */
+const maxConflictKeys = 256
+
+/** Returns the same store, with metrics. */
+export const withMetrics = (backend: Backend["Service"]): Backend["Service"] => {
+  const conflictsByKey = new Map<Key, Metric.Counter<number>>()
+  const otherConflicts = Metric.withAttributes(conflicts, { key: "other" })
+  const conflictsOf = ({ keys, ranges }: Conflict): Metric.Counter<number> => {
+    const lost = keys[0]?.key ?? ranges[0]?.start
+    if (lost === undefined) return otherConflicts
+    const known = conflictsByKey.get(lost)
+    if (known !== undefined || conflictsByKey.size >= maxConflictKeys) return known ?? otherConflicts
+    const counter = Metric.withAttributes(conflicts, { key: format(lost) })
+    conflictsByKey.set(lost, counter)
+    return counter
+  }
+  const count = (replies: ReadonlyArray<Reply>, context: Context.Context<never>): void => {
+    batchSize.updateUnsafe(replies.length, context)
+    lastRefusal.updateUnsafe(0, context)
+    for (const reply of replies) {
+      outcomes[reply._tag].updateUnsafe(1, context)
+      if (reply._tag === "Conflict") conflictsOf(reply).updateUnsafe(1, context)
+    }
+  }
+  const warn = occasionally()
+  const report = (reason: Reason): Effect.Effect<void> =>
+    Effect.andThen(
+      Metric.update(Metric.withAttributes(errors, { reason: reason._tag }), 1),
+      // Others are mistakes of a client.
+      ["Unavailable", "CommitUnknown", "Corrupt"].includes(reason._tag)
+        ? warn((count) => `The store has failed ${count === 1 ? "once" : `${count} times`}. Last: ${reason.message}`)
+        : Effect.void
+    )
+  const timed = <A>(
+    call: Effect.Effect<A, StoreError>,
+    millis: Metric.Histogram<number>
+  ): Effect.Effect<A, StoreError> =>
+    Effect.timed(call).pipe(
+      Effect.tapError(({ reason }) => report(reason)),
+      Effect.flatMap(([duration, value]) => Effect.as(Metric.update(millis, Duration.toMillis(duration)), value))
+    )
+  return {
+    capabilities: backend.capabilities,
+    read: (request) => timed(backend.read(request), readMillis),
+    commit: (batch) =>
+      timed(backend.commit(batch), commitMillis).pipe(
+        Effect.tapError(({ reason }) =>
+          reason._tag === "Unavailable"
+            ? Effect.flatMap(Clock.currentTimeMillis, (now) => Metric.update(lastRefusal, Math.floor(now / 1000)))
+            : Effect.void
+        ),
+        Effect.tap((replies) =>
+          Effect.contextWith((context: Context.Context<never>) => Effect.sync(() => count(replies, context)))
+        )
+      ),
+    changes: (request) => backend.changes(request),
+    outcome: (id) => backend.outcome(id)
+  }
+}

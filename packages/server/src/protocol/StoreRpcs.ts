@@ -1,0 +1,303 @@
+/**
+ * The RPCs by which a program lets other programs use its store: reads, commits and streams of changes. `layerHandlers`
+ * serves the store of this program. `RemoteBackend` is the client.
+ *
+ * A client first calls `Store.open` with the protocol number that it speaks. So two programs that do not understand
+ * each other get an error that says so.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
+import * as Stream from "effect/Stream"
+import type { Headers } from "effect/http/Headers"
+import * as Rpc from "effect/rpc/Rpc"
+import * as RpcGroup from "effect/rpc/RpcGroup"
+import * as RpcSerialization from "effect/rpc/RpcSerialization"
+import { Backend, type Capabilities, type ChangesRequest, type ReadReply, type ReadRequest } from "@weft/domain/Backend"
+import type { Cell, Change, CommitRequest, Outcome, Reply, Write } from "@weft/domain/core/commits/Commit"
+import { Value } from "@weft/domain/core/values/Value"
+import { type ContendedTransaction, contendedOn, maxContended, maxContendedKeys } from "@weft/domain/extension"
+import { Denied, InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
+import { isChanges, isCommit, isId, isRead } from "./wellFormed.ts"
+import { share } from "../serve/idempotency.ts"
+import { streamWithoutDefects, withoutDefects } from "../serve/defects.ts"
+import { inMessages, inOneMessage, limitMessages, maxFrameBytes } from "./messageSize.ts"
+import { answerWhenRead, partsWhenRead } from "../serve/backpressure.ts"
+import { wire } from "./Wire.ts"
+
+/** Number of the protocol of this group. It rises when an older client or server would misunderstand a message. */
+export const protocol = 1
+
+/**
+ * With this header, a client names the store that it has opened, if that ends with its server. After a restart, the
+ * server refuses the call. Otherwise the client would mix what it knows of the old store with the new one.
+ */
+export const identityHeader = "weft-store"
+
+/** The format of the messages, for servers and clients. Any other of `effect/rpc` works, too, if both use it. */
+export const layerSerialization: Layer.Layer<RpcSerialization.RpcSerialization> = Layer.effect(
+  RpcSerialization.RpcSerialization,
+  Effect.map(RpcSerialization.RpcSerialization, limitMessages)
+).pipe(Layer.provide(RpcSerialization.layerSchemaBinary({ maxFrameSize: maxFrameBytes })))
+
+/** Keys have one latin1 character per byte. */
+const Key = Schema.String
+const Version = Schema.Number
+
+const StoredValue = wire<Value>(
+  Schema.Uint8Array.pipe(
+    Schema.decodeTo(
+      Schema.declare((input): input is Value => input instanceof Value, { identifier: "StoredValue" }),
+      {
+        decode: SchemaGetter.transform((bytes: Uint8Array) => new Value(bytes)),
+        encode: SchemaGetter.transform((value: Value) => value.bytes)
+      }
+    )
+  )
+)
+
+const StoredCell = wire<Cell>(Schema.Struct({ value: StoredValue, version: Version }))
+const Bounds = { start: Key, end: Key }
+const Id = Schema.Struct({ session: Schema.String, sequence: Schema.Number })
+
+const Read = wire<ReadRequest>(
+  Schema.Struct({
+    keys: Schema.Array(Key),
+    ranges: Schema.Array(
+      Schema.Struct({
+        ...Bounds,
+        limit: Schema.optional(Schema.Number),
+        reverse: Schema.optional(Schema.Boolean)
+      })
+    ),
+    at: Schema.optional(Version)
+  })
+)
+
+const ReadAnswer = wire<ReadReply>(
+  Schema.Struct({
+    version: Version,
+    cells: Schema.Array(Schema.UndefinedOr(StoredCell)),
+    ranges: Schema.Array(Schema.Array(Schema.Struct({ key: Key, cell: StoredCell }))),
+    changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")]))
+  })
+)
+
+const AnyWrite = wire<Write>(
+  Schema.Union([
+    Schema.TaggedStruct("Set", { key: Key, value: StoredValue }),
+    Schema.TaggedStruct("Delete", { key: Key }),
+    Schema.TaggedStruct("DeleteRange", Bounds),
+    Schema.TaggedStruct("Add", { key: Key, delta: Schema.Number }),
+    Schema.TaggedStruct("Append", { prefix: Key, index: Schema.Number, suffix: Key, value: StoredValue }),
+    // A kind that this protocol does not know. The store refuses it, and says so.
+    Schema.Struct({ _tag: Schema.String })
+  ])
+)
+
+const CommitRequestWire = wire<CommitRequest>(
+  Schema.Struct({
+    id: Schema.UndefinedOr(Id),
+    resolvedBelow: Schema.Number,
+    base: Version,
+    atMillis: Schema.Number,
+    reads: Schema.Array(Schema.Struct({ key: Key, version: Version, after: Schema.optional(Schema.Number) })),
+    ranges: Schema.Array(
+      Schema.Struct({
+        ...Bounds,
+        version: Version,
+        after: Schema.optional(Schema.Number),
+        entries: Schema.optional(Schema.Array(Schema.Struct({ key: Key, version: Version })))
+      })
+    ),
+    writes: Schema.Array(AnyWrite),
+    seal: Schema.optional(Schema.Literal(true)),
+    durability: Schema.optional(Schema.Literal("relaxed"))
+  })
+)
+
+const CommitReply = wire<Reply>(
+  Schema.Union([
+    Schema.TaggedStruct("Committed", { version: Version }),
+    Schema.TaggedStruct("Conflict", {
+      keys: Schema.Array(Schema.Struct({ key: Key, expected: Version, actual: Version })),
+      ranges: Schema.Array(Schema.Struct({ ...Bounds, expected: Version })),
+      dependsOn: Schema.optional(Schema.Number),
+      version: Version
+    }),
+    Schema.TaggedStruct("TooOld", { horizon: Version, version: Version }),
+    Schema.TaggedStruct("Refused", {
+      reason: Schema.Literals(["InvalidInput", "LimitExceeded", "Denied"]),
+      key: Schema.optional(Key),
+      message: Schema.String,
+      exceeded: Schema.optional(Schema.Struct({ limit: Schema.String, max: Schema.Number, actual: Schema.Number }))
+    })
+  ])
+)
+
+const FinalOutcome = wire<Outcome>(
+  Schema.Union([
+    Schema.TaggedStruct("Committed", { version: Version }),
+    Schema.TaggedStruct("Rejected", {}),
+    Schema.TaggedStruct("Forgotten", {})
+  ])
+)
+
+const Changes = wire<ChangesRequest>(
+  Schema.Struct({
+    from: Version,
+    ranges: Schema.optional(Schema.Array(Schema.Struct(Bounds))),
+    values: Schema.Boolean,
+    progress: Schema.optional(Schema.Boolean)
+  })
+)
+
+const AnyChange = wire<Change>(
+  Schema.Union([
+    Schema.TaggedStruct("Commit", {
+      version: Version,
+      id: Id,
+      atMillis: Schema.Number,
+      changes: Schema.Array(
+        Schema.Struct({ key: Key, before: Schema.optional(StoredCell), after: Schema.optional(StoredCell) })
+      )
+    }),
+    Schema.TaggedStruct("Progress", { version: Version }),
+    Schema.TaggedStruct("Gap", {
+      from: Version,
+      to: Version,
+      reason: Schema.Literals(["trimmed", "epoch", "overrun"])
+    })
+  ])
+)
+
+const StoreCapabilities = wire<Capabilities>(
+  Schema.Struct({
+    name: Schema.String,
+    durability: Schema.Literals(["memory", "disk", "quorum"]),
+    reach: Schema.Literals(["process", "host", "network"]),
+    history: Schema.Boolean,
+    rules: Schema.Number,
+    limits: Schema.Record(Schema.String, Schema.Number),
+    reads: Schema.optional(Schema.Literals(["latest", "local"])),
+    identity: Schema.optional(Schema.String)
+  })
+)
+
+/** Longest label of a transaction in a message, in characters. */
+export const maxLabelLength = 200
+
+const textUpTo = (maxLength: number) => Schema.String.check(Schema.isMaxLength(maxLength))
+
+/** The server remembers these, so their size is limited. */
+const Contended = wire<ContendedTransaction>(
+  Schema.Struct({
+    label: textUpTo(maxLabelLength),
+    attempts: Schema.Number,
+    millis: Schema.Number,
+    keys: Schema.Array(textUpTo(10_000)).check(Schema.isMaxLength(maxContendedKeys)),
+    endedMillis: Schema.Number
+  })
+)
+
+/** The RPCs of a store. `open` comes first and returns what the store supports. */
+export class StoreRpcs extends RpcGroup.make(
+  Rpc.make("Store.open", { payload: { protocol: Schema.Number }, success: StoreCapabilities, error: StoreError }),
+  Rpc.make("Store.read", { payload: { request: Read }, success: ReadAnswer, error: StoreError }),
+  Rpc.make("Store.commit", {
+    payload: { requests: Schema.Array(CommitRequestWire) },
+    success: Schema.Array(CommitReply),
+    error: StoreError
+  }),
+  Rpc.make("Store.outcome", { payload: { id: Id }, success: FinalOutcome, error: StoreError }),
+  Rpc.make("Store.changes", { payload: { request: Changes }, success: AnyChange, error: StoreError, stream: true }),
+  // For the web page of the server.
+  Rpc.make("Store.contended", {
+    payload: { transactions: Schema.Array(Contended).check(Schema.isMaxLength(maxContended)) }
+  })
+) {}
+
+/** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
+export const ConnectionStore = Context.Reference<Backend["Service"] | undefined>("@weft/server/ConnectionStore", {
+  defaultValue: () => undefined
+})
+
+/** Serves the store of the context. */
+export const layerHandlers: Layer.Layer<
+  Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>,
+  never,
+  Backend
+> = StoreRpcs.toLayer(
+  Effect.map(Backend, (shared) => {
+    share(shared)
+    const contended = contendedOn(shared.capabilities)
+    const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
+      if (!isWellFormed) return Effect.fail(malformed)
+      const opened = headers[identityHeader]
+      return opened === undefined || opened === shared.capabilities.identity
+        ? Effect.map(ConnectionStore, (own) => own ?? shared)
+        : Effect.fail(otherStore)
+    }
+    return StoreRpcs.of({
+      "Store.open": ({ protocol: theirs }) =>
+        theirs === protocol ? Effect.succeed(shared.capabilities) : Effect.fail(otherProtocol(theirs)),
+      "Store.read": ({ request }, call) =>
+        withoutDefects(
+          "Store.read",
+          Effect.flatMap(storeFor(call, isRead(request)), (own) =>
+            answerWhenRead(Effect.flatMap(own.read(request), inOneMessage))
+          )
+        ),
+      "Store.commit": ({ requests }, call) =>
+        withoutDefects(
+          "Store.commit",
+          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) => own.commit(requests)),
+          requests.find(({ id }) => id !== undefined)?.id
+        ),
+      "Store.outcome": ({ id }, call) =>
+        withoutDefects(
+          "Store.outcome",
+          Effect.flatMap(storeFor(call, isId(id)), (own) => own.outcome(id))
+        ),
+      "Store.changes": ({ request }, call) =>
+        streamWithoutDefects(
+          "Store.changes",
+          inMessages(
+            partsWhenRead(
+              Stream.unwrap(
+                Effect.map(storeFor(call, isChanges(request)), (own) =>
+                  // Older clients don't say whether they wait for a version.
+                  own.changes({ ...request, progress: request.progress ?? true })
+                )
+              )
+            )
+          )
+        ),
+      "Store.contended": ({ transactions }) => Effect.sync(() => transactions.forEach((each) => contended.add(each)))
+    })
+  })
+)
+
+const malformed = storeError(
+  new InvalidInput({
+    message:
+      "The request has a character that is no byte, or a number that is no version. Nothing was read or written. Use the client of @weft/server"
+  })
+)
+
+const otherStore = storeError(
+  new Denied({
+    message:
+      "The store that this program has opened was in the memory of another server process. If that has ended, the data is lost. " +
+      "Nothing was read or written here. Open the store again"
+  })
+)
+
+const otherProtocol = (theirs: number): StoreError =>
+  storeError(
+    new Denied({
+      message: `The client speaks protocol ${theirs} and the server ${protocol}. Nothing was read or written. Install the same version of @weft/server on both`
+    })
+  )
