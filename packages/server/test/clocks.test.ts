@@ -5,7 +5,7 @@ import type * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { TestClock } from "effect/testing"
 import { assert, describe, it } from "@effect/vitest"
-import { takeFromBucket, takeFromWindow } from "../src/core/rateLimits.ts"
+import { takeFromBucket, takeFromWindow } from "@weft/domain/core/effect/rateLimits"
 import { withCallTimeouts } from "../src/client/callTimeouts.ts"
 
 const hourMillis = 3_600_000

@@ -35,7 +35,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import * as RaftBackend from "@weft/backends/RaftBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import * as WeftPersistence from "../src/effect/WeftPersistence.ts"
+import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
 
 export const users = DMap.indexed("users", {
   key: Schema.String,

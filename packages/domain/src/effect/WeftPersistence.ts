@@ -12,12 +12,12 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Persistence from "effect/persistence/Persistence"
 import * as Schema from "effect/Schema"
-import { Store } from "@weft/domain"
-import * as DMap from "@weft/domain/DMap"
-import type { StoreError } from "@weft/domain/StoreError"
-import * as Tx from "@weft/domain/Tx"
+import { Store } from "../transaction/Store.ts"
+import * as DMap from "../collections/DMap.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import * as Tx from "../transaction/Tx.ts"
 import { removeRange } from "./internal/removeRange.ts"
-import { uniqueKey } from "./internal/shortKey.ts"
+import { shortKey } from "./internal/shortKey.ts"
 
 export interface Options {
   /** Name of the map that has the results. Default `effect/results`. */
@@ -38,7 +38,7 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
     value: Schema.fromJsonString(Schema.Unknown)
   })
   const set = (storeId: string, [key, value, timeToLive = Duration.infinity]: Entry) =>
-    results.set([storeId, uniqueKey(key)], value, { timeToLive })
+    Effect.flatMap(shortKey(key), (short) => results.set([storeId, short], value, { timeToLive }))
 
   return Layer.effect(
     Persistence.BackingPersistence,
@@ -53,7 +53,7 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
           run(
             // `set` has stored nothing but objects.
             Effect.map(
-              results.get([storeId, uniqueKey(key)]),
+              Effect.flatMap(shortKey(key), (short) => results.get([storeId, short])),
               (found) => Option.getOrUndefined(found) as object | undefined
             )
           )
@@ -63,7 +63,8 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
           set: (...entry) => run(Effect.asVoid(set(storeId, entry))),
           setMany: (entries) =>
             run(Tx.transact(Effect.forEach(entries, (entry) => set(storeId, entry), { discard: true }))),
-          remove: (key) => run(Effect.asVoid(results.removeMany([[storeId, uniqueKey(key)]]))),
+          remove: (key) =>
+            run(Effect.asVoid(Effect.flatMap(shortKey(key), (short) => results.removeMany([[storeId, short]])))),
           clear: run(removeRange(results, { prefix: [storeId] }))
         }
       }

@@ -17,9 +17,9 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as KeyValueStore from "effect/persistence/KeyValueStore"
 import * as Schema from "effect/Schema"
-import { Store } from "@weft/domain"
-import * as DMap from "@weft/domain/DMap"
-import type { StoreError } from "@weft/domain/StoreError"
+import { Store } from "../transaction/Store.ts"
+import * as DMap from "../collections/DMap.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { removeRange } from "./internal/removeRange.ts"
 
 export interface Options {

@@ -5,10 +5,10 @@ import * as MessageStorage from "effect/cluster/MessageStorage"
 import * as Snowflake from "effect/cluster/Snowflake"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { Store } from "@weft/domain"
-import * as Tx from "@weft/domain/Tx"
+import { Store } from "../../transaction/Store.ts"
+import * as Tx from "../../transaction/Tx.ts"
 import { envelopeOf, Messages } from "./Messages.ts"
-import { outsideTransactions } from "../../serve/outsideTransactions.ts"
+import { outsideTransactions } from "../../../../server/src/serve/outsideTransactions.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
 import { shortKey } from "./shortKey.ts"
 
@@ -41,8 +41,9 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
       ),
     requestIdForPrimaryKey: (primaryKey) =>
       run(
-        Effect.map(by.primaryKey.get(shortKey(primaryKey)), ([known]) =>
-          Option.fromUndefinedOr(known && Snowflake.Snowflake(known[0]))
+        Effect.map(
+          Effect.flatMap(shortKey(primaryKey), (key) => by.primaryKey.get(key)),
+          ([known]) => Option.fromUndefinedOr(known && Snowflake.Snowflake(known[0]))
         )
       ),
     requestsForAddress: ({ address, tag }) =>

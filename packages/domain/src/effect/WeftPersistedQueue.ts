@@ -22,11 +22,11 @@ import * as PersistedQueue from "effect/persistence/PersistedQueue"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import { Store } from "@weft/domain"
-import * as DJobs from "@weft/domain/DJobs"
-import * as DSet from "@weft/domain/DSet"
-import { StoreError } from "@weft/domain/StoreError"
-import * as Tx from "@weft/domain/Tx"
+import { Store } from "../transaction/Store.ts"
+import * as DJobs from "../collections/DJobs.ts"
+import * as DSet from "../collections/DSet.ts"
+import { StoreError } from "../backend/StoreError.ts"
+import * as Tx from "../transaction/Tx.ts"
 
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */

@@ -1,7 +1,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect, Scope } from "effect"
 import * as ShardingConfig from "effect/cluster/ShardingConfig"
-import { Store } from "@weft/domain"
+import { Store } from "../../src/transaction/Store.ts"
 import { RunnerSessions } from "../../src/effect/internal/RunnerSessions.ts"
 
 it.effect("a runner whose session cannot be opened leaves nothing behind at each attempt", () =>

@@ -19,10 +19,10 @@ import * as DMap from "@weft/domain/DMap"
 import * as DSet from "@weft/domain/DSet"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
-import * as WeftCluster from "../../src/effect/WeftCluster.ts"
-import { outsideTransactions } from "../../src/serve/outsideTransactions.ts"
-import { existingSessions } from "../../src/effect/internal/RunnerSessions.ts"
-import { Registered } from "../../src/effect/internal/ShardLocks.ts"
+import * as WeftCluster from "@weft/domain/effect/WeftCluster"
+import { outsideTransactions } from "../../packages/server/src/serve/outsideTransactions.ts"
+import { existingSessions } from "../../packages/domain/src/effect/internal/RunnerSessions.ts"
+import { Registered } from "../../packages/domain/src/effect/internal/ShardLocks.ts"
 
 const Request = { key: Schema.String, cents: Schema.Int }
 const primaryKey = ({ key }: { readonly key: string }) => key

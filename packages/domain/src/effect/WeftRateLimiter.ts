@@ -16,13 +16,13 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as RateLimiter from "effect/persistence/RateLimiter"
 import * as Schema from "effect/Schema"
-import { Store } from "@weft/domain"
-import * as DMap from "@weft/domain/DMap"
-import type { StoreError } from "@weft/domain/StoreError"
-import * as Tx from "@weft/domain/Tx"
-import * as Rules from "../core/rateLimits.ts"
-import { outsideTransactions } from "../serve/outsideTransactions.ts"
-import { uniqueKey } from "./internal/shortKey.ts"
+import { Store } from "../transaction/Store.ts"
+import * as DMap from "../collections/DMap.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import * as Tx from "../transaction/Tx.ts"
+import * as Rules from "../core/effect/rateLimits.ts"
+import { outsideTransactions } from "../../../server/src/serve/outsideTransactions.ts"
+import { shortKey } from "./internal/shortKey.ts"
 
 export interface Options {
   /** Prefix of the maps that have the states. Default `effect/rate-limits`. */
@@ -56,19 +56,19 @@ const updateState = <S, A>(
   states: States<S>,
   name: string,
   rule: (before: S | undefined, now: number) => Rules.Step<S, A>
-): Effect.Effect<A, StoreError, Store> => {
-  const key = uniqueKey(name)
-  return Tx.transact(
-    Effect.gen(function* () {
-      const now = yield* Clock.currentTimeMillis
-      const { answer, next } = rule(Option.getOrUndefined(yield* states.get(key)), now)
-      if (next?.untilMillis !== undefined) {
-        yield* states.set(key, next.state, { timeToLive: Math.ceil(next.untilMillis - now) })
-      } else if (next !== undefined) yield* states.modify(key, () => next.state)
-      return answer
-    })
+): Effect.Effect<A, StoreError, Store> =>
+  Effect.flatMap(shortKey(name), (key) =>
+    Tx.transact(
+      Effect.gen(function* () {
+        const now = yield* Clock.currentTimeMillis
+        const { answer, next } = rule(Option.getOrUndefined(yield* states.get(key)), now)
+        if (next?.untilMillis !== undefined) {
+          yield* states.set(key, next.state, { timeToLive: Math.ceil(next.untilMillis - now) })
+        } else if (next !== undefined) yield* states.modify(key, () => next.state)
+        return answer
+      })
+    )
   )
-}
 
 /**
  * Provides the `RateLimiterStore` that `RateLimiter.layer` needs. States are deleted when they don't matter any more.

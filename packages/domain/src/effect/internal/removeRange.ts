@@ -1,10 +1,10 @@
 /** Removes a range of a map, however large it is. */
 import * as Effect from "effect/Effect"
-import type { Store } from "@weft/domain"
-import type { DMap } from "@weft/domain/DMap"
-import type { Bounds } from "@weft/domain/KeyRange"
-import type { StoreError } from "@weft/domain/StoreError"
-import * as Tx from "@weft/domain/Tx"
+import type { Store } from "../../transaction/Store.ts"
+import type { DMap } from "../../collections/DMap.ts"
+import type { Bounds } from "../../collections/schema/KeyRange.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as Tx from "../../transaction/Tx.ts"
 
 /** Entries that one transaction removes. */
 const maxEntries = 1_000

@@ -17,10 +17,10 @@ import * as Schema from "effect/Schema"
 import * as FileBackend from "@weft/backends/FileBackend"
 import * as Sessions from "@weft/domain/Sessions"
 import { Store } from "@weft/domain/Store"
-import * as WeftKeyValueStore from "../../src/effect/WeftKeyValueStore.ts"
-import * as WeftPersistedQueue from "../../src/effect/WeftPersistedQueue.ts"
-import * as WeftPersistence from "../../src/effect/WeftPersistence.ts"
-import * as WeftRateLimiter from "../../src/effect/WeftRateLimiter.ts"
+import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
+import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
+import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
+import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
 
 export const layer = (file: string) =>
   Layer.mergeAll(

@@ -10,10 +10,10 @@ import * as Snowflake from "effect/cluster/Snowflake"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import type { Store } from "@weft/domain"
-import type { StoreError } from "@weft/domain/StoreError"
-import * as Tx from "@weft/domain/Tx"
-import * as Requests from "../../core/requests.ts"
+import type { Store } from "../../transaction/Store.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as Tx from "../../transaction/Tx.ts"
+import * as Requests from "../../core/effect/requests.ts"
 import { Claims, entityKey } from "./Claims.ts"
 import * as Mailbox from "./Mailbox.ts"
 import { removeRange } from "./removeRange.ts"
@@ -59,7 +59,7 @@ export class Messages {
     return Tx.transact(
       Effect.gen({ self: this }, function* () {
         const id = BigInt(envelope.requestId)
-        const key = primaryKey === null ? null : shortKey(primaryKey)
+        const key = primaryKey === null ? null : yield* shortKey(primaryKey)
         const [known] =
           key === null
             ? Option.toArray(yield* requests.get(id)).map((request) => [id, request] as const)
