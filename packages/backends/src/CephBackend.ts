@@ -18,7 +18,7 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { feed } from "@weft/domain/core/machine/MachineReads"
 import * as StoreError from "@weft/domain/StoreError"
 import { CephStore, type Settings } from "./internal/ceph/CephStore.ts"
-import { changesAfter, outcome } from "./internal/storeMethods.ts"
+import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 
 export interface Options extends Settings {
   readonly limits?: Partial<Limits> | undefined

@@ -23,17 +23,17 @@ import * as Version from "@weft/domain/core/commits/Version"
 import type * as StoreError from "@weft/domain/StoreError"
 import { Database, walPagesDefault } from "./internal/file/Database.ts"
 import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
-import * as Maintainer from "./internal/file/Maintainer.ts"
-import { compactStep, type Integrity } from "./internal/file/maintenance.ts"
+import * as Maintainer from "./internal/file/maintenance/Maintainer.ts"
+import { compactStep, type Integrity } from "./internal/file/maintenance/maintenance.ts"
 import { refuseBadPath } from "./internal/file/openFile.ts"
 import type { Journal } from "./internal/file/Presence.ts"
 import { flushCellsDefault } from "./internal/file/UnflushedCells.ts"
 import { pollMillisDefault } from "./internal/file/ProcessSignals.ts"
 import { lockRetryMillis, Writer } from "./internal/file/Writer.ts"
 import * as SqliteError from "./internal/file/sqliteError.ts"
-import { changesAfter, outcome } from "./internal/storeMethods.ts"
+import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 
-export type { Integrity } from "./internal/file/maintenance.ts"
+export type { Integrity } from "./internal/file/maintenance/maintenance.ts"
 
 export interface Options {
   /**

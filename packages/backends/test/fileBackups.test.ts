@@ -10,9 +10,9 @@ import * as Version from "@weft/domain/core/commits/Version"
 import * as FileBackend from "../src/FileBackend.ts"
 import { fill, inDirectory, using } from "./inDirectory.ts"
 import { Database } from "../src/internal/file/Database.ts"
-import { restore } from "../src/internal/file/maintenance.ts"
+import { restore } from "../src/internal/file/maintenance/maintenance.ts"
 import { Presence } from "../src/internal/file/Presence.ts"
-import { newPartEnd } from "../src/internal/file/unfinishedCopies.ts"
+import { newPartEnd } from "../src/internal/file/maintenance/unfinishedCopies.ts"
 import { client, contents, opened, value } from "./support.ts"
 
 describe("backups", () => {
@@ -136,7 +136,7 @@ describe("backups", () => {
       yield* fill(file, 1)
       const copy = `${file}.backup`
       const script = `const { newPartEnd } = await import(process.argv[1]); console.log(newPartEnd())`
-      const module = new URL("../src/internal/file/unfinishedCopies.ts", import.meta.url).href
+      const module = new URL("../src/internal/file/maintenance/unfinishedCopies.ts", import.meta.url).href
       const dead = spawnSync(process.execPath, ["--input-type=module", "-e", script, module], { encoding: "utf8" })
       const left = [file, copy].map((target) => target + dead.stdout.trim())
       const others = [`${copy}${newPartEnd()}`, `${copy}.old.part`, `${copy}.a-b-1-c.part`]

@@ -7,7 +7,7 @@ import { expect, it } from "vitest"
 import { Codec } from "@weft/domain/extension"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
-import { type Batch, decodeBatch, LogWriter } from "../src/internal/file/logCodec.ts"
+import { type Batch, decodeBatch, LogWriter } from "../src/internal/shared/logCodec.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/backends/test/logCodec.test.ts`

@@ -13,7 +13,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import * as FileBackend from "../src/FileBackend.ts"
 import { Database } from "../src/internal/file/Database.ts"
 import { FileStore } from "../src/internal/file/FileStore.ts"
-import { salvage } from "../src/internal/file/salvage.ts"
+import { salvage } from "../src/internal/file/maintenance/salvage.ts"
 import { using } from "./inDirectory.ts"
 import { client, contents, memoryDirectory, opened, value } from "./support.ts"
 

@@ -14,8 +14,8 @@
  */
 import { Outbox } from "./core/Fifo.ts"
 import { Raft } from "./core/Raft.ts"
-import { Replica } from "./core/Replica.ts"
-import type { StateMachine } from "./core/StateMachine.ts"
+import { Replica } from "./core/clients/Replica.ts"
+import type { StateMachine } from "./core/clients/StateMachine.ts"
 import {
   type Configuration,
   defaultLimits,

@@ -38,7 +38,7 @@ import type {
   Restored,
   SnapshotMeta
 } from "./core/Types.ts"
-import { type FailureReason, isFinalReason } from "./internal/FailureReason.ts"
+import { type FailureReason, isFinalReason } from "./storage/FailureReason.ts"
 
 /** The file has a newer format than this program can read. Nothing was changed. */
 export class FormatNewer extends Schema.TaggedError<FormatNewer>()("FormatNewer", {

@@ -31,8 +31,8 @@ import {
   type StorageLimits,
   succeeded
 } from "./LogStorage.ts"
-import { LogExtent, pieceRefusal, pieceTooLarge, affectedIndexes, addRange, workRefusal } from "./internal/logExtent.ts"
-import type { FailureReason } from "./internal/FailureReason.ts"
+import { LogExtent, pieceRefusal, pieceTooLarge, affectedIndexes, addRange, workRefusal } from "./storage/logExtent.ts"
+import type { FailureReason } from "./storage/FailureReason.ts"
 import {
   installStaged,
   dropPrefix,
@@ -45,7 +45,7 @@ import {
   type StoredSnapshot,
   applyWork,
   appendWork
-} from "./internal/memoryImage.ts"
+} from "./storage/memoryImage.ts"
 
 /** A call that waits for the disk. `access` reads or changes the stored data (the image), then `answer` runs. */
 interface Job {

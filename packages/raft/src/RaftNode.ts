@@ -27,7 +27,7 @@ import * as Random from "effect/Random"
 import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { systemClock } from "./Clock.ts"
-import { membersOf, normalConfiguration } from "./core/Configurations.ts"
+import { membersOf, normalConfiguration } from "./core/membership/Configurations.ts"
 import {
   defaultLimits,
   type Limits,

@@ -1,8 +1,8 @@
 /** Limits of a driver in bytes and time, and what keeps two clusters apart. */
 import { assert, describe, it } from "@effect/vitest"
 import { systemClock } from "../src/Clock.ts"
-import { makeEntry } from "../src/core/Log.ts"
-import { Replica } from "../src/core/Replica.ts"
+import { makeEntry } from "../src/core/replication/Log.ts"
+import { Replica } from "../src/core/clients/Replica.ts"
 import type { Entry } from "../src/core/Types.ts"
 import { BadOptions } from "../src/Driver.ts"
 import { Cluster, command, Words } from "./support/cluster.ts"

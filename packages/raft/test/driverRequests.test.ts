@@ -1,7 +1,7 @@
 /** One request, or one callback, must not harm the nodes or other requests. */
 import { assert, describe, it } from "@effect/vitest"
-import { encodeNumber } from "../src/core/Configurations.ts"
-import { Replica } from "../src/core/Replica.ts"
+import { encodeNumber } from "../src/core/membership/Configurations.ts"
+import { Replica } from "../src/core/clients/Replica.ts"
 import type { Proposal, StateMachine } from "../src/core/Types.ts"
 import { BadOptions, type Driver } from "../src/Driver.ts"
 import { MemoryDisk } from "../src/MemoryLogStorage.ts"

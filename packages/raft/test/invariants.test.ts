@@ -4,7 +4,7 @@
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Raft } from "../src/core/Raft.ts"
-import { Replica } from "../src/core/Replica.ts"
+import { Replica } from "../src/core/clients/Replica.ts"
 import { Disk } from "../src/driver/Disk.ts"
 import { Results } from "../src/driver/Results.ts"
 import { simulate } from "../testing/sim/Simulation.ts"

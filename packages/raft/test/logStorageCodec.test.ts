@@ -2,10 +2,10 @@
 import { crc32 as nativeCrc32 } from "node:zlib"
 import { describe, expect, it } from "vitest"
 import type { Entry } from "../src/core/Types.ts"
-import { decodeBatch, encodeBatch } from "../src/internal/batchCodec.ts"
-import { crc32 } from "../src/internal/crc32.ts"
-import { decodeChecked, encodeChecked, firstLostIndex, withTruncation, type Head } from "../src/internal/headCodec.ts"
-import { removeRange, addRange } from "../src/internal/logExtent.ts"
+import { decodeBatch, encodeBatch } from "../src/storage/batchCodec.ts"
+import { crc32 } from "../src/storage/crc32.ts"
+import { decodeChecked, encodeChecked, firstLostIndex, withTruncation, type Head } from "../src/storage/headCodec.ts"
+import { removeRange, addRange } from "../src/storage/logExtent.ts"
 import { entries, entry } from "../testing/logStorage/support.ts"
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex")

@@ -21,8 +21,8 @@
  * - `scrub a from..to`: a running node finds damage. `fail a`: a failed sync. `unreachable a b`. `hold-snapshots a`.
  * - `status [a]`, `log [a]`.
  */
-import { encodeNumber } from "../src/core/Configurations.ts"
-import { renderMessage } from "../src/core/Render.ts"
+import { encodeNumber } from "../src/core/membership/Configurations.ts"
+import { renderMessage } from "../src/core/encoding/Render.ts"
 import { defaultLimits, type Limits, type Message, type Proposal, type RaftOptions } from "../src/core/Types.ts"
 import { ScenarioNode } from "./scenario/Node.ts"
 

@@ -14,8 +14,8 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
-import { toDefect, makeRefusal, type RunEnding, runJob } from "./internal/workerJobs.ts"
-import { ToWorker, type ToSupervisor } from "./internal/workerMessages.ts"
+import { toDefect, makeRefusal, type RunEnding, runJob } from "./workers/workerJobs.ts"
+import { ToWorker, type ToSupervisor } from "./workers/workerMessages.ts"
 import type * as Worker from "./Worker.ts"
 
 /** Runs the worker that the supervisor chooses from `workers`. Resolves when it has ended. */

@@ -11,11 +11,11 @@ import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import { wholeOption } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { encodeInput, type Ending, toError, type Job, makeRefusal, runJob } from "./internal/workerJobs.ts"
+import { encodeInput, type Ending, toError, type Job, makeRefusal, runJob } from "./workers/workerJobs.ts"
 import type { TupleSpace } from "./TupleSpace.ts"
 import type * as Worker from "./Worker.ts"
 
-export type { Ending, Job } from "./internal/workerJobs.ts"
+export type { Ending, Job } from "./workers/workerJobs.ts"
 
 /** Runs workers. If `run` is interrupted, it ends after the worker has. */
 export interface WorkerRuntime<out R = never> {

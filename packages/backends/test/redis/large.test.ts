@@ -9,7 +9,7 @@ import { connect, scriptOf } from "../../src/internal/redis/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { commitScriptText } from "../../src/internal/redis/luaCommit.ts"
 import { maxEntryBytes } from "../../src/internal/redis/redisError.ts"
-import { Writer } from "../../src/internal/msgpack.ts"
+import { Writer } from "../../src/internal/shared/msgpack.ts"
 import { onRedis } from "../services/onRedis.ts"
 import { open } from "./support.ts"
 

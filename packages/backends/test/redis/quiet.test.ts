@@ -1,6 +1,6 @@
 /** What the client does for years while nothing changes in the store. No server is needed. */
 import { assert, it } from "vitest"
-import { Reader } from "../../src/internal/msgpack.ts"
+import { Reader } from "../../src/internal/shared/msgpack.ts"
 import type { Connection } from "../../src/internal/redis/Connection.ts"
 import { Follower } from "../../src/internal/redis/Follower.ts"
 import { Health } from "../../src/internal/redis/Health.ts"

@@ -3,7 +3,7 @@
  * records what to release when it dies. Each function is synchronous and is one step of a transaction.
  */
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
-import * as LockCells from "../core/sessions/LockCells.ts"
+import * as LockCells from "../core/locks/LockCells.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { settleTake } from "../core/sessions/TupleRules.ts"
 import { fractionOf, JobCells } from "../collections/jobs/JobCells.ts"

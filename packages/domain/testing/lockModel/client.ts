@@ -4,7 +4,7 @@
  * (`modelOrder.test.ts`) compares it with the order of the real client.
  */
 import { encode, stampBytes } from "../../src/core/keys/KeyCodec.ts"
-import * as Cells from "../../src/core/sessions/LockCells.ts"
+import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as Rules from "../../src/core/locks/LockRules.ts"
 import type { NodeMode } from "../../src/core/locks/LockRules.ts"
 import { existsKey, type Unlock } from "../../src/core/sessions/SessionCells.ts"

@@ -4,7 +4,7 @@
  */
 import type { Maxima, Use } from "../../src/core/locks/FenceRules.ts"
 import type { Key } from "../../src/core/keys/Key.ts"
-import * as Cells from "../../src/core/sessions/LockCells.ts"
+import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as Rules from "../../src/core/locks/LockRules.ts"
 import type { NodeMode } from "../../src/core/locks/LockRules.ts"
 import type { Version } from "../../src/core/commits/Version.ts"

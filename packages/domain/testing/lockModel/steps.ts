@@ -3,7 +3,7 @@
  * checks its lock, or a fault happens.
  */
 import type { KeyChange } from "../../src/core/commits/Commit.ts"
-import * as Cells from "../../src/core/sessions/LockCells.ts"
+import * as Cells from "../../src/core/locks/LockCells.ts"
 import * as SessionCells from "../../src/core/sessions/SessionCells.ts"
 import { toCounter } from "../../src/core/values/Value.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"

@@ -5,21 +5,21 @@
  * This class passes each input to the module beside this file that implements the rules for it. They all change one
  * `State`.
  */
-import { compactLog, isSnapshotDue, snapshotFailed, snapshotMade, requestSnapshot } from "./Compaction.ts"
-import { countOwnLog } from "./Commit.ts"
+import { compactLog, isSnapshotDue, snapshotFailed, snapshotMade, requestSnapshot } from "./snapshots/Compaction.ts"
+import { countOwnLog } from "./replication/Commit.ts"
 import {
   sendOrHoldMessages,
   dropHeldMessages,
   hasPersistWork,
   handlePersisted,
   takePersistWork
-} from "./Persistence.ts"
-import { campaign, hasRecentLeader, countOwnVote } from "./Election.ts"
-import { sendAcknowledgement } from "./Follower.ts"
+} from "./replication/Persistence.ts"
+import { campaign, hasRecentLeader, countOwnVote } from "./election/Election.ts"
+import { sendAcknowledgement } from "./replication/Follower.ts"
 import { invariant } from "./invariant.ts"
-import { hasLease } from "./Lease.ts"
-import { entryBytes, TERM_UNKNOWN } from "./Log.ts"
-import { changeMembership, continueMembershipChange } from "./Membership.ts"
+import { hasLease } from "./clients/Lease.ts"
+import { entryBytes, TERM_UNKNOWN } from "./replication/Log.ts"
+import { changeMembership, continueMembershipChange } from "./membership/Membership.ts"
 import {
   confirmNewReads,
   refuseUnconfirmedReads,
@@ -27,17 +27,17 @@ import {
   waitingReads,
   refuseBatch,
   answerAppliedReads
-} from "./ReadIndex.ts"
+} from "./clients/ReadIndex.ts"
 import { receive } from "./Receive.ts"
-import { rewriteDamaged } from "./Repair.ts"
-import { replicateAll } from "./Replication.ts"
-import { commandKey, endAllRequests, forwardDropped, propose, answerCommitted } from "./Requests.ts"
+import { rewriteDamaged } from "./replication/Repair.ts"
+import { replicateAll } from "./replication/Replication.ts"
+import { commandKey, endAllRequests, forwardDropped, propose, answerCommitted } from "./clients/Requests.ts"
 import { restore } from "./Restore.ts"
-import { installFailed, pieceStored, snapshotInstalled } from "./SnapshotReceive.ts"
-import { resendDropped, sendPiece, resendPieces } from "./SnapshotSend.ts"
+import { installFailed, pieceStored, snapshotInstalled } from "./snapshots/SnapshotReceive.ts"
+import { resendDropped, sendPiece, resendPieces } from "./snapshots/SnapshotSend.ts"
 import { isActive, waitingRequests, type State } from "./State.ts"
 import { tick } from "./Timers.ts"
-import { transferAndStepDown, transferLeadership } from "./Transfer.ts"
+import { transferAndStepDown, transferLeadership } from "./election/Transfer.ts"
 import type {
   ConfigurationAt,
   Entry,

@@ -5,7 +5,7 @@
  * Requests between members (forwarded commands, reads, repair) are exempt from the term rule. Their contents are valid
  * in any term, and the node that sends them must not disturb a leader.
  */
-import { sendOnceVoteDurable } from "./Persistence.ts"
+import { sendOnceVoteDurable } from "./replication/Persistence.ts"
 import {
   hasRecentLeader,
   receivePreVote,
@@ -13,16 +13,16 @@ import {
   receiveTimeoutNow,
   receiveVote,
   receiveVoteReply
-} from "./Election.ts"
-import { noteLeaderContact, receiveAppend, receiveCommit, receiveHeartbeat } from "./Follower.ts"
-import { receiveReadIndex, receiveReadIndexReply } from "./ReadIndex.ts"
-import { receiveEntriesFound, receiveEntriesWanted } from "./Repair.ts"
-import { receiveAppendReply, receiveHeartbeatReply } from "./Replication.ts"
-import { receiveForward, receiveForwardReply } from "./Requests.ts"
-import { becomeFollower } from "./Role.ts"
+} from "./election/Election.ts"
+import { noteLeaderContact, receiveAppend, receiveCommit, receiveHeartbeat } from "./replication/Follower.ts"
+import { receiveReadIndex, receiveReadIndexReply } from "./clients/ReadIndex.ts"
+import { receiveEntriesFound, receiveEntriesWanted } from "./replication/Repair.ts"
+import { receiveAppendReply, receiveHeartbeatReply } from "./replication/Replication.ts"
+import { receiveForward, receiveForwardReply } from "./clients/Requests.ts"
+import { becomeFollower } from "./election/Role.ts"
 import { invariant } from "./invariant.ts"
-import { receiveSnapshotPiece } from "./SnapshotReceive.ts"
-import { receiveSnapshotReply } from "./SnapshotSend.ts"
+import { receiveSnapshotPiece } from "./snapshots/SnapshotReceive.ts"
+import { receiveSnapshotReply } from "./snapshots/SnapshotSend.ts"
 import type { State } from "./State.ts"
 import type {
   Append,

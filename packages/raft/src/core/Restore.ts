@@ -5,11 +5,11 @@ import {
   emptyConfiguration,
   encodeConfiguration,
   normalConfiguration
-} from "./Configurations.ts"
-import { appendToLog } from "./Persistence.ts"
+} from "./membership/Configurations.ts"
+import { appendToLog } from "./replication/Persistence.ts"
 import { invariant } from "./invariant.ts"
-import { damagedEntry, entryBytes, Log, makeEntry, TERM_UNKNOWN } from "./Log.ts"
-import { resetElectionTimer } from "./Role.ts"
+import { damagedEntry, entryBytes, Log, makeEntry, TERM_UNKNOWN } from "./replication/Log.ts"
+import { resetElectionTimer } from "./election/Role.ts"
 import { State } from "./State.ts"
 import { RECOVER_UNKNOWN, type RaftOptions, type Restored } from "./Types.ts"
 

@@ -5,11 +5,11 @@
  * Invariants: applied <= commit <= log.lastIndex; snapshot.index <= applied; durable <= log.lastIndex. Term, commit and
  * applied never decrease (only entries above commit are truncated).
  */
-import { Configurations, emptyConfiguration } from "./Configurations.ts"
+import { Configurations, emptyConfiguration } from "./membership/Configurations.ts"
 import { defaultLimits, type Limits, type RaftOptions } from "./Config.ts"
 import { Fifo, Outbox } from "./Fifo.ts"
-import { Log } from "./Log.ts"
-import type { Progress } from "./Progress.ts"
+import { Log } from "./replication/Log.ts"
+import type { Progress } from "./replication/Progress.ts"
 import { makeRandom, type Random } from "./Random.ts"
 import type {
   ArrivedPiece,

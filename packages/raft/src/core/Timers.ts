@@ -2,18 +2,18 @@
  * Does everything that time triggers in a Raft node: elections, heartbeats, the quorum check, timeouts, and the
  * detection of hung disks.
  */
-import { compactLog } from "./Compaction.ts"
-import { campaign } from "./Election.ts"
-import { forgetRemovedPeers } from "./Membership.ts"
-import { reachedByQuorum } from "./Quorum.ts"
-import { expireReads } from "./ReadIndex.ts"
-import { requestMissingEntries } from "./Repair.ts"
-import { sendHeartbeats } from "./Heartbeats.ts"
-import { expireForwards } from "./Requests.ts"
-import { becomeFollower, mayCampaign } from "./Role.ts"
-import { resendLatePieces } from "./SnapshotSend.ts"
+import { compactLog } from "./snapshots/Compaction.ts"
+import { campaign } from "./election/Election.ts"
+import { forgetRemovedPeers } from "./membership/Membership.ts"
+import { reachedByQuorum } from "./election/Quorum.ts"
+import { expireReads } from "./clients/ReadIndex.ts"
+import { requestMissingEntries } from "./replication/Repair.ts"
+import { sendHeartbeats } from "./replication/Heartbeats.ts"
+import { expireForwards } from "./clients/Requests.ts"
+import { becomeFollower, mayCampaign } from "./election/Role.ts"
+import { resendLatePieces } from "./snapshots/SnapshotSend.ts"
 import { isActive, type State } from "./State.ts"
-import { expireTransfers, transferAndStepDown, continueTransfer } from "./Transfer.ts"
+import { expireTransfers, transferAndStepDown, continueTransfer } from "./election/Transfer.ts"
 
 export const tick = (s: State): void => {
   watchDisk(s)

@@ -8,7 +8,7 @@
  */
 import * as Result from "effect/Result"
 import type { ArrivedPiece, Index, Install, PersistWork, PieceRestore, SnapshotMeta } from "../core/Types.ts"
-import type { Replica } from "../core/Replica.ts"
+import type { Replica } from "../core/clients/Replica.ts"
 import { isFinal, type LogStorage, LogStorageError } from "../LogStorage.ts"
 import type { DeferPort } from "./Ports.ts"
 

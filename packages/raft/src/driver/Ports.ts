@@ -6,7 +6,7 @@
  *
  * Callbacks named `done` are called exactly once, immediately or later, and never after the driver has ended.
  */
-import type { Applied } from "../core/StateMachine.ts"
+import type { Applied } from "../core/clients/StateMachine.ts"
 import type {
   Entry,
   Index,

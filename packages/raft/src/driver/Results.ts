@@ -4,7 +4,7 @@
  * A follower may apply a command that it has forwarded before the leader has reported its log index. Only then does the
  * follower know whose result it is. So the newest results are kept, limited in number and bytes.
  */
-import type { Applied } from "../core/StateMachine.ts"
+import type { Applied } from "../core/clients/StateMachine.ts"
 import type { Index, Term } from "../core/Types.ts"
 
 const bytesOf = (applied: Applied): number => (applied._tag === "Result" ? applied.data.length : 0)

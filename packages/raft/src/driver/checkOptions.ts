@@ -2,7 +2,7 @@
  * Checks the options of a Raft node before it starts. A wrong limit would otherwise end it later, or all nodes at once.
  */
 import { defaultLimits, type Limits, type RaftOptions } from "../core/Config.ts"
-import { isName, membersOf } from "../core/Configurations.ts"
+import { isName, membersOf } from "../core/membership/Configurations.ts"
 import type { ConfigurationAt } from "../core/Entry.ts"
 import type { StorageLimits } from "../LogStorage.ts"
 

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Record from "effect/Record"
 import * as Schedule from "effect/Schedule"
-import { isJoint } from "../core/Configurations.ts"
+import { isJoint } from "../core/membership/Configurations.ts"
 import type { Configuration } from "../core/Types.ts"
 import type { AdminOutcome, Driver } from "../Driver.ts"
 import { Refused, type Unreachable } from "../RaftError.ts"

@@ -5,7 +5,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import { decodeNumber, encodeNumber } from "../core/Configurations.ts"
+import { decodeNumber, encodeNumber } from "../core/membership/Configurations.ts"
 import type { Applied, Configuration, NodeId, Proposal } from "../core/Types.ts"
 import type { Cancel, Driver, ProposeOutcome } from "../Driver.ts"
 import { CommandFailed, OutcomeUnknown, RaftError, type RaftErrorReason, Refused, Stopped } from "../RaftError.ts"

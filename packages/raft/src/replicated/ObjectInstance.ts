@@ -5,7 +5,7 @@
  * command has returned. To catch commands that modify the old state instead, plain objects and arrays are frozen.
  * Payloads and results cross as bytes, so no object is shared with the caller.
  */
-import { errorText } from "../core/Replica.ts"
+import { errorText } from "../core/clients/Replica.ts"
 import type { PieceRestore } from "../core/Types.ts"
 import {
   commandCodecs,

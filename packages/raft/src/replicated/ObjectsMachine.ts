@@ -5,9 +5,9 @@
  * it first uses a code version. So if only some members have a command, none of them applies it, even if its author
  * forgot to say in which version it was added.
  */
-import { MalformedBytes, Reader, Writer } from "../core/Bytes.ts"
+import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import { nextRandom, makeRandom } from "../core/Random.ts"
-import { ProgramTooOld } from "../core/Replica.ts"
+import { ProgramTooOld } from "../core/clients/Replica.ts"
 import type { ApplyContext, PieceRestore, StateMachine } from "../core/Types.ts"
 import {
   type Commands,

@@ -4,7 +4,7 @@
  * up to `maxPauseMillis`.
  */
 import type { Message } from "../core/Types.ts"
-import { encodeMessageParts } from "../core/Codec.ts"
+import { encodeMessageParts } from "../core/encoding/Codec.ts"
 import { headBytes } from "./frames.ts"
 import type { FrameSocket } from "./FrameSocket.ts"
 import type { Purpose } from "./handshake.ts"

@@ -2,7 +2,7 @@
 import type { Socket } from "node:net"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { decodeMessage } from "../core/Codec.ts"
+import { decodeMessage } from "../core/encoding/Codec.ts"
 import { replyCodec, requestCodec } from "../node/AdminRequest.ts"
 import type { NodeId } from "../core/Types.ts"
 import type { Endpoint } from "../Transport.ts"

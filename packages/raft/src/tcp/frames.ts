@@ -3,7 +3,7 @@
  * payload (4 bytes), its CRC-32 (4 bytes), and the payload. Numbers are big endian. A frame without a payload is a
  * keep-alive.
  */
-import { crc32 } from "../internal/crc32.ts"
+import { crc32 } from "../storage/crc32.ts"
 
 /** Length of the head of a frame. */
 export const headBytes = 8

@@ -3,7 +3,7 @@
  * accepts, or says why not. So a wrong address, another cluster or an incompatible program is noticed before any
  * message.
  */
-import { Reader, Writer } from "../core/Bytes.ts"
+import { Reader, Writer } from "../core/encoding/Bytes.ts"
 import type { NodeId } from "../core/Types.ts"
 
 /**

@@ -3,7 +3,7 @@
  * codec. Random cases depend on the printed seed: `SEED=n npx vitest run packages/raft/test/paper/core.test.ts`.
  */
 import { assert, describe, it } from "@effect/vitest"
-import { MalformedBytes, Reader, Writer } from "../../src/core/Bytes.ts"
+import { MalformedBytes, Reader, Writer } from "../../src/core/encoding/Bytes.ts"
 import {
   decodeEntry,
   decodeMessage,
@@ -12,7 +12,7 @@ import {
   encodeMessage,
   encodeMessageParts,
   encodeSnapshotMeta
-} from "../../src/core/Codec.ts"
+} from "../../src/core/encoding/Codec.ts"
 import {
   Configurations,
   decodeConfiguration,
@@ -23,10 +23,10 @@ import {
   voterSetsOf,
   leaveJoint,
   normalConfiguration
-} from "../../src/core/Configurations.ts"
-import { Log, makeEntry } from "../../src/core/Log.ts"
-import { Progress } from "../../src/core/Progress.ts"
-import { reachedByQuorum, voteResult } from "../../src/core/Quorum.ts"
+} from "../../src/core/membership/Configurations.ts"
+import { Log, makeEntry } from "../../src/core/replication/Log.ts"
+import { Progress } from "../../src/core/replication/Progress.ts"
+import { reachedByQuorum, voteResult } from "../../src/core/election/Quorum.ts"
 import { nextRandom, makeRandom } from "../../src/core/Random.ts"
 import type { Entry, Message } from "../../src/core/Types.ts"
 

@@ -1,6 +1,6 @@
 /** Creates logs and damaged disks for the repair tests. */
-import { encodeConfiguration, normalConfiguration } from "../../src/core/Configurations.ts"
-import { makeEntry } from "../../src/core/Log.ts"
+import { encodeConfiguration, normalConfiguration } from "../../src/core/membership/Configurations.ts"
+import { makeEntry } from "../../src/core/replication/Log.ts"
 import { type DamagedRange, emptyRestored, type Entry, type Restored } from "../../src/core/Types.ts"
 import { command } from "./kit.ts"
 

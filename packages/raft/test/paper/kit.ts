@@ -2,8 +2,8 @@
  * One server for the paper tests. A test creates it with a log of given terms, sends it messages and reads its output.
  * Its disk answers at once, unless `disk` is "hold".
  */
-import { encodeConfiguration, normalConfiguration } from "../../src/core/Configurations.ts"
-import { makeEntry } from "../../src/core/Log.ts"
+import { encodeConfiguration, normalConfiguration } from "../../src/core/membership/Configurations.ts"
+import { makeEntry } from "../../src/core/replication/Log.ts"
 import { Raft } from "../../src/core/Raft.ts"
 import type {
   Append,

@@ -1,6 +1,6 @@
 /** What is said or written late must not count for a later term or another log. Also the limits of the core in bytes. */
 import { assert, describe, it } from "@effect/vitest"
-import { normalConfiguration } from "../../src/core/Configurations.ts"
+import { normalConfiguration } from "../../src/core/membership/Configurations.ts"
 import { append, command, heartbeat, Server, vote } from "./kit.ts"
 
 const proposal = () => ({ kind: "command", session: 0, sequence: 0, resolved: 0, data: new Uint8Array(1) }) as const

@@ -1,7 +1,7 @@
 /** Repair of damaged logs, beyond the paper (after CTRL/PAR, FAST'18), case by case. */
 import { assert, describe, it } from "@effect/vitest"
-import { encodeConfiguration, normalConfiguration } from "../../src/core/Configurations.ts"
-import { makeEntry } from "../../src/core/Log.ts"
+import { encodeConfiguration, normalConfiguration } from "../../src/core/membership/Configurations.ts"
+import { makeEntry } from "../../src/core/replication/Log.ts"
 import type { DamagedRange, Entry, Message } from "../../src/core/Types.ts"
 import { log, without } from "./damage.ts"
 import { append, command, heartbeat, Server, vote } from "./kit.ts"

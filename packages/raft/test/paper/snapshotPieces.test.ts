@@ -1,6 +1,6 @@
 /** Snapshots with several pieces in flight: the window, losses, full transports and slow disks. */
 import { assert, describe, it } from "@effect/vitest"
-import { normalConfiguration } from "../../src/core/Configurations.ts"
+import { normalConfiguration } from "../../src/core/membership/Configurations.ts"
 import type { SnapshotPiece } from "../../src/core/Types.ts"
 import { heartbeat, Server } from "./kit.ts"
 

@@ -1,7 +1,11 @@
 /** Thesis (Ongaro 2014), chapter 4: cluster membership changes, by joint consensus alone (4.3). */
 import { assert, describe, it } from "@effect/vitest"
-import { decodeConfiguration, encodeConfiguration, normalConfiguration } from "../../src/core/Configurations.ts"
-import { makeEntry } from "../../src/core/Log.ts"
+import {
+  decodeConfiguration,
+  encodeConfiguration,
+  normalConfiguration
+} from "../../src/core/membership/Configurations.ts"
+import { makeEntry } from "../../src/core/replication/Log.ts"
 import { Raft } from "../../src/core/Raft.ts"
 import { emptyRestored, RECOVER_UNKNOWN } from "../../src/core/Types.ts"
 import { append, command, preVote, Server, vote } from "./kit.ts"

@@ -1,6 +1,6 @@
 /** Thesis (Ongaro 2014), chapter 5: log compaction, with figure 13 of the paper (InstallSnapshot). */
 import { assert, describe, it } from "@effect/vitest"
-import { normalConfiguration } from "../../src/core/Configurations.ts"
+import { normalConfiguration } from "../../src/core/membership/Configurations.ts"
 import type { SnapshotMeta, SnapshotPiece } from "../../src/core/Types.ts"
 import { append, command, Server, vote } from "./kit.ts"
 

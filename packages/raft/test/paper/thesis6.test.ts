@@ -1,8 +1,8 @@
 /** Thesis (Ongaro 2014), chapter 6: client interaction. `Replica` implements sessions, `Raft` the rest. */
 import { assert, describe, it } from "@effect/vitest"
-import { encodeNumber } from "../../src/core/Configurations.ts"
-import { makeEntry } from "../../src/core/Log.ts"
-import { Replica, VersionUnsupported } from "../../src/core/Replica.ts"
+import { encodeNumber } from "../../src/core/membership/Configurations.ts"
+import { makeEntry } from "../../src/core/replication/Log.ts"
+import { Replica, VersionUnsupported } from "../../src/core/clients/Replica.ts"
 import type { Entry, StateMachine } from "../../src/core/Types.ts"
 import { append, command, heartbeat, Server } from "./kit.ts"
 

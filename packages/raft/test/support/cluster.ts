@@ -2,7 +2,7 @@
  * Three drivers in one thread, with disks in memory. Messages cross as bytes. Time passes only in `tick`, so a test is
  * the same in every run.
  */
-import { decodeMessage, encodeMessage } from "../../src/core/Codec.ts"
+import { decodeMessage, encodeMessage } from "../../src/core/encoding/Codec.ts"
 import type { Limits, Message, Proposal, RaftOptions, StateMachine } from "../../src/core/Types.ts"
 import { type Driver, type DriverOptions, type ProposeOutcome, startDriver } from "../../src/Driver.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"

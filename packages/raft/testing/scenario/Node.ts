@@ -12,8 +12,8 @@ import {
   renderRead,
   renderReply,
   renderView
-} from "../../src/core/Render.ts"
-import { Replica } from "../../src/core/Replica.ts"
+} from "../../src/core/encoding/Render.ts"
+import { Replica } from "../../src/core/clients/Replica.ts"
 import {
   defaultLimits,
   emptyRestored,

@@ -10,7 +10,7 @@ import type { ProposeOutcome } from "../../src/driver/Ports.ts"
 import { Histories } from "./Histories.ts"
 import { invariant } from "./invariant.ts"
 import { type Command, decodeAnswer, encodeCommand } from "./Machine.ts"
-import { encodeNumber } from "../../src/core/Configurations.ts"
+import { encodeNumber } from "../../src/core/membership/Configurations.ts"
 import type { SeededRandom } from "./Random.ts"
 import type { SimNode, World } from "./SimNode.ts"
 

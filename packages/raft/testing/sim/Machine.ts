@@ -6,7 +6,7 @@
  * at one index have applied the same commands in the same order. So one number per entry checks state-machine safety,
  * and shows at once if a restored snapshot lost or repeated a command.
  */
-import type { ApplyContext } from "../../src/core/StateMachine.ts"
+import type { ApplyContext } from "../../src/core/clients/StateMachine.ts"
 import { invariant } from "./invariant.ts"
 
 /**

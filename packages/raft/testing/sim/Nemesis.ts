@@ -11,7 +11,7 @@
  * An **old copy** of a disk is restored only while there are no other faults and the leader can reach the node before a
  * candidate can. A voter that has forgotten a vote or an acknowledgement cannot know it until the leader tells it.
  */
-import { encodeNumber } from "../../src/core/Configurations.ts"
+import { encodeNumber } from "../../src/core/membership/Configurations.ts"
 import { drawDamage } from "./damage.ts"
 import { Members } from "./Members.ts"
 import { type FaultTimes, NetworkFaults } from "./NetworkFaults.ts"

@@ -2,7 +2,7 @@
  * Adds up the results of many simulated runs of Raft clusters: faults, messages and role changes by kind, speed, and
  * the longest time without a leader.
  */
-import { messageTags } from "../../src/core/Codec.ts"
+import { messageTags } from "../../src/core/encoding/Codec.ts"
 import type { RunReport } from "./Simulation.ts"
 import { faultKinds, Tally } from "./Tally.ts"
 

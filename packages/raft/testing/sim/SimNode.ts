@@ -2,11 +2,11 @@
  * Simulates one machine of a Raft cluster. Its disk persists, while its process crashes and restarts. Each process runs
  * the production code of a node, with a state machine and a clock of its own rate.
  */
-import type { Applied, ApplyContext, StateMachine } from "../../src/core/StateMachine.ts"
+import type { Applied, ApplyContext, StateMachine } from "../../src/core/clients/StateMachine.ts"
 import type { Configuration, Entry, Message, NodeId, Output, RaftEvent, SnapshotMeta } from "../../src/core/Types.ts"
 import { defaultLimits } from "../../src/core/Config.ts"
-import { decodeMessage, encodeMessage } from "../../src/core/Codec.ts"
-import { renderMessage, renderOutput, renderView } from "../../src/core/Render.ts"
+import { decodeMessage, encodeMessage } from "../../src/core/encoding/Codec.ts"
+import { renderMessage, renderOutput, renderView } from "../../src/core/encoding/Render.ts"
 import { type Driver, startDriver } from "../../src/Driver.ts"
 import type { ObservedNode } from "../Invariants.ts"
 import { unexpectedDecodeError } from "./roundTrip.ts"

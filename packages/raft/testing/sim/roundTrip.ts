@@ -2,9 +2,9 @@
  * Encodes log entries and descriptions of snapshots to bytes and decodes them again, as a real disk would. Some simulated
  * runs use this. In others, a disk keeps the objects, which is faster. Also decodes damaged messages.
  */
-import { MalformedBytes } from "../../src/core/Bytes.ts"
-import { decodeMessage } from "../../src/core/Codec.ts"
-import { decodeEntry, decodeSnapshotMeta, encodeEntry, encodeSnapshotMeta } from "../../src/core/EntryCodec.ts"
+import { MalformedBytes } from "../../src/core/encoding/Bytes.ts"
+import { decodeMessage } from "../../src/core/encoding/Codec.ts"
+import { decodeEntry, decodeSnapshotMeta, encodeEntry, encodeSnapshotMeta } from "../../src/core/encoding/EntryCodec.ts"
 import type { PersistWork, Restored, SnapshotMeta } from "../../src/core/Types.ts"
 import type { SeededRandom } from "./Random.ts"
 

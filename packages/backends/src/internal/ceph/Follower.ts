@@ -11,7 +11,7 @@
 import { randomBytes } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import * as Version from "@weft/domain/core/commits/Version"
-import { LogWriter } from "../file/logCodec.ts"
+import { LogWriter } from "../shared/logCodec.ts"
 import { locking, type Cluster, type Locking } from "./Cluster.ts"
 import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"

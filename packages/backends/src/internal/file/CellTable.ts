@@ -7,7 +7,7 @@
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { KnownRows } from "@weft/domain/core/machine/KnownRows"
-import { CellCache } from "./CellCache.ts"
+import { CellCache } from "@weft/domain/core/machine/CellCache"
 import type { Database } from "./Database.ts"
 
 /** Memory for cached ranges, in bytes. */

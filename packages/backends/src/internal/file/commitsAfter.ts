@@ -2,7 +2,7 @@
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { LogRow } from "./Database.ts"
-import { decodeBatch } from "./logCodec.ts"
+import { decodeBatch } from "../shared/logCodec.ts"
 
 /**
  * A step of a stream ends after so many log rows, or after the commit with which its values exceed so many bytes. Each

@@ -11,7 +11,7 @@ import type { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import type { Recent } from "@weft/domain/MemoryBackend"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { PieceRestore, StateMachine } from "@weft/raft"
-import { Reader, Writer } from "../msgpack.ts"
+import { Reader, Writer } from "../shared/msgpack.ts"
 import { readRequests, writeRequests } from "./requestCodec.ts"
 import { encode, makeMachine, SnapshotRestore, type Settings } from "./snapshotCodec.ts"
 

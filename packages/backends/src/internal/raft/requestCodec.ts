@@ -1,7 +1,7 @@
 /** Encodes a batch of commit requests for the log of a Raft cluster, and decodes it again. Pure. */
 import type { CommitRequest, RangeCheck, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
-import type { Reader, Writer } from "../msgpack.ts"
+import type { Reader, Writer } from "../shared/msgpack.ts"
 
 /** `undefined` is written as `false`. */
 const writeOptional = (to: Writer, number: number | undefined): void =>

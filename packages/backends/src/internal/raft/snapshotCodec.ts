@@ -12,8 +12,8 @@ import type { SessionState } from "@weft/domain/core/machine/Outcomes"
 import { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { type PieceRestore, ProgramTooOld } from "@weft/raft"
-import { decodeBatch, LogWriter } from "../file/logCodec.ts"
-import { Reader, Writer } from "../msgpack.ts"
+import { decodeBatch, LogWriter } from "../shared/logCodec.ts"
+import { Reader, Writer } from "../shared/msgpack.ts"
 
 /** The options of a machine that decide its replies. They are the same on all nodes, because the log has them. */
 export interface Settings extends Pick<Options, "limits" | "recentBytes"> {

@@ -10,7 +10,7 @@ import { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import { type Wanted, WaitingStreams } from "@weft/domain/core/machine/WaitingStreams"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Connection, StreamEntry } from "./Connection.ts"
-import { Reader } from "../msgpack.ts"
+import { Reader } from "../shared/msgpack.ts"
 import { readCell } from "./ReadBatcher.ts"
 import type { Answer } from "./Server.ts"
 

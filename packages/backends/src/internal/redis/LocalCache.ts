@@ -20,7 +20,7 @@ import type { Key } from "@weft/domain/core/keys/Key"
 import { fromCounter, toCounter, Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { appendKey } from "@weft/domain/core/commits/Writes"
-import { CellCache } from "../file/CellCache.ts"
+import { CellCache } from "@weft/domain/core/machine/CellCache"
 import type { Answer, Server } from "./Server.ts"
 
 /** Memory for cells, in bytes. */

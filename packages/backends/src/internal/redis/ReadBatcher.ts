@@ -8,7 +8,7 @@ import { capEnd } from "./commitCodec.ts"
 import { scriptOf } from "./Connection.ts"
 import { readScriptText } from "./luaRead.ts"
 import type { LocalCache } from "./LocalCache.ts"
-import type { Reader, Writer } from "../msgpack.ts"
+import type { Reader, Writer } from "../shared/msgpack.ts"
 import type { Server } from "./Server.ts"
 
 /** Maximum number of calls at once. */

@@ -11,7 +11,7 @@ import { setTimeout as sleep } from "node:timers/promises"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Connection, Script } from "./Connection.ts"
-import { Reader, Writer } from "../msgpack.ts"
+import { Reader, Writer } from "../shared/msgpack.ts"
 import { toStoreError, failureOf, isFromReplica, isOffline, type Failure } from "./redisError.ts"
 
 export interface Options {

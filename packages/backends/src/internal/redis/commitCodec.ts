@@ -21,7 +21,7 @@ import { duplicateAppend } from "@weft/domain/core/commits/Plan"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as Writes from "@weft/domain/core/commits/Writes"
-import type { Reader, Writer } from "../msgpack.ts"
+import type { Reader, Writer } from "../shared/msgpack.ts"
 
 /**
  * Size of the end marker, in bytes. It is the last member of the sorted set of all keys, consists of 0xff bytes and is

@@ -9,7 +9,7 @@
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
-import * as Cells from "../../core/sessions/CoordinationCells.ts"
+import * as Cells from "../../core/locks/CoordinationCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"

@@ -2,10 +2,10 @@
  * Requests, grants and releases locks with custom modes in a store. Each function is synchronous and is one step of a
  * transaction.
  */
-import * as Cells from "../../core/sessions/CoordinationCells.ts"
+import * as Cells from "../../core/locks/CoordinationCells.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { stampOf } from "../../core/sessions/LockCells.ts"
+import { stampOf } from "../../core/locks/LockCells.ts"
 import { type Modes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
 import { type Remove, type Ticket, cleanupOf, cleanupValue } from "../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../sessions/Sessions.ts"

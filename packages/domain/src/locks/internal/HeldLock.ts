@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
-import * as Cells from "../../core/sessions/LockCells.ts"
+import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { NodeMode } from "../../core/locks/LockRules.ts"
 import type { Unlock } from "../../core/sessions/SessionCells.ts"

@@ -6,7 +6,7 @@
  * for which its holder is waiting. Those are among the records of the same session.
  */
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import * as Cells from "../../core/sessions/LockCells.ts"
+import * as Cells from "../../core/locks/LockCells.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import { type Unlock, cleanupOf } from "../../core/sessions/SessionCells.ts"

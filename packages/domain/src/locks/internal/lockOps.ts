@@ -8,7 +8,7 @@
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
-import * as Cells from "../../core/sessions/LockCells.ts"
+import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { Mode, NodeMode } from "../../core/locks/LockRules.ts"
 import { prefixes, sidOf, type Unlock, cleanupOf, cleanupValue } from "../../core/sessions/SessionCells.ts"

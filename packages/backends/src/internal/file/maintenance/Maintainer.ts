@@ -1,0 +1,79 @@
+/**
+ * Runs integrity checks, backups and restores of a file store in a worker thread, so that they do not block the event
+ * loop.
+ */
+import { Worker } from "node:worker_threads"
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as StoreError from "@weft/domain/StoreError"
+import { locate } from "../openFile.ts"
+import { type Integrity, removeDatabase } from "./maintenance.ts"
+import { type Journal, leaveThread } from "../Presence.ts"
+import { damagedEnd, newPartEnd } from "./unfinishedCopies.ts"
+
+export type Task =
+  | { readonly _tag: "integrity"; readonly path: string; readonly journal: Journal }
+  | {
+      readonly _tag: "backup"
+      readonly path: string
+      readonly journal: Journal
+      readonly to: string
+      readonly isDamaged: boolean
+    }
+  | { readonly _tag: "restore"; readonly path: string; readonly from: string }
+
+/** What the thread gets. */
+export interface Order {
+  readonly task: Task
+  /** End of the name of the unfinished copy (`unfinishedCopies.ts`). */
+  readonly partEnd: string
+}
+
+export type Outcome =
+  | { readonly _tag: "Done"; readonly integrity: Integrity }
+  | { readonly _tag: "Failed"; readonly reason: { readonly _tag: string; readonly message: string } }
+
+const workerUrl = new URL(
+  import.meta.url.endsWith(".ts") ? "./maintenanceWorker.ts" : "./maintenanceWorker.js",
+  import.meta.url
+)
+
+/**
+ * Runs a task in its own thread. Interruption ends the thread. Only if the process dies may an unfinished copy be left.
+ * The next backup or restore to the same file removes it.
+ */
+export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreError> =>
+  Effect.callback<Integrity, StoreError.StoreError>((resume) => {
+    const order: Order = { task, partEnd: newPartEnd() }
+    const worker = new Worker(workerUrl, { workerData: order, name: `weft-file-${task._tag}` })
+    const { threadId } = worker
+    worker.once("message", (outcome: Outcome) =>
+      resume(outcome._tag === "Done" ? Effect.succeed(outcome.integrity) : Effect.fail(rebuildError(outcome.reason)))
+    )
+    worker.once("error", (error) => resume(Effect.fail(rebuildError({ _tag: "Unavailable", message: error.message }))))
+    return Effect.promise(async () => {
+      await worker.terminate()
+      cleanUp(order, threadId)
+    })
+  })
+
+/** Does what a thread does at its end, after it was ended from outside. */
+const cleanUp = ({ partEnd, task }: Order, threadId: number): void => {
+  try {
+    leaveThread(locate(task.path), threadId)
+    if (task._tag === "integrity") return
+    const part = locate(task._tag === "backup" ? task.to : task.path) + partEnd
+    removeDatabase(part)
+    removeDatabase(part + damagedEnd)
+  } catch {
+    // The path is not that of a store, so the thread has opened nothing.
+  }
+}
+
+const decodeReason = Schema.decodeUnknownExit(StoreError.Reason)
+
+/** Messages between threads lose their classes, so the reason is built again. */
+const rebuildError = (reason: { readonly _tag: string; readonly message: string }): StoreError.StoreError => {
+  const exit = decodeReason(reason)
+  return StoreError.make(exit._tag === "Success" ? exit.value : new StoreError.Unavailable({ message: reason.message }))
+}

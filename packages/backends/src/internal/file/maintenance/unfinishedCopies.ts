@@ -1,0 +1,39 @@
+/**
+ * Names the unfinished copies of backups and restores, and removes those of processes that were killed. Each has a name
+ * of its own, `<target>.<process>-<number>.part`, because several processes may copy to the same file.
+ */
+import { randomInt } from "node:crypto"
+import * as fs from "node:fs"
+import * as path from "node:path"
+import { hasEnded, processName } from "../Presence.ts"
+
+/**
+ * A copy of a process of another container or machine counts as left behind if nothing was written to it for this long,
+ * in milliseconds.
+ */
+const abandonedAfterMillis = 24 * 60 * 60 * 1000
+
+/** The end of the name of a new copy. */
+export const newPartEnd = (): string => `.${processName}-${randomInt(2 ** 32)}.part`
+
+/** Follows that end in the name of a copy of a damaged store, from which another copy is made. */
+export const damagedEnd = "-damaged"
+
+/** Matches that end, and those of the files that SQLite and this package create beside a copy. */
+const partEnd = /^\.(\w+-\w+-\d+-\w+)-\d+\.part(-\w+)?$/
+
+/** Removes the copies to `file` that killed processes have left. */
+export const removeAbandoned = (file: string): void => {
+  const [directory, target] = [path.dirname(file), path.basename(file)]
+  try {
+    for (const name of fs.readdirSync(directory)) {
+      const owner = name.startsWith(target) ? partEnd.exec(name.slice(target.length))?.[1] : undefined
+      if (owner === undefined) continue
+      const copy = path.join(directory, name)
+      if (hasEnded(owner) ?? Date.now() - fs.statSync(copy).mtimeMs > abandonedAfterMillis)
+        fs.rmSync(copy, { recursive: true, force: true })
+    }
+  } catch {
+    // They only take space, so they are no reason to fail.
+  }
+}

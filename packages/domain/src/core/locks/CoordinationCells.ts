@@ -1,0 +1,74 @@
+/**
+ * Defines where a store keeps latches, barriers, elections and locks with custom modes: the keys and values of their
+ * cells. `sid` is the id of a session.
+ *
+ * | cell | key | value |
+ * |---|---|---|
+ * | request for a lock with modes | `(null, "modes", kind, name, stamp)` | session, mode, weight, granted, what the caller holds |
+ * | its cleanup | `(null, "session", null, sid, "modes", stamp)` | deletes the request |
+ * | count of a latch | `(null, "latch", name)` | counter |
+ * | arrival at a barrier | `(null, "barrier", name, 0, stamp)` | session, parties |
+ * | its cleanup | `(null, "session", null, sid, "barrier", stamp)` | deletes the arrival |
+ * | release of a party | `(null, "barrier", name, 1, stamp)` | generation and index, until the party has read them |
+ * | generation | `(null, "barrier", name, 2)` | counter |
+ * | term of an election | `(null, "election", name)` | number, leader, token, the record of the leader's lock |
+ */
+import type { Key } from "../keys/Key.ts"
+import { encode, encodePart } from "../keys/KeyCodec.ts"
+import { cleanupPrefix } from "../sessions/SessionCells.ts"
+import { Value } from "../values/Value.ts"
+import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
+
+/** What the keys of all requests for locks with modes begin with. */
+export const modesRoot: Key = encode([null, "modes"])
+
+/** Key of a request for a lock with modes, without its stamp. */
+export const modesPrefix = (kind: string, name: string): Key => encode([null, "modes", kind, name])
+export const modesRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("modes")
+
+export interface StoredModeRequest {
+  readonly sid: string
+  readonly mode: string
+  readonly weight: number
+  readonly granted: boolean
+  readonly owner: string
+  readonly holding: ReadonlyArray<Key>
+  /** Must be the same for all requests in the queue, except for a semaphore. */
+  readonly definition: string
+}
+
+export const latchKey = (name: string): Key => encode([null, "latch", name])
+
+export const barrierPrefix = (name: string): Key => encode([null, "barrier", name])
+export const arrivalPrefix = (barrier: Key): Key => barrier + encodePart(0)
+export const releasePrefix = (barrier: Key): Key => barrier + encodePart(1)
+export const generationKey = (barrier: Key): Key => barrier + encodePart(2)
+export const barrierRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("barrier")
+
+export interface ArrivalValue {
+  readonly sid: string
+  readonly parties: number
+  /** That of the cleanup action. Older programs don't write it. */
+  readonly nonce?: string | undefined
+}
+
+export interface ReleaseValue {
+  readonly generation: number
+  readonly index: number
+}
+
+export const termKey = (name: string): Key => encode([null, "election", name])
+
+export interface TermValue {
+  readonly number: number
+  readonly leader: string
+  readonly token: number
+  /** If this cell is gone, the term has ended. */
+  readonly record: Key
+}
+
+export const toValue = (value: StoredModeRequest | ArrivalValue | ReleaseValue | TermValue): Value =>
+  new Value(encodeString(JSON.stringify(value), 0, codecBytes.json))
+
+/** Decodes a value. Throws `SyntaxError` or `RangeError` for other bytes. The key determines the type. */
+export const fromValue = <A>(value: Value): A => JSON.parse(decodeString(value.bytes, codecBytes.json)) as A

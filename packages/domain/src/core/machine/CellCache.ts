@@ -1,0 +1,51 @@
+/**
+ * Caches cells (a key's value with its version) in a limited amount of memory, and also which keys have no cell.
+ *
+ * The cache has two generations. When the young one is full, it replaces the old one. So adding and evicting take
+ * constant time, and no frequently used key is deleted from a map, which V8 handles slowly.
+ */
+import type { Cell } from "../commits/Commit.ts"
+import type { Key } from "../keys/Key.ts"
+
+/** Estimated memory of an entry besides its key and value, in bytes. */
+const entryBytes = 200
+
+export class CellCache {
+  private young = new Map<Key, Cell | undefined>()
+  private old = new Map<Key, Cell | undefined>()
+  private youngBytes = 0
+  private readonly generationBytes: number
+
+  constructor(maxBytes: number) {
+    this.generationBytes = maxBytes / 2
+  }
+
+  has(key: Key): boolean {
+    return this.young.has(key) || this.old.has(key)
+  }
+
+  get(key: Key): Cell | undefined {
+    const young = this.young.get(key)
+    if (young !== undefined || this.young.has(key)) return young
+    if (!this.old.has(key)) return undefined
+    const cell = this.old.get(key)
+    this.set(key, cell)
+    return cell
+  }
+
+  set(key: Key, cell: Cell | undefined): void {
+    if (this.youngBytes > this.generationBytes) {
+      this.old = this.young
+      this.young = new Map()
+      this.youngBytes = 0
+    }
+    this.young.set(key, cell)
+    this.youngBytes += entryBytes + key.length + (cell === undefined ? 0 : cell.value.size)
+  }
+
+  clear(): void {
+    this.young = new Map()
+    this.old = new Map()
+    this.youngBytes = 0
+  }
+}

@@ -1,0 +1,65 @@
+/**
+ * The state machine that you write, which Raft replicates, and what came of applying one entry of the log to it.
+ */
+import type { Index, Term } from "../Entry.ts"
+
+/** The log position and code version with which a command is applied. */
+export interface ApplyContext {
+  readonly index: Index
+  readonly term: Term
+  /** Code version in force. */
+  readonly version: number
+}
+
+/**
+ * The replicated state machine: bytes in, bytes out, deterministic. If `apply` throws, it must leave the state
+ * unchanged. The caller then gets `Failed`, the same on every replica, and the log continues.
+ */
+export interface StateMachine {
+  apply(command: Uint8Array, context: ApplyContext): Uint8Array
+  /**
+   * Returns the whole state, at once or in pieces. Restoring it gives an equal state. Use pieces for states of more
+   * than some megabytes: each next one is taken when the disk has stored the last ones, and the node works on in
+   * between. A piece may have any length, best some 100 KB. The result must not change while later commands are
+   * applied, until the next call. If the snapshot is given up, `return` of the iterator is called.
+   */
+  snapshot(): Uint8Array | Iterable<Uint8Array>
+  /** Replaces the state. `bytes`: all pieces of a snapshot together. Copy what you keep. */
+  restore(bytes: Uint8Array): void
+  /** Begins to replace the state piece by piece. If present, used instead of `restore`. */
+  restorePieces?(): PieceRestore
+}
+
+/**
+ * Replaces a state piece by piece. If a method throws, the node stops. If the node ends early, nothing more is called.
+ */
+export interface PieceRestore {
+  /** Takes the next piece, as `snapshot` returned it. Copy what you keep. The node works on between the pieces. */
+  add(piece: Uint8Array): void
+  /** All pieces were added: replaces the state, in one short step. Until then, reads get the old state. */
+  finish(): void
+}
+
+/**
+ * The result of applying one entry.
+ * - `Result`: the state machine's answer. `repeated`: the answer was stored in the session, and the command was not
+ *   applied again.
+ * - `Failed`: the command threw in the state machine, which is unchanged.
+ * - `SessionOpened`, `SessionClosed`, `SessionsExpired`, `VersionSwitched`, `Done` (noop, configuration, part).
+ * - `SessionUnknown`: the session has ended or never existed. The command was not applied. An earlier copy of it may
+ *   have been.
+ * - `Forgotten`: the client has already confirmed this reply. The command was not applied again.
+ * - `TooManyOutstanding`: the session has more than `maxSessionResults` unconfirmed results. The command was not
+ *   applied.
+ */
+export type Applied =
+  | { readonly _tag: "Result"; readonly data: Uint8Array; readonly repeated: boolean }
+  | { readonly _tag: "Failed"; readonly message: string; readonly repeated: boolean }
+  | { readonly _tag: "SessionOpened"; readonly session: number }
+  | { readonly _tag: "SessionClosed" }
+  | { readonly _tag: "SessionsExpired"; readonly count: number }
+  | { readonly _tag: "VersionSwitched"; readonly version: number }
+  | { readonly _tag: "SessionUnknown"; readonly session: number }
+  | { readonly _tag: "Forgotten" }
+  | { readonly _tag: "TooManyOutstanding" }
+  | { readonly _tag: "Done" }

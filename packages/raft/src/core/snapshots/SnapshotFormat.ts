@@ -1,0 +1,171 @@
+/**
+ * Encodes and decodes a snapshot of a Raft node as a sequence of parts: a head, the client sessions, and the state of the
+ * user's state machine. Before each part stands its length (8 bytes). So a restore gets the same parts again, even if the
+ * disk or the network returns the bytes in chunks of other sizes.
+ */
+import { joinBytes, MalformedBytes, Reader, Writer } from "../encoding/Bytes.ts"
+import { decodeNumber, encodeNumber } from "../membership/Configurations.ts"
+import { ENTRY_OVERHEAD_BYTES, noData } from "../replication/Log.ts"
+import type { Index } from "../Types.ts"
+
+const FORMAT = 2
+const LENGTH_BYTES = 8
+/** Sessions are joined into parts of about this size. */
+const SESSION_PART_BYTES = 64 * 1024
+
+/** The stored result of a command: its answer, or the message of its error. */
+export interface StoredResult {
+  readonly failed: boolean
+  readonly data: Uint8Array
+  readonly message: string
+}
+
+export interface Session {
+  readonly id: number
+  /** Log index of its last command. */
+  lastUsed: Index
+  /** The client has the results of all commands with a lower number, so they are not stored any more. */
+  resolved: number
+  /** By the number of the command in the session. */
+  readonly results: Map<number, StoredResult>
+  /** Bytes of `results`. */
+  bytes: number
+}
+
+export interface SnapshotHead {
+  /** The code version by which all nodes apply commands now. A log entry can raise it. */
+  readonly codeVersion: number
+  /** Number of sessions. */
+  readonly sessions: number
+}
+
+/** Depends only on what a snapshot contains, so that all replicas count the same. */
+export const bytesOfResult = ({ data, message }: StoredResult): number =>
+  data.length + message.length + ENTRY_OVERHEAD_BYTES
+
+const encodeHead = ({ codeVersion, sessions }: SnapshotHead): Uint8Array => {
+  const writer = new Writer()
+  for (const value of [FORMAT, codeVersion, sessions]) writer.uint(value)
+  return writer.done()
+}
+
+export const decodeHead = (bytes: Uint8Array): SnapshotHead => {
+  const reader = new Reader(bytes)
+  if (reader.uint() !== FORMAT) throw new MalformedBytes("a snapshot of this format", 0)
+  const head = { codeVersion: reader.uint(), sessions: reader.uint() }
+  reader.end()
+  return head
+}
+
+const writeSession = (writer: Writer, { id, lastUsed, resolved, results }: Session): void => {
+  for (const value of [id, lastUsed, resolved, results.size]) writer.uint(value)
+  for (const [sequence, result] of results) {
+    writer.uint(sequence)
+    writer.bool(result.failed)
+    if (result.failed) writer.text(result.message)
+    else writer.blob(result.data)
+  }
+}
+
+const readSession = (reader: Reader): Session => {
+  const id = reader.uint()
+  const lastUsed = reader.uint()
+  const resolved = reader.uint()
+  const results = new Map<number, StoredResult>()
+  let bytes = 0
+  for (let count = reader.uint(); count > 0; count--) {
+    const sequence = reader.uint()
+    const failed = reader.bool()
+    const message = failed ? reader.text() : ""
+    // Copy, because the snapshot's buffer belongs to the caller.
+    const result = { failed, message, data: failed ? noData : reader.blob().slice() }
+    results.set(sequence, result)
+    bytes += bytesOfResult(result)
+  }
+  return { id, lastUsed, resolved, results, bytes }
+}
+
+/** Adds the sessions of one part to the table. */
+export const readSessions = (bytes: Uint8Array, table: Map<number, Session>): void => {
+  for (const reader = new Reader(bytes); !reader.atEnd;) {
+    const session = readSession(reader)
+    table.set(session.id, session)
+  }
+}
+
+function* encodeParts(
+  codeVersion: number,
+  sessions: ReadonlyArray<Session>,
+  state: Iterable<Uint8Array>
+): Generator<Uint8Array> {
+  yield encodeHead({ codeVersion, sessions: sessions.length })
+  let writer = new Writer()
+  for (const session of sessions) {
+    writeSession(writer, session)
+    if (writer.size < SESSION_PART_BYTES) continue
+    yield writer.done()
+    writer = new Writer()
+  }
+  if (writer.size > 0) yield writer.done()
+  yield* state
+}
+
+/** Encodes a snapshot. Reads `state` lazily, one part at a time. */
+export function* encodeSnapshot(
+  codeVersion: number,
+  sessions: ReadonlyArray<Session>,
+  state: Iterable<Uint8Array>
+): Generator<Uint8Array> {
+  for (const part of encodeParts(codeVersion, sessions, state)) {
+    yield encodeNumber(part.length)
+    yield part
+  }
+}
+
+/** Reads the parts of a snapshot from its bytes, which may come in chunks of any size. */
+export class PartReader {
+  private chunks: Array<Uint8Array> = []
+  private bufferedBytes = 0
+  /** Length of the next part, once it is known. */
+  private partBytes: number | undefined = undefined
+
+  /** Whether all bytes so far belonged to complete parts. */
+  get isEmpty(): boolean {
+    return this.bufferedBytes === 0 && this.partBytes === undefined
+  }
+
+  add(bytes: Uint8Array): void {
+    this.chunks.push(bytes)
+    this.bufferedBytes += bytes.length
+  }
+
+  /** Returns the next part, or `undefined` if more bytes are needed. */
+  next(): Uint8Array | undefined {
+    if (this.partBytes === undefined) {
+      if (this.bufferedBytes < LENGTH_BYTES) return undefined
+      this.partBytes = decodeNumber(this.take(LENGTH_BYTES))
+    }
+    if (this.bufferedBytes < this.partBytes) return undefined
+    const part = this.take(this.partBytes)
+    this.partBytes = undefined
+    return part
+  }
+
+  private take(size: number): Uint8Array {
+    const taken: Array<Uint8Array> = []
+    let missing = size
+    let used = 0
+    for (; missing > 0; used++) {
+      const chunk = this.chunks[used] as Uint8Array
+      taken.push(chunk.subarray(0, missing))
+      if (chunk.length > missing) {
+        this.chunks[used] = chunk.subarray(missing)
+        break
+      }
+      missing -= chunk.length
+    }
+    this.chunks.splice(0, used)
+    this.bufferedBytes -= size
+    return joinBytes(taken)
+  }
+}

@@ -1,0 +1,221 @@
+/**
+ * Tracks which indexes a Raft log contains, and checks which writes are allowed. All log storages share these rules.
+ *
+ * Invariants: `first <= last + 1`. `damaged` is sorted, disjoint, not adjacent, and within `[first, last]`. Once there
+ * is a snapshot, `snapshot <= last`, so the log never ends before it.
+ */
+import { maxNameChars } from "../core/membership/Configurations.ts"
+import type { DamagedRange, IndexRange, Index, Install, PersistWork, SnapshotMeta } from "../core/Types.ts"
+import type { Stage, StorageLimits } from "../LogStorage.ts"
+import type { FailureReason } from "./FailureReason.ts"
+
+/** Removes `[from, to]` from the ranges. Cost: O(ranges). */
+export const removeRange = (ranges: ReadonlyArray<IndexRange>, from: Index, to: Index): ReadonlyArray<IndexRange> => {
+  if (from > to || ranges.length === 0) return ranges
+  return ranges.flatMap((range) => {
+    if (range.to < from || range.from > to) return [range]
+    const left = range.from < from ? [{ from: range.from, to: from - 1 }] : []
+    const right = range.to > to ? [{ from: to + 1, to: range.to }] : []
+    return [...left, ...right]
+  })
+}
+
+/** Adds `[from, to]` to the ranges, and merges adjacent ones. Cost: O(ranges). */
+export const addRange = (ranges: ReadonlyArray<IndexRange>, from: Index, to: Index): ReadonlyArray<IndexRange> => {
+  if (from > to) return ranges
+  const separate = ranges.filter((range) => range.to < from - 1 || range.from > to + 1)
+  const touching = ranges.filter((range) => range.to >= from - 1 && range.from <= to + 1)
+  const merged = {
+    from: Math.min(from, ...touching.map((range) => range.from)),
+    to: Math.max(to, ...touching.map((range) => range.to))
+  }
+  return [...separate, merged].sort((a, b) => a.from - b.from)
+}
+
+export const contains = (ranges: ReadonlyArray<IndexRange>, index: Index): boolean =>
+  ranges.some(({ from, to }) => from <= index && index <= to)
+
+export interface ExtentFields {
+  readonly first: Index
+  readonly last: Index
+  readonly snapshot: Index
+  readonly damaged: ReadonlyArray<DamagedRange>
+}
+
+export const emptyExtent: ExtentFields = { first: 1, last: 0, snapshot: 0, damaged: [] }
+
+/** The indexes that a work affects. `runs`: the index ranges of its entries, both ends included, in order. */
+export interface AffectedIndexes {
+  readonly truncateFrom: Index
+  readonly compactTo: Index
+  readonly runs: ReadonlyArray<IndexRange>
+}
+
+/** Cost: O(entries). */
+export const affectedIndexes = ({ compactTo, entries, truncateFrom }: PersistWork): AffectedIndexes => {
+  const runs: Array<{ from: Index; to: Index }> = []
+  for (const { index } of entries) {
+    const run = runs.at(-1)
+    if (run !== undefined && run.to + 1 === index) run.to = index
+    else runs.push({ from: index, to: index })
+  }
+  return { truncateFrom, compactTo, runs }
+}
+
+/** Checks the rules that do not depend on the log's contents. Cost: O(entries). */
+export const workRefusal = (works: ReadonlyArray<PersistWork>, limits: StorageLimits): FailureReason | undefined => {
+  for (const { entries, hardState } of works) {
+    for (const { data, index, kind } of entries) {
+      if (kind === "damaged") return refuse("placeholders of damaged entries are not stored", `index ${index}`)
+      // The core limits a configuration by its members and the length of their names.
+      if (data.length > limits.maxEntryBytes && kind !== "configuration") {
+        return { _tag: "TooLarge", limit: "maxEntryBytes", bytes: data.length, maxBytes: limits.maxEntryBytes }
+      }
+    }
+    if ((hardState?.vote?.length ?? 0) > maxNameChars) {
+      return refuse(`the name of a node has at most ${maxNameChars} characters`, `${hardState!.vote!.length}`)
+    }
+  }
+  return undefined
+}
+
+const refuse = (rule: string, detail: string): FailureReason => ({ _tag: "Refused", rule, detail })
+
+export class LogExtent {
+  /** Lowest stored index, or `last + 1` if the log is empty. */
+  first: Index
+  last: Index
+  /** Index of the current snapshot, 0 for none. */
+  snapshot: Index
+  damaged: ReadonlyArray<DamagedRange>
+
+  constructor(fields: ExtentFields) {
+    this.first = fields.first
+    this.last = fields.last
+    this.snapshot = fields.snapshot
+    this.damaged = fields.damaged
+  }
+
+  /** Returns why `work` is not allowed, or `undefined`. Changes nothing. Cost: O(runs). */
+  refusal({ compactTo, runs, truncateFrom }: AffectedIndexes): FailureReason | undefined {
+    if (truncateFrom > 0 && truncateFrom < this.first) {
+      return refuse(
+        "a truncation stays above the dropped prefix",
+        `from ${truncateFrom}, the log begins at ${this.first}`
+      )
+    }
+    if (truncateFrom > 0 && truncateFrom <= this.snapshot) {
+      return refuse(
+        "a truncation stays above the snapshot",
+        `from ${truncateFrom}, the snapshot covers ${this.snapshot}`
+      )
+    }
+    if (compactTo > this.snapshot) {
+      return refuse(
+        "only entries that a snapshot covers are dropped",
+        `up to ${compactTo}, the snapshot covers ${this.snapshot}`
+      )
+    }
+    let last = truncateFrom > 0 ? Math.min(this.last, truncateFrom - 1) : this.last
+    for (const [at, { from, to }] of runs.entries()) {
+      if (at > 0 && from !== runs[at - 1]!.to + 1) {
+        return refuse("the indexes of a write are contiguous", `${from} follows ${runs[at - 1]!.to}`)
+      }
+      const known = Math.min(to, last)
+      if (from > last + 1 || (from <= last && !this.damaged.some((range) => range.from <= from && known <= range.to))) {
+        const note = from <= last ? " and an entry there is intact" : ""
+        return refuse(
+          "entries continue the log or replace damaged ones",
+          `indexes ${from} to ${to}, the log ends at ${last}${note}`
+        )
+      }
+      last = Math.max(last, to)
+    }
+    return undefined
+  }
+
+  /** Returns why the sequence of `works` is not allowed, or `undefined`. Changes nothing. */
+  refusalOfAll(works: ReadonlyArray<AffectedIndexes>): FailureReason | undefined {
+    if (works.length === 1) return this.refusal(works[0]!)
+    const copy = new LogExtent(this)
+    for (const work of works) {
+      const refusal = copy.refusal(work)
+      if (refusal !== undefined) return refusal
+      copy.persist(work)
+    }
+    return undefined
+  }
+
+  /** Updates the extent for a work that has passed `refusal`. */
+  persist({ compactTo, runs, truncateFrom }: AffectedIndexes): void {
+    if (truncateFrom > 0 && truncateFrom <= this.last) {
+      this.damaged = removeRange(this.damaged, truncateFrom, this.last)
+      this.last = truncateFrom - 1
+    }
+    for (const { from, to } of runs) {
+      this.damaged = removeRange(this.damaged, from, to)
+      this.last = Math.max(this.last, to)
+    }
+    if (compactTo >= this.first) this.dropTo(Math.min(compactTo, this.last))
+  }
+
+  install({ keepLog, meta }: Install): void {
+    if (keepLog && this.last >= meta.index) this.dropTo(meta.index)
+    else {
+      this.first = meta.index + 1
+      this.last = meta.index
+      this.damaged = []
+    }
+    this.snapshot = meta.index
+  }
+
+  adopt(meta: SnapshotMeta): void {
+    this.snapshot = meta.index
+  }
+
+  /** Returns why `meta` may not become the current snapshot, or `undefined`. Does not check its pieces. */
+  snapshotRefusal(meta: SnapshotMeta, stage: Stage): FailureReason | undefined {
+    if (meta.index < this.snapshot) {
+      return refuse("a snapshot is not older than the one before", `${meta.index} after ${this.snapshot}`)
+    }
+    return stage === "made" && meta.index > this.last
+      ? refuse("a snapshot made here ends within the log", `${meta.index}, the log ends at ${this.last}`)
+      : undefined
+  }
+
+  private dropTo(index: Index): void {
+    if (index < this.first) return
+    this.first = index + 1
+    this.damaged = removeRange(this.damaged, 0, index)
+  }
+}
+
+/** The pieces stored so far for a snapshot that is not complete yet. */
+export interface StagedSnapshot {
+  readonly meta: SnapshotMeta
+  /** Number of bytes stored so far, from 0 on without gaps. */
+  readonly length: number
+}
+
+/** Returns why a piece does not continue the stored ones, or `undefined`. */
+export const pieceRefusal = (
+  staged: StagedSnapshot | undefined,
+  piece: { readonly meta: SnapshotMeta; readonly offset: number; readonly data: Uint8Array }
+): FailureReason | undefined => {
+  const { data, meta, offset } = piece
+  const isSame = staged !== undefined && staged.meta.index === meta.index && staged.meta.term === meta.term
+  const length = offset === 0 ? 0 : isSame ? staged.length : 0
+  if (offset !== length) {
+    const detail = `offset ${offset} of snapshot ${meta.index}, stored ${length}`
+    return refuse("a piece begins where the one before ended", detail)
+  }
+  return offset + data.length > meta.bytes
+    ? refuse("pieces stay within the length of their snapshot", `${offset + data.length} of ${meta.bytes} bytes`)
+    : undefined
+}
+
+/** Returns an error if the piece exceeds `maxPieceBytes`. */
+export const pieceTooLarge = (data: Uint8Array, { maxPieceBytes }: StorageLimits): FailureReason | undefined =>
+  data.length > maxPieceBytes
+    ? { _tag: "TooLarge", limit: "maxPieceBytes", bytes: data.length, maxBytes: maxPieceBytes }
+    : undefined
