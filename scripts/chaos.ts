@@ -14,8 +14,8 @@ import * as os from "node:os"
 import * as path from "node:path"
 import { parseArgs } from "node:util"
 import { Effect } from "effect"
-import * as File from "../packages/backends/test/fileChaos/chaos.ts"
-import * as Locks from "../packages/backends/test/lockChaos/chaos.ts"
+import * as File from "../packages/backends/test/file/chaos/chaos.ts"
+import * as Locks from "../packages/backends/test/file/lockChaos/chaos.ts"
 import * as Tuples from "../test/tuples/chaos/chaos.ts"
 
 const { positionals, values } = parseArgs({

@@ -10,7 +10,7 @@
 import { parseArgs } from "node:util"
 import * as LockModels from "@weft/domain/testing/LockModels"
 import * as TupleModels from "@weft/tuplespace/testing/TupleModels"
-import { check, type Model, render } from "@weft/domain/testing/ModelChecker"
+import { check, type Model, render } from "@weft/domain/testing/internal/ModelChecker"
 
 interface Group {
   readonly name: string

@@ -6,7 +6,7 @@ import * as Backends from "@weft/backends/Backends"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { onCeph } from "../packages/backends/test/services/onCeph.ts"
-import { runWeft } from "../packages/server/test/runWeft.ts"
+import { runWeft } from "../packages/server/test/support/runWeft.ts"
 
 onCeph("weft member raise-epoch", ({ address }) =>
   it("tells programs that a pool was replaced by an older copy", async () => {

@@ -6,9 +6,9 @@ import * as Effect from "effect/Effect"
 import { Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
-import { provideStore } from "@weft/domain/testing/provideStore"
+import { provideStore } from "@weft/domain/testing/internal/provideStore"
 import { storeSuites } from "../packages/backends/test/services/storeSuites.ts"
-import { openRemote } from "../packages/server/test/connection.ts"
+import { openRemote } from "../packages/server/test/support/connection.ts"
 
 let stores = 0
 

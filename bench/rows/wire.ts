@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { createClient } from "redis"
-import { protocol } from "../../packages/server/test/connection.ts"
+import { protocol } from "../../packages/server/test/support/connection.ts"
 import type { Row, Subject, Workload } from "../lib.ts"
 import { FIBERS } from "./peers.ts"
 import { onServer as onRedis } from "./redis.ts"

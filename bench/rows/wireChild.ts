@@ -17,7 +17,7 @@ import { Store } from "@weft/domain/Store"
 import * as Collections from "@weft/server/Collections"
 import * as Tcp from "@weft/server/Tcp"
 import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
-import { listen } from "../../packages/server/test/connection.ts"
+import { listen } from "../../packages/server/test/support/connection.ts"
 
 export const KEYS = 64
 export const keyOf = (i: number): string => `user ${i % KEYS}`

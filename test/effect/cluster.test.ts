@@ -4,7 +4,7 @@ import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Fiber, Option, References } from "effect"
 import * as Tx from "@weft/domain/Tx"
-import { freePort } from "../../packages/server/test/freePort.ts"
+import { freePort } from "../../packages/server/test/support/freePort.ts"
 import { Account, active, balances, layer, runs, violations } from "./clusterWorker.ts"
 import { directory } from "./stores.ts"
 

@@ -5,7 +5,7 @@ import { Store } from "@weft/domain/Store"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { onRaft, type OnRaft } from "../../packages/backends/test/services/onRaft.ts"
-import { txSuite } from "../../packages/domain/test/engine/txSuite.ts"
+import { txSuite } from "../../packages/domain/test/transaction/txSuite.ts"
 
 const suite = (name: string, address: () => string, open: OnRaft["open"] = Backends.layer): void =>
   txSuite({ name, layer: () => Layer.fresh(Store.layer(open(address()))) })

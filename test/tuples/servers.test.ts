@@ -13,7 +13,7 @@ import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { onRaft, type OnRaft } from "../../packages/backends/test/services/onRaft.ts"
-import { openRemote } from "../../packages/server/test/connection.ts"
+import { openRemote } from "../../packages/server/test/support/connection.ts"
 import { StoreCalls } from "../../packages/backends/test/services/StoreCalls.ts"
 
 const worker = new URL("./suiteWorker.ts", import.meta.url)

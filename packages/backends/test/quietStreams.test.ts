@@ -7,7 +7,7 @@ import { maxSkippedCommits } from "@weft/domain/core/machine/WaitingStreams"
 import * as FileBackend from "../src/FileBackend.ts"
 import * as InprocBackend from "../src/InprocBackend.ts"
 import * as raft from "./raft/support.ts"
-import { client, directory, value } from "./support.ts"
+import { client, directory, value } from "./file/support.ts"
 
 const file = Layer.unwrap(Effect.map(directory, (dir) => FileBackend.layer({ path: path.join(dir, "desk.weft") })))
 const streams = 20

@@ -16,7 +16,7 @@ import { TestClock } from "effect/testing"
 import { describe, it } from "vitest"
 import { Backend } from "../src/backend/Backend.ts"
 import { Store } from "../src/transaction/Store.ts"
-import { subjects } from "./collections/subjects.ts"
+import { subjects } from "./collections/subjects/subjects.ts"
 import { archiveLaws } from "./collections/archiveLaws.ts"
 import { closingLaw } from "./collections/closingLaws.ts"
 import { concurrentLaws } from "./collections/concurrentLaws.ts"
@@ -25,11 +25,11 @@ import { branchLaws } from "./collections/branchLaws.ts"
 import { bulkLaws } from "./collections/bulkLaws.ts"
 import { copyLaws } from "./collections/copyLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
-import { docLaws } from "./collections/docSubject.ts"
+import { docLaws } from "./collections/subjects/docSubject.ts"
 import { jobLaws } from "./collections/jobLaws.ts"
 import { jobRunLaws } from "./collections/jobRunLaws.ts"
 import { timeLaws } from "./collections/timeLaws.ts"
-import { check, type Subject } from "./collections/Subject.ts"
+import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
 import { followLaws } from "./collections/followLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
@@ -46,8 +46,8 @@ export interface Options<E = unknown> {
   readonly timeoutMillis?: number | undefined
 }
 
-export { subjects } from "./collections/subjects.ts"
-export { check, type Subject } from "./collections/Subject.ts"
+export { subjects } from "./collections/subjects/subjects.ts"
+export { check, type Subject } from "./collections/subjects/Subject.ts"
 
 /** Hides the synchronous methods of a store. Transactions then use it as they use a store behind a network. */
 export const withoutSyncMethods = <E>(layer: Layer.Layer<Backend, E>): Layer.Layer<Backend, E> =>

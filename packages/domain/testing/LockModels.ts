@@ -4,7 +4,7 @@
  * clients at once, upgrades, downgrades and nested requests.
  */
 import type { Use } from "../src/core/locks/FenceRules.ts"
-import type { Model } from "./ModelChecker.ts"
+import type { Model } from "./internal/ModelChecker.ts"
 import { model } from "./lockModel/lockModel.ts"
 import { type Action, type Faults, type Request, describeRequest, type State } from "./lockModel/state.ts"
 

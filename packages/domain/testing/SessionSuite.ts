@@ -23,7 +23,7 @@ import * as sessionOps from "../src/sessions/sessionOps.ts"
 import type { TxView } from "../src/transaction/run/TxView.ts"
 import * as Sessions from "../src/sessions/Sessions.ts"
 import { Store } from "../src/transaction/Store.ts"
-import { atEveryMoment } from "./Interruptions.ts"
+import { atEveryMoment } from "./internal/Interruptions.ts"
 import { inSimulatedTime } from "./sessions/simulatedTime.ts"
 
 type Process = Context.Context<Store>

@@ -1,5 +1,5 @@
 /** Checks every state of small models of tuple spaces (`testing/TupleModels.ts`). `npm run model` has larger ones. */
-import { check, render } from "@weft/domain/testing/ModelChecker"
+import { check, render } from "@weft/domain/testing/internal/ModelChecker"
 import { assert, describe, it } from "vitest"
 import * as TupleModels from "../testing/TupleModels.ts"
 

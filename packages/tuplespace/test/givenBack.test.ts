@@ -6,7 +6,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Store } from "@weft/domain/Store"
 import { make as storeError, Unavailable } from "@weft/domain/StoreError"
 import * as FaultyBackend from "@weft/domain/testing/FaultyBackend"
-import { atEveryMoment } from "@weft/domain/testing/Interruptions"
+import { atEveryMoment } from "@weft/domain/testing/internal/Interruptions"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 

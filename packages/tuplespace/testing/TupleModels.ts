@@ -7,7 +7,7 @@
  * if one is there, and does not wait.
  */
 import * as Schema from "effect/Schema"
-import type { Model } from "@weft/domain/testing/ModelChecker"
+import type { Model } from "@weft/domain/testing/internal/ModelChecker"
 import { any, is } from "../src/core/Template.ts"
 import { model } from "./tupleModel/tupleModel.ts"
 import type { Action, Faults, State, Scenario } from "./tupleModel/state.ts"

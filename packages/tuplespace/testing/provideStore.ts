@@ -7,7 +7,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { Store } from "@weft/domain/Store"
-import { withUnboundMethods } from "@weft/domain/testing/withUnboundMethods"
+import { withUnboundMethods } from "@weft/domain/testing/internal/withUnboundMethods"
 import type { TupleSpace } from "../src/TupleSpace.ts"
 
 /** Returns the space with the store of `context`. Such spaces can be passed to `collect`. */

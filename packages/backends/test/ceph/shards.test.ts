@@ -13,7 +13,7 @@ import { encodeCell } from "../../src/internal/ceph/shardCodec.ts"
 import { LogWriter } from "../../src/internal/shared/logCodec.ts"
 import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
-import { client, textOf, value } from "../support.ts"
+import { client, textOf, value } from "../file/support.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const count = isFull ? 300_000 : 20_000

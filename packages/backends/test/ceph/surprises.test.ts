@@ -21,7 +21,7 @@ import { codes } from "../../src/internal/ceph/radosError.ts"
 import { Client, nextChange } from "../redis/support.ts"
 import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
-import { value } from "../support.ts"
+import { value } from "../file/support.ts"
 
 const open = (options: CephBackend.Options) => Effect.map(CephBackend.make(options), (store) => new Client(store))
 

@@ -8,7 +8,7 @@ import { keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
 import type { RedisServer } from "../services/redis.ts"
-import { value } from "../support.ts"
+import { value } from "../file/support.ts"
 import { ask, nextChange, open, serverOf } from "./support.ts"
 
 const rawClient = (url: string) =>

@@ -6,7 +6,7 @@ import { Effect, Fiber } from "effect"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
 import { type RedisCluster, type RedisServer, startCluster, withoutRedis } from "../services/redis.ts"
-import { value } from "../support.ts"
+import { value } from "../file/support.ts"
 import { losesNoTrust, nextChange, open } from "./support.ts"
 import { underTrouble, workers } from "./transfers.ts"
 

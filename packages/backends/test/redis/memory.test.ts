@@ -2,7 +2,7 @@
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { onRedis } from "../services/onRedis.ts"
-import { textOf } from "../support.ts"
+import { textOf } from "../file/support.ts"
 import { type Client, open } from "./support.ts"
 
 /** What the mirror tells of a key; `unknown` where it tells nothing. */

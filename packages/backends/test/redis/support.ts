@@ -9,7 +9,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { until } from "../services/kit.ts"
 import { type RedisServer, startRedis } from "../services/redis.ts"
-import { textOf, value } from "../support.ts"
+import { textOf, value } from "../file/support.ts"
 
 export type Store = Backend["Service"]
 

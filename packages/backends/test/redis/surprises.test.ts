@@ -10,7 +10,7 @@ import { cellHashes, keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
 import type { RedisServer } from "../services/redis.ts"
-import { textOf, value } from "../support.ts"
+import { textOf, value } from "../file/support.ts"
 import { addressOf, ask, Client, follow, losesNoTrust, nextChange, open, refusal, serverOf } from "./support.ts"
 
 const runId = (server: RedisServer) =>

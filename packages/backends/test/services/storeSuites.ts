@@ -12,7 +12,7 @@ import * as Tx from "@weft/domain/Tx"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import * as SessionSuite from "@weft/domain/testing/SessionSuite"
-import { provideCoordinationStore, provideStore } from "@weft/domain/testing/provideStore"
+import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as Backends from "../../src/Backends.ts"
 import { StoreCalls } from "./StoreCalls.ts"
 

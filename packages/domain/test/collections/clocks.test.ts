@@ -15,7 +15,7 @@ import * as DQueue from "../../src/collections/DQueue.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import { countWaits } from "../../src/transaction/engine/timers.ts"
 import { Store } from "../../src/transaction/Store.ts"
-import { waitTurns } from "../../testing/Interruptions.ts"
+import { waitTurns } from "../../testing/internal/Interruptions.ts"
 
 const queue = DQueue.make("queue", { value: Schema.String })
 

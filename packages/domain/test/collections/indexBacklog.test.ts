@@ -13,7 +13,7 @@ import * as Operation from "../../src/transaction/run/Operation.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
-import { withShortAnswers } from "../../testing/ShortAnswers.ts"
+import { withShortAnswers } from "../../testing/internal/ShortAnswers.ts"
 
 const options = { key: Schema.Int, value: Schema.Struct({ n: Schema.Int }) }
 const plain = DMap.make("numbers", options)

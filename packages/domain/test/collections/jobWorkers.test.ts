@@ -21,7 +21,7 @@ import * as DMap from "../../src/collections/DMap.ts"
 import * as DQueue from "../../src/collections/DQueue.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import { Store } from "../../src/transaction/Store.ts"
-import { waitTurns } from "../../testing/Interruptions.ts"
+import { waitTurns } from "../../testing/internal/Interruptions.ts"
 import { waitUntil } from "../../testing/collections/jobLaws.ts"
 
 const jobs = DJobs.make("busy", { value: Schema.Int })

@@ -16,7 +16,7 @@ import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { withShortAnswers } from "../../testing/ShortAnswers.ts"
+import { withShortAnswers } from "../../testing/internal/ShortAnswers.ts"
 
 /** Each call of `run` is a program of its own, which begins at the time 0. */
 const makeStore = (limits?: Partial<Limits>) => {

@@ -7,7 +7,7 @@ import * as Coordination from "../../src/coordination/Coordination.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as CoordinationSuite from "../../testing/CoordinationSuite.ts"
-import { provideCoordinationStore } from "../../testing/provideStore.ts"
+import { provideCoordinationStore } from "../../testing/internal/provideStore.ts"
 
 const asynchronous = () =>
   Layer.sync(Backend, () => {

@@ -1,7 +1,7 @@
 /** Checks every state of small models of tree locks (`testing/LockModels.ts`). `npm run model` has larger ones. */
 import { assert, describe, it } from "vitest"
 import * as LockModels from "../../testing/LockModels.ts"
-import * as ModelChecker from "../../testing/ModelChecker.ts"
+import * as ModelChecker from "../../testing/internal/ModelChecker.ts"
 
 describe("LockModels", () => {
   for (const { models, name } of LockModels.short()) {

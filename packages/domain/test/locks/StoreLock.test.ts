@@ -9,7 +9,7 @@ import * as StoreLock from "../../src/locks/StoreLock.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
 import * as LockSuite from "../../testing/LockSuite.ts"
-import { provideStore } from "../../testing/provideStore.ts"
+import { provideStore } from "../../testing/internal/provideStore.ts"
 
 let trees = 0
 const asynchronous = Layer.sync(Backend, () => {

@@ -12,7 +12,7 @@ import * as Coordination from "../../src/coordination/Coordination.ts"
 import * as Lock from "../../src/locks/Lock.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
-import { later } from "../engine/support.ts"
+import { later } from "../transaction/support.ts"
 
 const queue = DQueue.make("items", { value: Schema.Int })
 const semaphore = Coordination.semaphore("s", { permits: 1 })

@@ -18,7 +18,7 @@ import * as sessionOps from "../../src/sessions/sessionOps.ts"
 import type { TxView } from "../../src/transaction/run/TxView.ts"
 import * as Lock from "../../src/locks/Lock.ts"
 import { Store } from "../../src/transaction/Store.ts"
-import { markStale, applyRequest, ModelStore, type Pending, runOperation } from "../../testing/ModelStore.ts"
+import { markStale, applyRequest, ModelStore, type Pending, runOperation } from "../../testing/internal/ModelStore.ts"
 
 const tree = Cells.treePrefix("t")
 

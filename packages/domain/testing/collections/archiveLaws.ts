@@ -20,8 +20,8 @@ import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
-import { check } from "./Subject.ts"
-import { subjects } from "./subjects.ts"
+import { check } from "./subjects/Subject.ts"
+import { subjects } from "./subjects/subjects.ts"
 
 const isFullTest = process.env["WEFT_SCALE"] === "full"
 

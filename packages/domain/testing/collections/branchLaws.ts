@@ -17,7 +17,7 @@ import type { TxView } from "../../src/transaction/run/TxView.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import * as Cells from "../Cells.ts"
+import * as Cells from "../internal/Cells.ts"
 import { chooseSeed, Prng } from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
 

@@ -14,7 +14,7 @@ import * as DQueue from "../../src/collections/DQueue.ts"
 import * as DSet from "../../src/collections/DSet.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { atEveryMoment, waitTurns } from "../Interruptions.ts"
+import { atEveryMoment, waitTurns } from "../internal/Interruptions.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
 

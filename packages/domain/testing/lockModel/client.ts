@@ -15,7 +15,7 @@ import { cycleThrough } from "../../src/locks/internal/lockCycles.ts"
 import * as lockOps from "../../src/locks/internal/lockOps.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"
 import type { TxView } from "../../src/transaction/run/TxView.ts"
-import { type ModelStore, type Pending, runOperation } from "../ModelStore.ts"
+import { type ModelStore, type Pending, runOperation } from "../internal/ModelStore.ts"
 import {
   type Action,
   type Client,

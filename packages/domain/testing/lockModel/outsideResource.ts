@@ -6,8 +6,8 @@
  */
 import { admit, none, type Use } from "../../src/core/locks/FenceRules.ts"
 import * as lockOps from "../../src/locks/internal/lockOps.ts"
-import type { Step } from "../ModelChecker.ts"
-import { type ModelStore, runOperation } from "../ModelStore.ts"
+import type { Step } from "../internal/ModelChecker.ts"
+import { type ModelStore, runOperation } from "../internal/ModelStore.ts"
 import * as Clients from "./client.ts"
 import {
   areCompatible,

@@ -9,8 +9,8 @@ import * as Rules from "../../src/core/locks/LockRules.ts"
 import type { NodeMode } from "../../src/core/locks/LockRules.ts"
 import type { Version } from "../../src/core/commits/Version.ts"
 import * as Lock from "../../src/locks/LockTree.ts"
-import type { Janitor } from "../ModelSessions.ts"
-import type { ModelStore, Pending } from "../ModelStore.ts"
+import type { Janitor } from "../internal/ModelSessions.ts"
+import type { ModelStore, Pending } from "../internal/ModelStore.ts"
 
 /** Paths to read and paths to write. */
 export interface Request {

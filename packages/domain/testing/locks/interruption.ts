@@ -7,7 +7,7 @@ import { assert, describe } from "vitest"
 import type { Coordination } from "../../src/coordination/CoordinationTypes.ts"
 import type * as Lock from "../../src/locks/LockTree.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import { atEveryMoment, type ForkInterrupted } from "../Interruptions.ts"
+import { atEveryMoment, type ForkInterrupted } from "../internal/Interruptions.ts"
 import type { Helpers } from "./testHelpers.ts"
 
 /** A lock, and the number of requests for it. */

@@ -9,7 +9,7 @@ import type * as Scope from "effect/Scope"
 import { assert, it } from "vitest"
 import type * as Lock from "../../src/locks/LockTree.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
-import { MomentStep, waitTurns } from "../Interruptions.ts"
+import { MomentStep, waitTurns } from "../internal/Interruptions.ts"
 
 /** Options of the suite of tree locks. */
 export interface Options {

@@ -5,7 +5,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Cells from "../Cells.ts"
+import * as Cells from "../internal/Cells.ts"
 import type { Context, Workload } from "./harness.ts"
 import { maybeAbort, pause, statusOf, transact } from "./harness.ts"
 import { reportProblem } from "./recordedCells.ts"

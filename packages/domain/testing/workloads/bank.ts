@@ -3,7 +3,7 @@
  * see the same total each time, and no negative balance.
  */
 import * as Effect from "effect/Effect"
-import * as Cells from "../Cells.ts"
+import * as Cells from "../internal/Cells.ts"
 import type { Op } from "../History.ts"
 import type { Context, Workload } from "./harness.ts"
 import { maybeAbort, pause, transact } from "./harness.ts"

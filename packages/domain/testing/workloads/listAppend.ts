@@ -4,7 +4,7 @@
  * read.
  */
 import * as Effect from "effect/Effect"
-import * as Cells from "../Cells.ts"
+import * as Cells from "../internal/Cells.ts"
 import type { Op } from "../History.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"

@@ -6,7 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
-import * as Cells from "../Cells.ts"
+import * as Cells from "../internal/Cells.ts"
 import { formatOp, type Op } from "../History.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"

@@ -3,7 +3,7 @@
  * serializability. Each write gets a unique stamp, so the check knows which write a read has seen.
  */
 import * as Effect from "effect/Effect"
-import * as Cells from "../Cells.ts"
+import * as Cells from "../internal/Cells.ts"
 import type { Op } from "../History.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"

@@ -11,9 +11,10 @@ export interface Unreached {
   readonly reason: string
 }
 
-const damagedBytes = "refuses bytes that no node sends; test/paper/core.test.ts cuts and flips them"
+const damagedBytes = "refuses bytes that no node sends; test/core/paper/core.test.ts cuts and flips them"
 const brokenInvariant = "a broken promise of the core itself"
-const notSimulated = "for callers of their own (logs, transports), not used by the simulation; test/paper/core.test.ts"
+const notSimulated =
+  "for callers of their own (logs, transports), not used by the simulation; test/core/paper/core.test.ts"
 
 export const unreachedReasons: ReadonlyArray<Unreached> = [
   { file: "Bytes.ts", text: "", reason: damagedBytes },
@@ -29,12 +30,12 @@ export const unreachedReasons: ReadonlyArray<Unreached> = [
   {
     file: "Replica.ts",
     text: "cause instanceof",
-    reason: "state machines that throw other errors; driverRequests.test.ts"
+    reason: "state machines that throw other errors; requests.test.ts"
   },
   {
     file: "Replica.ts",
     text: "result instanceof",
-    reason: "a state machine that returns no bytes; driverRequests.test.ts"
+    reason: "a state machine that returns no bytes; requests.test.ts"
   },
   {
     file: "Replica.ts",
@@ -68,7 +69,8 @@ export const unreachedReasons: ReadonlyArray<Unreached> = [
   {
     file: "Repair.ts",
     text: "hole.lastMissing === bottom - 1",
-    reason: "an answer that would cross the end of an own hole whose entry is back in memory; test/paper/repair.test.ts"
+    reason:
+      "an answer that would cross the end of an own hole whose entry is back in memory; test/core/paper/repair.test.ts"
   },
   {
     file: "Replication.ts",

@@ -4,8 +4,14 @@
  */
 import type { KeyChange } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
-import { markStale, applyRequest, type ModelStore, type Pending, runOperation } from "@weft/domain/testing/ModelStore"
-import type { Step } from "@weft/domain/testing/ModelChecker"
+import {
+  markStale,
+  applyRequest,
+  type ModelStore,
+  type Pending,
+  runOperation
+} from "@weft/domain/testing/internal/ModelStore"
+import type { Step } from "@weft/domain/testing/internal/ModelChecker"
 import { isNewFor } from "../../src/core/matchTakers.ts"
 import { doesMatch } from "../../src/core/Template.ts"
 import * as matchInStore from "../../src/internal/matchInStore.ts"

@@ -2,10 +2,10 @@
  * Returns the possible next steps when a model checker explores a tuple space: a commit takes effect, a client or
  * process reads the store, or a fault happens.
  */
-import type { Step } from "@weft/domain/testing/ModelChecker"
-import * as Sessions from "@weft/domain/testing/ModelSessions"
-import type { Janitor } from "@weft/domain/testing/ModelSessions"
-import { applyRequest } from "@weft/domain/testing/ModelStore"
+import type { Step } from "@weft/domain/testing/internal/ModelChecker"
+import * as Sessions from "@weft/domain/testing/internal/ModelSessions"
+import type { Janitor } from "@weft/domain/testing/internal/ModelSessions"
+import { applyRequest } from "@weft/domain/testing/internal/ModelStore"
 import type { Taken } from "../../src/internal/SpaceTypes.ts"
 import { stampOf } from "../../src/internal/SpaceKeys.ts"
 import * as Clients from "./client.ts"

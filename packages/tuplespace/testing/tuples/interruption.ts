@@ -4,7 +4,7 @@
  */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Fiber, Option } from "effect"
-import { atEveryMoment, waitTurns, type ForkInterrupted } from "@weft/domain/testing/Interruptions"
+import { atEveryMoment, waitTurns, type ForkInterrupted } from "@weft/domain/testing/internal/Interruptions"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
 import { type Helpers, waitUntil } from "./testHelpers.ts"

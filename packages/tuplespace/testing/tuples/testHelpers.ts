@@ -2,7 +2,7 @@
 import { it } from "@effect/vitest"
 import { Clock, Effect } from "effect"
 import type { Fiber, Scope } from "effect"
-import { withUnboundMethods } from "@weft/domain/testing/withUnboundMethods"
+import { withUnboundMethods } from "@weft/domain/testing/internal/withUnboundMethods"
 import type { WorkerRuntime } from "../../src/Workers.ts"
 import { predicates, type SuiteSpace, tuple } from "./suiteSpace.ts"
 

@@ -1,6 +1,6 @@
 /**
  * Encodes tuples as keys whose byte order is the order of the tuples. The format never changes
- * (docs/internals/KEYS.md, `test/keys.vectors.json`).
+ * (docs/internals/KEYS.md, `test/core/keys.vectors.json`).
  *
  * Each part is a type byte and a body. Strings and bytes end with 00. Inside them, 00 is written as 01 01 and 01 as 01
  * 02. Nested tuples also end with 00. All other parts have a known length.

@@ -1,0 +1,32 @@
+/**
+ * The Ceph store against the contract, with small limits, so that it forgets. `WEFT_SCALE=full`: also with the usual
+ * limits.
+ */
+import { afterAll, beforeAll, describe } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { BackendSuite } from "@weft/domain/testing"
+import * as CephBackend from "../../src/CephBackend.ts"
+import { type CephCluster, startCeph, withoutCeph } from "../services/ceph.ts"
+
+const without = withoutCeph()
+const isFull = process.env["WEFT_SCALE"] === "full"
+
+describe.skipIf(without !== undefined)("on Ceph", () => {
+  let cluster: CephCluster
+  let names = 0
+  beforeAll(async () => void (cluster = await startCeph()))
+  afterAll(() => cluster?.remove())
+
+  const place = (limits?: CephBackend.Options["limits"]) => {
+    const options = { ...cluster.options(`suite ${++names}`), limits, flushRows: 5, shardCells: 8 }
+    const layer = () => Layer.fresh(CephBackend.layer(options))
+    return {
+      layer: layer(),
+      reopen: layer(),
+      newEpoch: Layer.unwrap(Effect.as(CephBackend.raiseEpoch(options), layer()))
+    }
+  }
+
+  BackendSuite.suite("ceph, small limits", { methods: ["effect"], layer: () => place(BackendSuite.smallLimits) })
+  if (isFull) BackendSuite.suite("ceph", { methods: ["effect"], layer: () => place() })
+})

@@ -1,0 +1,23 @@
+import * as path from "node:path"
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { Store } from "@weft/domain/Store"
+import * as ConcurrentTakers from "@weft/domain/testing/internal/ConcurrentTakers"
+import * as FileBackend from "../../src/FileBackend.ts"
+import { memoryDirectory } from "./support.ts"
+
+for (const fibers of [64, 1024]) {
+  it.live(`${fibers} takers on a file share commits, and almost none is retried`, () =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const file = path.join(yield* memoryDirectory, "crowd.weft")
+        const cost = yield* Effect.provide(
+          ConcurrentTakers.measureTakes(fibers, fibers === 64 ? 16 : 2),
+          Store.layer(FileBackend.layer({ path: file }))
+        )
+        assert.isAtMost(cost.attemptsPerItem, 1.05)
+        assert.isAtLeast(cost.transactionsPerCommit, fibers * 0.9)
+      })
+    )
+  )
+}

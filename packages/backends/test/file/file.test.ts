@@ -1,0 +1,357 @@
+/** The file store beyond the contract: invalid files, damage, and several handles on one file. */
+import { spawnSync } from "node:child_process"
+import * as fs from "node:fs"
+import * as path from "node:path"
+import { DatabaseSync } from "node:sqlite"
+import { assert, describe } from "@effect/vitest"
+import { Effect, Exit, Fiber, Stream } from "effect"
+import * as Version from "@weft/domain/core/commits/Version"
+import { Value } from "@weft/domain/core/values/Value"
+import { StoreError } from "@weft/domain/StoreError"
+import { Prng } from "@weft/domain/testing/Prng"
+import * as FileBackend from "../../src/FileBackend.ts"
+import { rowSum } from "../../src/internal/file/rowChecksums.ts"
+import * as SyncFailure from "../../src/internal/file/syncFailure.ts"
+import { fill, inDirectory, using } from "./inDirectory.ts"
+import { client, contents } from "./support.ts"
+
+const refusal = (file: string) =>
+  Effect.map(Effect.flip(using(file, contents)), (error) => {
+    assert.instanceOf(error, StoreError)
+    return `${error.reason._tag}: ${error.message}`
+  })
+
+describe("opening", () => {
+  inDirectory("acknowledged commits are there when the file is opened again", (file) =>
+    Effect.gen(function* () {
+      yield* fill(file, 3)
+      assert.deepStrictEqual(Object.keys(yield* using(file, contents)), ["k0", "k1", "k2"])
+    })
+  )
+
+  inDirectory(
+    "rejects a directory, a missing directory, a text, a foreign database and a newer format, and changes nothing",
+    (file) =>
+      Effect.gen(function* () {
+        assert.match(yield* refusal(path.dirname(file)), /^InvalidInput.*directory/)
+        assert.match(yield* refusal(path.join(file, "no", "desk.weft")), /^InvalidInput.*does not exist/)
+        fs.writeFileSync(file, "dear diary, this is no database at all")
+        assert.match(yield* refusal(file), /^Corrupt.*not a Weft store/)
+        assert.strictEqual(fs.readFileSync(file, "latin1"), "dear diary, this is no database at all")
+        fs.rmSync(file)
+        const other = new DatabaseSync(file)
+        other.exec("CREATE TABLE t (a); PRAGMA application_id = 17")
+        other.close()
+        const before = fs.readFileSync(file)
+        assert.match(yield* refusal(file), /^InvalidInput.*another program/)
+        assert.isTrue(before.equals(fs.readFileSync(file)))
+        fs.rmSync(file)
+        yield* fill(file, 1)
+        const newer = new DatabaseSync(file)
+        newer.exec("PRAGMA user_version = 99")
+        newer.close()
+        assert.match(yield* refusal(file), /^InvalidInput.*format 99/)
+      })
+  )
+
+  inDirectory("rejects a path that names no file, says what to do, and creates nothing", (file) =>
+    Effect.gen(function* () {
+      for (const memory of ["", ":memory:", "file::memory:", "file:x?mode=memory&cache=shared"]) {
+        assert.match(yield* refusal(memory), /^InvalidInput.*Store\.layerMemory/)
+      }
+      assert.match(yield* refusal(`file://${file}`), /^InvalidInput.*fileURLToPath/)
+      assert.match(yield* refusal(`${file}\0.weft`), /^InvalidInput.*NUL/)
+      const tasks = [FileBackend.integrity({ path: file }), FileBackend.compact({ path: file })]
+      tasks.push(
+        FileBackend.backup({ path: file, to: `${file}.copy` }),
+        FileBackend.restore({ path: file, from: file })
+      )
+      for (const task of tasks) assert.match(String(yield* Effect.flip(task)), /InvalidInput.*no such file/)
+      assert.deepStrictEqual(fs.readdirSync(path.dirname(file)), [])
+    })
+  )
+
+  inDirectory("rejects a file with two names, because each name would have a log of its own", (file) =>
+    Effect.gen(function* () {
+      yield* fill(file, 3)
+      fs.linkSync(file, `${file}.snapshot`)
+      for (const name of [file, `${file}.snapshot`]) assert.match(yield* refusal(name), /^InvalidInput.*hard links/)
+      fs.rmSync(`${file}.snapshot`)
+      // Only the name differs, so this is safe.
+      fs.symlinkSync(file, `${file}.link`)
+      yield* using(file, () =>
+        Effect.map(using(`${file}.link`, contents), (all) =>
+          assert.deepStrictEqual(Object.keys(all), ["k0", "k1", "k2"])
+        )
+      )
+    })
+  )
+
+  inDirectory("creates a store in an empty file, and rejects a truncated one", (file) =>
+    Effect.gen(function* () {
+      fs.writeFileSync(file, "")
+      yield* fill(file, 100)
+      fs.truncateSync(file, 5000)
+      assert.match(yield* refusal(file), /^Corrupt/)
+    })
+  )
+
+  inDirectory("closes the file again if a file beside it cannot be opened, and says which", (file) =>
+    Effect.gen(function* () {
+      fs.mkdirSync(`${file}-wake`)
+      assert.match(yield* refusal(file), /could not be opened.*desk\.weft-wake/)
+      assert.isFalse(fs.existsSync(`${file}-open`), "no process has it open")
+    })
+  )
+
+  inDirectory("after its file was deleted, a store begins anew, whatever the files beside it say", (file) =>
+    Effect.gen(function* () {
+      yield* fill(file, 3)
+      fs.rmSync(file)
+      yield* fill(file, 2)
+      assert.deepStrictEqual(Object.keys(yield* using(file, contents)), ["k0", "k1"])
+      SyncFailure.report(file)
+      fs.rmSync(file)
+      yield* fill(file, 1)
+      assert.deepStrictEqual(Object.keys(yield* using(file, contents)), ["k0"])
+    })
+  )
+
+  inDirectory("rejects another journal than that of the processes that have the file open", (file) =>
+    Effect.gen(function* () {
+      for (const journal of ["wal", "rollback"] as const) {
+        const open = (its: typeof journal) => FileBackend.make({ path: file, journal: its })
+        const other = Effect.flip(Effect.scoped(open(journal === "wal" ? "rollback" : "wal")))
+        const error = yield* Effect.scoped(Effect.andThen(open(journal), other))
+        assert.match(String(error), new RegExp(`InvalidInput.*open with the journal "${journal}"`))
+      }
+    })
+  )
+
+  inDirectory("waits while another program locks the file", (file) =>
+    Effect.gen(function* () {
+      yield* fill(file, 1)
+      const other = new DatabaseSync(file)
+      other.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE")
+      const waiting = yield* Effect.forkChild(Effect.exit(using(file, contents)))
+      yield* Effect.sleep("100 millis")
+      other.exec("COMMIT")
+      other.close()
+      assert.isTrue(Exit.isSuccess(yield* Fiber.join(waiting)))
+    })
+  )
+})
+
+describe("two handles on one file", () => {
+  inDirectory("see each other's commits at once: in reads, commits and change streams", (file) =>
+    using(file, (a) =>
+      using(file, (b) =>
+        Effect.gen(function* () {
+          const seen = yield* Effect.forkChild(
+            b.changes({ from: Version.none, values: true }).pipe(Stream.take(2), Stream.runCollect)
+          )
+          yield* client(a).set("x", "1")
+          assert.deepStrictEqual(yield* contents(b), { x: "1" })
+          yield* client(b).set("x", "2")
+          assert.deepStrictEqual(yield* contents(a), { x: "2" })
+          const versions = (yield* Fiber.join(seen)).map((change) => change._tag === "Commit" && change.version)
+          assert.deepStrictEqual(versions, [1, 2])
+        })
+      )
+    )
+  )
+
+  inDirectory("an idle change stream is woken by the other's commit", (file) =>
+    using(file, (a) =>
+      using(file, (b) =>
+        Effect.gen(function* () {
+          const seen = yield* Effect.forkChild(
+            b.changes({ from: Version.none, values: true }).pipe(Stream.take(1), Stream.runCollect)
+          )
+          yield* Effect.sleep(50)
+          yield* client(a).set("x", "1")
+          assert.strictEqual((yield* Fiber.join(seen))[0]!._tag, "Commit")
+        })
+      )
+    )
+  )
+
+  inDirectory(
+    "an idle change stream is woken by the other's commit even if a read here sees that commit first",
+    (file) =>
+      using(file, (a) =>
+        using(file, (b) =>
+          Effect.gen(function* () {
+            const seen = yield* Effect.forkChild(
+              b.changes({ from: Version.none, values: true }).pipe(Stream.take(1), Stream.runCollect)
+            )
+            yield* Effect.sleep(50)
+            yield* client(a).set("x", "1")
+            assert.deepStrictEqual(yield* contents(b), { x: "1" })
+            assert.strictEqual((yield* Effect.timeout(Fiber.join(seen), "1 minute"))[0]!._tag, "Commit")
+          })
+        )
+      )
+  )
+
+  inDirectory("a store never passes over a commit of a later version of Weft that it cannot read", (file) =>
+    using(file, (backend) =>
+      Effect.gen(function* () {
+        yield* client(backend).set("x", "1")
+        const later = new DatabaseSync(file)
+        const body = Uint8Array.of(2, 0)
+        later
+          .prepare("INSERT INTO batches (seq, version, folded, body, sum) VALUES (3, 2, 1, ?, ?)")
+          .run(body, rowSum(3, 2, 1, body))
+        later.close()
+        for (let i = 0; i < 2; i++) assert.match(String(yield* Effect.flip(contents(backend))), /Use a newer Weft/)
+      })
+    )
+  )
+
+  inDirectory("a change stream returns few commits at a time if they are large", (file) =>
+    using(file, (backend) =>
+      Effect.gen(function* () {
+        const { commit } = client(backend)
+        const large = new Value(new Uint8Array(5 * 1024 * 1024))
+        // All are in one transaction.
+        const commits = Array.from({ length: 5 }, (_, i) => commit([{ _tag: "Set", key: `k${i}`, value: large }]))
+        yield* Effect.all(commits, { concurrency: "unbounded" })
+        const steps = backend.changes({ from: 0, values: true }).pipe(Stream.take(5), Stream.chunks)
+        assert.deepStrictEqual(
+          (yield* Stream.runCollect(steps)).map(({ length }) => length),
+          [2, 2, 1]
+        )
+      })
+    )
+  )
+
+  inDirectory("a change stream has a gap if the other has shortened the log", (file) =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const limits = { recentCommits: 10 }
+        const a = yield* FileBackend.make({ path: file, limits })
+        const { set } = client(yield* FileBackend.make({ path: file, limits }))
+        for (let i = 0; i < 300; i++) {
+          yield* set("x", `${i}`)
+          // So that it knows each row of the log from before it was deleted.
+          if (i % 10 === 0) yield* a.read({ keys: [], ranges: [] })
+        }
+        const [first] = yield* a.changes({ from: 1, values: true }).pipe(Stream.take(1), Stream.runCollect)
+        assert.strictEqual(first!._tag, "Gap")
+      })
+    )
+  )
+
+  inDirectory("a symbolic link to the file opens the same store", (file) =>
+    Effect.gen(function* () {
+      const link = path.join(path.dirname(file), "link.weft")
+      fs.symlinkSync("desk.weft", link)
+      // The first program to use the link creates the file.
+      yield* using(link, (backend) => client(backend).set("first", "1"))
+      yield* using(file, (a) =>
+        using(link, (b) =>
+          Effect.gen(function* () {
+            yield* client(b).set("x", "1")
+            assert.property(yield* contents(a), "x")
+          })
+        )
+      )
+      assert.notInclude(fs.readdirSync(path.dirname(file)).join(), "link.weft-")
+    })
+  )
+})
+
+/** Size of SQLite's file header, in bytes. */
+const headBytes = 100
+
+describe("damage", () => {
+  const flips = process.env["WEFT_SCALE"] === "full" ? 1000 : 60
+
+  inDirectory(`a flipped bit in a closed store is reported or harmless, at ${flips} positions`, (file) =>
+    Effect.gen(function* () {
+      yield* fill(file, 400)
+      const sound = yield* using(file, contents)
+      const bytes = fs.readFileSync(file)
+      const sums = fs.readFileSync(`${file}-sums`)
+      let named = 0
+      let harmless = 0
+      const prng = new Prng(Number(process.env["WEFT_SEED"] ?? 12345))
+      for (let i = 0; i < flips; i++) {
+        const place = prng.below(bytes.length * 8)
+        const flipped = Buffer.from(bytes)
+        flipped[place >> 3]! ^= 1 << (place & 7)
+        fs.writeFileSync(file, flipped)
+        fs.writeFileSync(`${file}-sums`, sums)
+        for (const side of ["-wal", "-shm"]) fs.rmSync(file + side, { force: true })
+        const exit = yield* Effect.exit(using(file, contents))
+        if (Exit.isSuccess(exit)) {
+          assert.deepStrictEqual(exit.value, sound, `wrong data after a flip of bit ${place} (WEFT_SEED=${prng.seed})`)
+          // A flip in SQLite's header may change the change counter. The checksums are then ignored as outdated.
+          assert.isBelow(place >> 3, headBytes, `bit ${place} was flipped and not noticed`)
+          harmless++
+        } else {
+          const error = exit.cause.reasons[0]
+          assert.isTrue(
+            error?._tag === "Fail" && error.error instanceof StoreError,
+            `untyped after bit ${place}: ${exit.cause}`
+          )
+          named++
+        }
+      }
+      console.log(`${flips} flips: ${named} named, ${harmless} harmless`)
+      assert.strictEqual(named + harmless, flips)
+    })
+  )
+
+  inDirectory("a damaged cell is reported and not returned, and does not stop the store", (file) =>
+    Effect.gen(function* () {
+      yield* fill(file, 10)
+      fs.rmSync(`${file}-sums`)
+      const db = new DatabaseSync(file)
+      db.exec("UPDATE cells SET value = x'00000041' WHERE key = CAST('k3' AS BLOB)")
+      db.close()
+      assert.match(yield* refusal(file), /^Corrupt.*0x6b33/)
+      yield* using(file, (backend) =>
+        Effect.gen(function* () {
+          const { set } = client(backend)
+          // Both are in one transaction at first.
+          const both = [Effect.flip(set("k3", "new")), set("k4", "new")] as const
+          const [error, other] = yield* Effect.all(both, { concurrency: 2 })
+          assert.match(String(error), /Corrupt.*0x6b33/)
+          assert.strictEqual(other._tag, "Committed", "other keys can still be written")
+        })
+      )
+      const found = yield* FileBackend.integrity({ path: file })
+      assert.deepStrictEqual([found.cells, found.damages.length], [10, 1])
+    })
+  )
+})
+
+/** Another process tries to lock the file exclusively, as it does to recover a leftover write-ahead log. */
+const tryAlone = (file: string) =>
+  Effect.sync(() => {
+    const script = `
+      const { DatabaseSync } = require("node:sqlite")
+      const db = new DatabaseSync(process.argv[1], { timeout: 0 })
+      try {
+        db.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN IMMEDIATE")
+        console.log("alone")
+      } catch (error) {
+        console.log(error.message)
+      }`
+    return spawnSync(process.execPath, ["--no-warnings", "-e", script, file], { encoding: "utf8" }).stdout
+  })
+
+describe("locks of one process", () => {
+  inDirectory("opening and closing the store a second time keeps the locks of the first handle", (file) =>
+    using(file, (backend) =>
+      Effect.gen(function* () {
+        yield* client(backend).set("a", "1")
+        const second = yield* Effect.scoped(Effect.flatMap(FileBackend.make({ path: file }), () => tryAlone(file)))
+        assert.match(second, /locked/)
+        assert.match(yield* tryAlone(file), /locked/)
+      })
+    )
+  )
+})

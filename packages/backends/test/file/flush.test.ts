@@ -1,0 +1,230 @@
+/** Cells that are in the log but not yet in their table, and the migration of format 1. */
+import * as fs from "node:fs"
+import * as path from "node:path"
+import { DatabaseSync } from "node:sqlite"
+import { gunzipSync } from "node:zlib"
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
+import { StoreError } from "@weft/domain/StoreError"
+import { Prng } from "@weft/domain/testing/Prng"
+import * as FileBackend from "../../src/FileBackend.ts"
+import { Database } from "../../src/internal/file/Database.ts"
+import { maxRowBytes, severityOf } from "../../src/internal/file/sqliteError.ts"
+import { UnflushedCells } from "../../src/internal/file/UnflushedCells.ts"
+import { client, contents, directory, value } from "./support.ts"
+
+const inOrder = (cells: ReadonlyMap<string, Cell>, { end, limit, reverse, start }: Range): ReadonlyArray<Entry> => {
+  const found = [...cells].filter(([key]) => key >= start && key < end).sort(([a], [b]) => (a < b ? -1 : 1))
+  if (reverse === true) found.reverse()
+  return found.slice(0, limit).map(([key, cell]) => ({ key, cell }))
+}
+
+describe("unflushed cells", () => {
+  it("give the store together with the table, through random writes, deletions and flushes", () => {
+    const prng = new Prng(Number(process.env["WEFT_SEED"] ?? 4711))
+    const store = new Map<string, Cell>()
+    const table = new Map<string, Cell>()
+    const unflushed = new UnflushedCells(12)
+    let flushes = 0
+    const key = () => `k${String(prng.below(20)).padStart(2, "0")}`
+    for (let version = 1; version <= 20_000; version++) {
+      const changed = key()
+      const before = store.get(changed)
+      const after = prng.below(3) === 0 ? undefined : { value: value(`${version}`), version }
+      if (before === undefined && after === undefined) continue
+      if (after === undefined) store.delete(changed)
+      else store.set(changed, after)
+      if (unflushed.apply({ key: changed, before, after })) {
+        assert.isTrue(table.delete(changed), "a missing row was to be deleted")
+      }
+      if (unflushed.isFullWith(0)) {
+        flushes++
+        for (const { cell, key } of unflushed.entries()) table.set(key, cell)
+        unflushed.clear()
+      }
+      const [a, b] = [key(), key()].sort() as [string, string]
+      const range = { start: a, end: `${b}~`, limit: prng.pick([undefined, 0, 1, 2, 5]), reverse: prng.below(2) === 0 }
+      const where = `version ${version} (WEFT_SEED=${prng.seed})`
+      assert.deepStrictEqual(
+        unflushed.range(range, (rows) => inOrder(table, rows)),
+        inOrder(store, range),
+        where
+      )
+      const whole = { start: "", end: "~" }
+      assert.strictEqual(unflushed.notInTable + table.size, inOrder(store, whole).length, where)
+    }
+    assert.isAbove(flushes, 100)
+  })
+
+  const inDirectory = (name: string, body: (file: string) => Effect.Effect<void, unknown>) =>
+    it.live(name, () => Effect.scoped(Effect.flatMap(directory, (dir) => body(path.join(dir, "desk.weft")))))
+
+  const rows = (file: string, sql: string): ReadonlyArray<unknown> => {
+    const db = new DatabaseSync(file, { readOnly: true })
+    try {
+      return db
+        .prepare(sql)
+        .all()
+        .map((row) => Object.values(row)[0])
+    } finally {
+      db.close()
+    }
+  }
+
+  inDirectory("a set stays in the log until the flush, a deletion deletes its row at once", (file) =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const { commit, set } = client(yield* FileBackend.make({ path: file, flushCells: 3 }))
+        const table = () => rows(file, "SELECT CAST(key AS TEXT) FROM cells ORDER BY key")
+        for (const key of ["a", "b", "c"]) yield* set(key, "1")
+        assert.deepStrictEqual(table(), [])
+        yield* set("d", "1")
+        assert.deepStrictEqual(table(), ["a", "b", "c", "d"])
+        yield* set("a", "2")
+        yield* commit([{ _tag: "Delete", key: "a" }])
+        yield* commit([{ _tag: "Delete", key: "b" }])
+        assert.deepStrictEqual(table(), ["c", "d"])
+      })
+    )
+  )
+
+  inDirectory("a deletion deletes the row that another process has flushed", (file) =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const here = client(yield* FileBackend.make({ path: file, flushCells: 3 }))
+        const there = client(yield* FileBackend.make({ path: file, flushCells: 3 }))
+        yield* here.set("a", "1")
+        // The fourth cell makes the other process flush.
+        for (const key of ["b", "c", "d"]) yield* there.set(key, "1")
+        yield* here.commit([{ _tag: "Delete", key: "a" }])
+        assert.deepStrictEqual(rows(file, "SELECT CAST(key AS TEXT) FROM cells ORDER BY key"), ["b", "c", "d"])
+      })
+    )
+  )
+
+  inDirectory("closing the store flushes all cells", (file) =>
+    Effect.gen(function* () {
+      yield* Effect.scoped(Effect.flatMap(FileBackend.make({ path: file }), (backend) => client(backend).set("a", "1")))
+      assert.deepStrictEqual(rows(file, "SELECT CAST(key AS TEXT) FROM cells"), ["a"])
+    })
+  )
+
+  inDirectory("the log stays short even if each process commits only once", (file) =>
+    Effect.gen(function* () {
+      for (let i = 0; i < 20; i++)
+        yield* Effect.scoped(
+          Effect.flatMap(FileBackend.make({ path: file, limits: { recentCommits: 5 } }), (backend) =>
+            client(backend).set("a", `${i}`)
+          )
+        )
+      assert.isBelow(rows(file, "SELECT count(*) FROM batches")[0] as number, 20)
+    })
+  )
+
+  inDirectory("the log does not exceed maxLogBytes by more than one commit, however large the commits are", (file) =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const { set } = client(yield* FileBackend.make({ path: file, maxLogBytes: 100_000 }))
+        for (let i = 0; i < 40; i++) yield* set("a", "x".repeat(5000))
+        assert.isBelow(rows(file, "SELECT sum(length(body)) FROM batches")[0] as number, 111_000)
+      })
+    )
+  )
+
+  inDirectory("a log row that SQLite would not take is refused, and the store goes on", (file) =>
+    Effect.sync(() => {
+      const database = new Database({ path: file, journal: "wal", pageBytes: 4096, version: 0 })
+      try {
+        // The memory of this array is never touched, so it costs nothing.
+        database.appendLog({ seq: 2, version: 1, flushedTo: 1, body: new Uint8Array(maxRowBytes + 1) })
+        assert.fail("it was taken")
+      } catch (error) {
+        assert.match(String(error), /LimitExceeded.*maxRowBytes/)
+        assert.strictEqual(severityOf(error), "refused")
+      } finally {
+        database.close()
+      }
+    })
+  )
+
+  inDirectory("unflushed rows stay in the log, even beyond its limits", (file) =>
+    Effect.gen(function* () {
+      const limits = { recentCommits: 10 }
+      const first = FileBackend.make({ path: file, limits })
+      yield* Effect.scoped(
+        Effect.gen(function* () {
+          const backend = yield* first
+          yield* client(backend).set("early", "1")
+          const { set } = client(backend)
+          yield* Effect.forEach(
+            Array.from({ length: 600 }, (_, n) => n),
+            (n) => set("late", String(n))
+          )
+          // Another process reads the log of the first one, of which some rows are deleted by now.
+          assert.isBelow(rows(file, "SELECT count(*) FROM batches")[0] as number, 600)
+          const found = yield* Effect.scoped(Effect.flatMap(FileBackend.make({ path: file, limits }), contents))
+          assert.deepStrictEqual(found, { early: "1", late: "599" })
+        })
+      )
+    })
+  )
+})
+
+/** A compressed file of format 1 with pages of 1 kB: k1 (set twice), k3, k4 and k6. k2 was deleted. */
+const format1 = [
+  "H4sIAAAAAAACAwsO9MksSVVIyy/KTSxRMGZgYWBkZHBQUGBgADIhGAaYkPggmhGGw1PTShiwAxYGvalneEGamZ4xMGcBiVEwCugOGhmZ2MWFhR",
+  "kbM0sSk3JSc/LTgYjFOcjVMcRVIcTRycdVASigoFGcWqjg6Rfi6u4apBAQ5OnrGBSp4O0aqaNQllpUnJmfB5f08w9R8Av18dFRSMpPqVRw8vF3",
+  "QhIrLs3FUKnZKMzILi4uztjECnZDcmpOTjGYYEZxB1hIQSM7FWoqkc4oS8wpTSXKHQrhniEe/qEhCkH+4Z4uoAwMzsWjYBSMghEHuJjvMrAwL2",
+  "JgXsR8knk787vREBkFo2AwARFWAUYZlmxDViA7MT0xM69sw5YGQaCgGEu2CagdXmYioF57XBgkwpptzAwSMWZgeDjr5jIgUxCoygjUci8z4p1X",
+  "B9VmxgYSMJP0XrcD1DZnZ3zMwPyGeR6zP9M/pvVMJkDuKBg+wJ+djYGxUYCVDdxZc5BAlWUrSS0u0TWECSNJMzIwZZuBkg4rOLVABN84zuytZA",
+  "MZmMLKCjFQBLuBUGEkaSaggYbM9h/gAmCDDYEEByxtA1UYMTowoKowgrDnFEwW9WUF+4WFBWK1AHarocJI0iC/mMD9YgISkrnX8dKfBRI0zBDj",
+  "OLAbBxVGkgYZZww3zhgi+NxX4aMvM8R9TBADGbAbCOUiSYMMNGJC8bCEldhpHyY2Bk6gcWDTkAIO2TSYMJI0yDRDJuQAZuC0Mu0UYmRl4JBjgb",
+  "f2S64/7QQAYr7fwQAQAAA="
+].join("")
+
+describe("a file of format 1", () => {
+  it.live("is migrated with all its cells when it is opened, and old programs can no longer use it", () =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const file = path.join(yield* directory, "desk.weft")
+        fs.writeFileSync(file, gunzipSync(Buffer.from(format1, "base64")))
+        const old = new DatabaseSync(file)
+        assert.strictEqual(Object.values(old.prepare("PRAGMA user_version").get()!)[0], 1)
+        const look = old.prepare("SELECT max(seq) FROM log")
+        assert.strictEqual(Object.values(look.get()!)[0], 7)
+        old.close()
+        const held = { k1: "again", k3: "v3", k4: "v4", k6: "v6" }
+        yield* Effect.scoped(
+          Effect.gen(function* () {
+            const backend = yield* FileBackend.make({ path: file })
+            assert.deepStrictEqual(yield* contents(backend), held)
+            yield* client(backend).set("k7", "v7")
+          })
+        )
+        const { cells, damages, logRows } = yield* FileBackend.integrity({ path: file })
+        assert.deepStrictEqual([cells, damages, logRows], [5, [], 9])
+        const again = new DatabaseSync(file)
+        assert.throws(() => again.prepare("SELECT max(seq) FROM log"), /no such table/)
+        again.close()
+        const found = yield* Effect.scoped(Effect.flatMap(FileBackend.make({ path: file }), contents))
+        assert.deepStrictEqual(found, { ...held, k7: "v7" })
+      })
+    )
+  )
+
+  it.live("a damaged row of its log is reported", () =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const file = path.join(yield* directory, "desk.weft")
+        fs.writeFileSync(file, gunzipSync(Buffer.from(format1, "base64")))
+        const db = new DatabaseSync(file)
+        db.exec("UPDATE log SET sum = sum + 1 WHERE seq = 3")
+        db.close()
+        const error = yield* Effect.flip(Effect.scoped(FileBackend.make({ path: file })))
+        assert.instanceOf(error, StoreError)
+        assert.match(error.message, /log row 3 .*is damaged/)
+      })
+    )
+  )
+})

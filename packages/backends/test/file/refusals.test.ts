@@ -1,0 +1,126 @@
+/** Commits that the file refuses, for example because the disk is full, leave no trace in the store's memory. */
+import * as path from "node:path"
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import type { CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
+import * as Limits from "@weft/domain/core/commits/Limits"
+import { Prng } from "@weft/domain/testing/Prng"
+import { Database } from "../../src/internal/file/Database.ts"
+import { FileStore } from "../../src/internal/file/FileStore.ts"
+import { Writer } from "../../src/internal/file/Writer.ts"
+import { client, memoryDirectory, textOf, value } from "./support.ts"
+
+/** Small, so that the store flushes, shortens its log and forgets sessions all the time. */
+const limits: Limits.Limits = { ...Limits.defaults, recentCommits: 20, sessions: 4 }
+const options = { limits, cacheBytes: 2000, maxLogBytes: 1e6, flushCells: 5 }
+
+const steps = process.env["WEFT_SCALE"] === "full" ? 20_000 : 500
+
+const keys = Array.from({ length: 12 }, (_, i) => `k${i}`)
+
+const textsIn = (store: FileStore) =>
+  new Map(
+    store
+      .read({ keys: [], ranges: [{ start: "", end: "\xff" }] })
+      .ranges[0]!.map(({ cell, key }) => [key, textOf(cell.value)])
+  )
+
+it.live("random commits, of which the file refuses many, have the right results without reading the log again", () =>
+  Effect.gen(function* () {
+    const file = path.join(yield* memoryDirectory, "desk.weft")
+    const open = () => new FileStore(new Database({ path: file, journal: "wal", pageBytes: 4096, version: 0 }), options)
+    const store = open()
+    store.commit([
+      [client({ commit: () => Effect.succeed([]) }).request([{ _tag: "Set", key: "k", value: value("0") }])]
+    ])
+    const { database } = store
+    const [commit, logAfter] = [database.commit.bind(database), database.logAfter.bind(database)]
+    let isFull = false
+    database.commit = () => {
+      if (isFull) throw Object.assign(new Error("database or disk is full"), { errcode: 13 })
+      commit()
+    }
+    database.logAfter = (seq, limit) => {
+      assert.isAbove(seq, 0, "the whole log was read again")
+      return logAfter(seq, limit)
+    }
+    const prng = new Prng(Number(process.env["WEFT_SEED"] ?? 4711))
+    const expected = new Map<string, string | undefined>([["k", "0"]])
+    const sequences = new Map<string, number>()
+    let refusals = 0
+    const request = (text: string): CommitRequest => {
+      const session = `s${prng.below(6)}`
+      const sequence = (sequences.get(session) ?? 0) + 1
+      sequences.set(session, sequence)
+      const write = (): Write => {
+        const key = prng.pick(keys)
+        return prng.below(3) === 0 ? { _tag: "Delete", key } : { _tag: "Set", key, value: value(text) }
+      }
+      return {
+        id: { session, sequence },
+        resolvedBelow: 0,
+        base: store.version,
+        atMillis: 0,
+        reads: [],
+        ranges: [],
+        writes: [write()]
+      }
+    }
+    const tags = (replies: ReadonlyArray<ReadonlyArray<Reply>>) => replies.flat().map(({ _tag }) => _tag)
+    for (let step = 0; step < steps; step++) {
+      const where = `step ${step} (WEFT_SEED=${prng.seed})`
+      const batches = Array.from({ length: 1 + prng.below(3) }, (_, i) => [request(`${step}.${i}`)])
+      isFull = prng.below(2) === 0
+      if (isFull) {
+        const { version } = store
+        try {
+          store.commit(batches)
+        } catch {
+          refusals++
+          database.rollback()
+          assert.strictEqual(store.version, version, where)
+        }
+        isFull = false
+        assert.deepStrictEqual(textsIn(store), expected, where)
+      }
+      // If they were refused, they now take effect. If nothing was to be written, they have the same reply again.
+      assert.isTrue(
+        tags(store.commit(batches)).every((tag) => tag === "Committed"),
+        where
+      )
+      for (const { writes } of batches.flat()) {
+        const [write] = writes
+        if (write?._tag === "Set") expected.set(write.key, textOf(write.value))
+        else if (write?._tag === "Delete") expected.delete(write.key)
+      }
+      assert.deepStrictEqual(textsIn(store), expected, where)
+      if (step % 100 === 0) {
+        const other = open()
+        assert.deepStrictEqual(textsIn(other), textsIn(store), where)
+        other.close()
+      }
+    }
+    assert.isAbove(refusals, steps / 4)
+    store.close()
+  }).pipe(Effect.scoped)
+)
+
+it.live("a commit waits if this process has lost the race for the file's locks, as it can among many others", () =>
+  Effect.gen(function* () {
+    const database = new Database({
+      path: path.join(yield* memoryDirectory, "desk.weft"),
+      journal: "wal",
+      pageBytes: 4096,
+      version: 0
+    })
+    const writer = new Writer(new FileStore(database, options), 250, () => {})
+    const begin = database.beginImmediate.bind(database)
+    let losses = 3
+    database.beginImmediate = (isUnsynced) => {
+      if (losses-- > 0) throw Object.assign(new Error("locking protocol"), { errcode: 15 })
+      begin(isUnsynced)
+    }
+    assert.strictEqual((yield* client(writer).set("a", "1"))._tag, "Committed")
+    yield* Effect.promise(() => writer.close())
+  }).pipe(Effect.scoped)
+)

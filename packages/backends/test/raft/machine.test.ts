@@ -1,0 +1,199 @@
+/**
+ * The replicas of a Raft store must give the same replies, whatever happens to each of them. Here, one runs on, and the
+ * other is replaced by a restored snapshot again and again, and has subscribers that come and go.
+ */
+import { strict as assert } from "node:assert"
+import { describe, it } from "vitest"
+import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { Value } from "@weft/domain/core/values/Value"
+import * as Prng from "@weft/domain/testing/Prng"
+import { BatchMaker } from "@weft/domain/testing/backend/Histories"
+import { Model } from "@weft/domain/testing/backend/Model"
+import { encodeCreate, encodeRaiseEpoch, StoreMachine } from "../../src/internal/raft/StoreMachine.ts"
+
+const isFull = process.env["WEFT_SCALE"] === "full"
+const given = process.env["WEFT_SEED"]
+const histories = given === undefined ? (isFull ? 10_000 : 100) : 1
+
+const commit = (replica: StoreMachine, batch: ReadonlyArray<CommitRequest>): ReadonlyArray<Reply> => {
+  const ticket = replica.addBatch(batch)
+  replica.apply(ticket.command)
+  replica.removeBatch(ticket)
+  return ticket.replies!
+}
+
+/** A snapshot that is written while its replica continues. */
+class Saving {
+  private readonly pieces: Iterator<Uint8Array>
+  private readonly written: Array<Uint8Array> = []
+  private readonly later: Array<ReadonlyArray<CommitRequest>> = []
+
+  constructor(replica: StoreMachine) {
+    this.pieces = replica.snapshot()[Symbol.iterator]()
+  }
+
+  add(batch: ReadonlyArray<CommitRequest>): void {
+    this.later.push(batch)
+  }
+
+  /** Writes a piece. Returns a new replica if it was the last one. */
+  step(): StoreMachine | undefined {
+    const { done, value } = this.pieces.next()
+    if (done !== true) return void this.written.push(value)
+    const replica = new StoreMachine()
+    const restore = replica.restorePieces()
+    for (const piece of this.written) restore.add(piece)
+    restore.finish()
+    for (const batch of this.later) commit(replica, batch)
+    return replica
+  }
+}
+
+/** Everything that decides further replies, as text. */
+const stateOf = ({ machine }: StoreMachine): string =>
+  JSON.stringify([machine.memory, machine.range({ start: "", end: "\uffff" })], (_, part: unknown) =>
+    part instanceof Value ? [...part.bytes] : part
+  )
+
+const run = (seed: number): void => {
+  const draw = Prng.make(seed)
+  const limits = {
+    recentCommits: draw.pick([4, 16, 1000]),
+    outcomesPerSession: draw.pick([4, 64]),
+    sessions: draw.pick([1, 2, 1000]),
+    deleteRangeKeys: draw.pick([2, 1000])
+  }
+  const create = encodeCreate({ limits, recentBytes: draw.pick([30, 100_000]) })
+  const first = new StoreMachine()
+  let second = new StoreMachine()
+  for (const replica of [first, second]) replica.apply(create)
+  const model = new Model(limits)
+  const maker = new BatchMaker(model, draw, "r")
+  let saving: Saving | undefined
+  for (let i = 0; i < 60; i++) {
+    const batch = maker.nextBatch()
+    model.commit(batch)
+    if (draw.chance(0.2)) saving = new Saving(second)
+    if (draw.chance(0.3)) {
+      const unwatch = second.watch(() => unwatch())
+    }
+    assert.deepEqual(commit(second, batch), commit(first, batch))
+    saving?.add(batch)
+    const restored = draw.chance(0.5) ? saving?.step() : undefined
+    if (restored === undefined) continue
+    second = restored
+    saving = undefined
+  }
+  assert.equal(stateOf(second), stateOf(first))
+}
+
+describe("replicas of a Raft store", () => {
+  const start = given === undefined ? Math.floor(Math.random() * 2 ** 30) : Number(given)
+  it(`give the same replies after snapshots (${histories} histories)`, () => {
+    for (let seed = start; seed < start + histories; seed++) {
+      try {
+        run(seed)
+      } catch (error) {
+        process.stderr.write(`replay: WEFT_SEED=${seed} npx vitest run packages/backends/test/raft/machine.test.ts\n`)
+        throw error
+      }
+    }
+  })
+
+  const fill = (replica: StoreMachine, sequence: number, text: string): void => {
+    const id = { session: "filler", sequence }
+    const writes = Array.from({ length: 2000 }, (_, i) => {
+      const key = `k${i}`
+      // Deletes some keys and sets the others.
+      if ((i + sequence) % 7 === 0) return { _tag: "Delete" as const, key }
+      return { _tag: "Set" as const, key, value: new Value(Buffer.from(`${text.repeat(100)}${i}`)) }
+    })
+    const request = { id, resolvedBelow: sequence, base: 0, atMillis: 0, reads: [], ranges: [], writes }
+    assert.equal(commit(replica, [request])[0]!._tag, "Committed")
+  }
+  const cellsOf = ({ machine }: StoreMachine) =>
+    machine
+      .range({ start: "", end: "\xff" })
+      .map(({ cell, key }) => [key, cell.version, ...cell.value.bytes.subarray(0, 4)])
+
+  it("a snapshot has the state of its beginning, whatever is written meanwhile", () => {
+    const replica = new StoreMachine()
+    replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
+    fill(replica, 1, "a")
+    const before = cellsOf(replica)
+    const saving = new Saving(replica)
+    let restored: StoreMachine | undefined
+    let steps = 0
+    for (; restored === undefined; steps++) {
+      restored = saving.step()
+      fill(replica, steps + 2, "b")
+    }
+    assert.ok(steps > 3, `${steps} steps`)
+    assert.deepEqual(cellsOf(restored), before)
+    assert.equal(replica.machine.cells.history.stateCount, 0, "old values stay in memory")
+  })
+
+  it("an abandoned snapshot keeps old values only until the next one", () => {
+    const replica = new StoreMachine()
+    replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
+    fill(replica, 1, "a")
+    new Saving(replica).step()
+    fill(replica, 2, "b")
+    assert.ok(replica.machine.cells.history.stateCount > 0)
+    const next = new Saving(replica)
+    assert.equal(replica.machine.cells.history.stateCount, 0)
+    while (next.step() === undefined);
+  })
+
+  it("judge as an earlier version of Weft did, until the cluster has switched to this one", () => {
+    /** Commits one request after another. Each has a session, its sequence, its base, and whether it changes a cell. */
+    const lastReply = (
+      version: number,
+      requests: ReadonlyArray<readonly [string, number, number, boolean]>
+    ): string => {
+      const replica = new StoreMachine()
+      const apply = (command: Uint8Array) => replica.apply(command, { version })
+      apply(encodeCreate({ limits: { sessions: 1 }, recentBytes: 1000 }))
+      const replies = requests.map(([session, sequence, base, changes]) => {
+        const write = changes ? ({ _tag: "Add", key: "n", delta: 1 } as const) : ({ _tag: "Delete", key: "k" } as const)
+        const request = { id: { session, sequence }, resolvedBelow: 0, base, atMillis: 0, reads: [], ranges: [] }
+        const batch = replica.addBatch([{ ...request, writes: [write] }])
+        apply(batch.command)
+        return batch.replies![0]!._tag
+      })
+      return replies.at(-1)!
+    }
+    // A late copy of the first request. Its session was forgotten and has come back.
+    const copied = [
+      ["a", 1, 0, true],
+      ["b", 1, 0, true],
+      ["a", 2, 2, true],
+      ["a", 1, 0, true]
+    ] as const
+    assert.deepEqual([lastReply(0, copied), lastReply(1, copied)], ["Committed", "TooOld"])
+    // The forgotten session had changed nothing.
+    const idle = [
+      ["a", 1, 0, false],
+      ["b", 1, 0, false],
+      ["c", 1, 0, true]
+    ] as const
+    assert.deepEqual([lastReply(0, idle), lastReply(1, idle)], ["TooOld", "Committed"])
+  })
+
+  it("a new epoch begins once, however many nodes ask for it", () => {
+    const replica = new StoreMachine()
+    replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
+    replica.apply(encodeRaiseEpoch(0))
+    const { version } = replica
+    replica.apply(encodeRaiseEpoch(0))
+    assert.equal(replica.version, version)
+    assert.ok(version > 2 ** 42)
+  })
+
+  it("a command of an unknown kind changes nothing", () => {
+    const replica = new StoreMachine()
+    assert.throws(() => replica.apply(new Uint8Array([99])), /unknown kind 99/)
+    assert.throws(() => replica.apply(new Uint8Array(0)))
+    assert.equal(replica.isCreated, false)
+  })
+})

@@ -1,0 +1,39 @@
+/**
+ * Runs the contract's suite on the Raft store: on one and on three nodes, with logs in memory and on a disk. Opening a log on
+ * a disk takes long, so the short form tests there only what depends on it. `WEFT_SCALE=full`: everything.
+ */
+import * as fs from "node:fs"
+import * as os from "node:os"
+import * as path from "node:path"
+import { afterAll } from "@effect/vitest"
+import { BackendSuite } from "@weft/domain/testing"
+import * as raft from "./support.ts"
+
+const limits = BackendSuite.smallLimits
+const isFull = process.env["WEFT_SCALE"] === "full"
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-raft-"))
+afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
+
+BackendSuite.suite("raft, one node in memory", { methods: ["effect"], layer: () => raft.layer({ nodes: 1 }) })
+BackendSuite.suite("raft, three nodes in memory, small limits", {
+  methods: ["effect"],
+  layer: () => raft.layer({ nodes: 3, limits })
+})
+
+// Its reads are local, so these laws hold only if each commit waits for all nodes.
+BackendSuite.suite("raft, three nodes in memory, answered by all", {
+  methods: ["effect"],
+  themes: isFull ? undefined : ["reads"],
+  layer: () => raft.layer({ nodes: 3, limits, consistency: "all" })
+})
+
+for (const nodes of [1, 3] as const) {
+  BackendSuite.suite(`raft, ${nodes === 1 ? "one node" : "three nodes"} on disk`, {
+    methods: ["effect"],
+    themes: isFull ? undefined : ["epochs", "durability"],
+    layer: () => {
+      const place = { nodes, limits, directory: fs.mkdtempSync(path.join(directory, "log-")) }
+      return { layer: raft.layer(place), reopen: raft.layer(place), newEpoch: raft.newEpoch(place) }
+    }
+  })
+}

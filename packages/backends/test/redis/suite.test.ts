@@ -1,0 +1,44 @@
+/**
+ * The Redis store against the contract: on a cluster with small limits, so that it forgets. `WEFT_SCALE=full`: also with the
+ * usual limits, there and on one server.
+ */
+import { afterAll, beforeAll, describe } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { BackendSuite } from "@weft/domain/testing"
+import * as RedisBackend from "../../src/RedisBackend.ts"
+import { type RedisCluster, type RedisServer, startCluster, startRedis, withoutRedis } from "../services/redis.ts"
+
+const without = withoutRedis()
+const isFull = process.env["WEFT_SCALE"] === "full"
+
+let namespaces = 0
+
+const place = (url: string, changeHistory: () => Promise<unknown>, limits?: RedisBackend.Options["limits"]) => {
+  const options = { url, namespace: `suite ${++namespaces}`, limits }
+  const layer = () => Layer.fresh(RedisBackend.layer(options))
+  return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(Effect.promise(changeHistory), layer())) }
+}
+
+describe.skipIf(without !== undefined || !isFull)("on one server", () => {
+  let server: RedisServer
+  beforeAll(async () => void (server = await startRedis()))
+  afterAll(async () => {
+    await server?.stop()
+    server?.remove()
+  })
+  const changeHistory = () => server.ask("DEBUG", "CHANGE-REPL-ID")
+  BackendSuite.suite("redis", { methods: ["effect"], layer: () => place(server.url, changeHistory) })
+})
+
+describe.skipIf(without !== undefined)("on a cluster", () => {
+  let cluster: RedisCluster
+  beforeAll(async () => void (cluster = await startCluster()))
+  afterAll(() => cluster?.remove())
+  const changeHistory = () => Promise.all(cluster.nodes.map((node) => node.ask("DEBUG", "CHANGE-REPL-ID")))
+  BackendSuite.suite("redis cluster, small limits", {
+    methods: ["effect"],
+    layer: () => place(cluster.url, changeHistory, BackendSuite.smallLimits)
+  })
+  if (isFull)
+    BackendSuite.suite("redis cluster", { methods: ["effect"], layer: () => place(cluster.url, changeHistory) })
+})

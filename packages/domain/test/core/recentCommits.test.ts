@@ -1,0 +1,57 @@
+/** The commits that a store remembers, compared with a list of all. */
+import { expect, it } from "vitest"
+import type { CommitRecord, KeyChange } from "../../src/core/commits/Commit.ts"
+import { RecentCommits } from "../../src/core/machine/RecentCommits.ts"
+import { WaitingStreams } from "../../src/core/machine/WaitingStreams.ts"
+import { textValue } from "../../testing/backend/values.ts"
+import { chooseSeed, Prng } from "../../testing/Prng.ts"
+
+const seed = chooseSeed()
+
+it(`are the last ones of all, while their size and number vary (replay: WEFT_SEED=${seed})`, () => {
+  const random = new Prng(seed)
+  for (let round = 0; round < 10; round++) rememberCommits(random)
+})
+
+it("a stream that waits has no gap where nobody wrote its keys, although a large commit is forgotten at once", () => {
+  const recent = new RecentCommits(0, 300, 10, 1_000)
+  const streams = new WaitingStreams()
+  const wokenAt: Array<number> = []
+  streams.add(0, { ranges: [{ start: "own", end: "own\0" }] }, (from) => wokenAt.push(from))
+  for (const keyLength of [5, 5, 5, 2_000]) {
+    const changes = [{ key: "k".repeat(keyLength) }]
+    recent.pushKeys({ session: "s", sequence: recent.version + 1 }, 0, changes)
+    recent.trim()
+    streams.notify(recent)
+  }
+  expect(wokenAt).toEqual([3])
+})
+
+const rememberCommits = (random: Prng): void => {
+  const recent = new RecentCommits(0, 300, 10, 20_000)
+  const all: Array<CommitRecord> = []
+  const randomKey = () => `k${10 + random.below(40)}`
+  // After large commits, the first one that is kept is somewhere in the ring. Then the ring has to grow.
+  const large = random.between(0, 300)
+  for (let version = 1; version <= large + 900; version++) {
+    const text = version < large ? "x".repeat(300) : "x"
+    const keys = [...new Set(Array.from({ length: random.between(1, 2) }, randomKey))].sort()
+    const changes = keys.map((key): KeyChange => {
+      const before = random.chance(0.9) ? { value: textValue(`${version}`), version: random.below(version) } : undefined
+      const isDeleted = before !== undefined && random.chance(0.6)
+      return { key, before, after: isDeleted ? undefined : { value: textValue(text), version } }
+    })
+    const id = { session: "s", sequence: version }
+    all.push({ _tag: "Commit", version, id, atMillis: 7 * version, changes })
+    recent.push(id, 7 * version, changes)
+    recent.trim()
+    if (version % 10 > 0) continue
+    const since = random.between(recent.floor, version)
+    const after = all.slice(since)
+    if (after.length > 0) expect(recent.record(since + 1)).toEqual(after[0])
+    const key = randomKey()
+    const found = after.flatMap((commit) => commit.changes).filter((change) => change.key === key)
+    expect(recent.changed(key, `${key}\0`, since)).toBe(found.length > 0)
+    expect(recent.deleted(key, `${key}\0`, since)).toBe(found.some((change) => change.after === undefined))
+  }
+}

@@ -1,0 +1,40 @@
+/** Which waiting transactions a commit wakes, and what finding them costs. */
+import { assert, it } from "vitest"
+import { prefixEnd } from "../../../src/core/keys/Key.ts"
+import { type Waiter, Waiters } from "../../../src/transaction/engine/Waiters.ts"
+import { Prng } from "../../../testing/Prng.ts"
+
+const waiterFor = (start: string, end: string): Waiter => ({
+  keys: [],
+  ranges: [{ start, end }],
+  version: 0,
+  wake: () => {}
+})
+
+it("a changed key wakes exactly those whose ranges contain it", () => {
+  const seed = Number(process.env["WEFT_SEED"] ?? 4711)
+  const prng = new Prng(seed)
+  const text = () => Array.from({ length: prng.below(5) }, () => prng.pick(["\0", "a", "b", "c", "\xfe"])).join("")
+  for (let round = 0; round < 300; round++) {
+    const waiters = new Waiters()
+    const all = Array.from({ length: 20 }, () => {
+      const start = text()
+      return waiterFor(start, prng.below(2) === 0 ? prefixEnd(start) : text())
+    })
+    for (const waiter of all) waiters.add(waiter)
+    for (let i = 0; i < 10; i++) {
+      const key = text()
+      const left = waiters.snapshot().filter(({ ranges: [range] }) => !(range!.start <= key && key < range!.end))
+      waiters.notify(1, [key])
+      assert.deepStrictEqual(waiters.snapshot(), left, `WEFT_SEED=${seed}, round ${round}, key ${JSON.stringify(key)}`)
+    }
+  }
+})
+
+it("a commit costs the same, however many wait for other ranges", () => {
+  const waiters = new Waiters()
+  for (let i = 0; i < 10_000; i++) waiters.add(waiterFor(`queue ${i}\0\x09`, prefixEnd(`queue ${i}\0\x09`)))
+  waiters.notify(1, ["queue 7\0\x09x", "other"])
+  assert.strictEqual(waiters.wakeUps, 1)
+  assert.strictEqual(waiters.byRange.comparisons, 1)
+})

@@ -1,0 +1,147 @@
+/**
+ * Tests `DDoc`, a document in a store whose parts can be read and changed one by one. Random operations run on it and
+ * on a plain object, and must give the same results.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as DDoc from "../../../src/collections/DDoc.ts"
+import { ensure, type Law } from "../concurrentLaws.ts"
+import type { Step, Subject } from "./Subject.ts"
+
+const User = Schema.Struct({
+  age: Schema.Int,
+  tags: Schema.Array(Schema.String),
+  nick: Schema.optionalKey(Schema.String)
+})
+const Settings = Schema.Struct({
+  theme: Schema.Struct({ dark: Schema.Boolean, size: Schema.Number }),
+  users: Schema.Record(Schema.String, User),
+  owner: Schema.optional(Schema.Struct({ name: Schema.String }))
+})
+type Settings = typeof Settings.Type
+type User = typeof User.Type
+
+const initial: Settings = { theme: { dark: false, size: 1 }, users: { ada: { age: 36, tags: [] } } }
+
+type Model = { content: Settings }
+
+/** The document under test has a struct, a record and an optional part. */
+export const docSubject: Subject<DDoc.DDoc<Settings>, Model> = {
+  name: "DDoc",
+  make: () => DDoc.make("doc", { value: Settings, initial }),
+  model: () => ({ content: initial }),
+  step: (doc, model, random): Step<Model> => {
+    const number = random.below(100)
+    const name = random.pick(["ada", "bob", "__proto__", "constructor", ""])
+    const user: User = number % 2 === 0 ? { age: number, tags: ["x"] } : { age: number, tags: [], nick: `n${number}` }
+    const users = doc.at("users")
+    const hasUser = (m: Model): boolean => Object.hasOwn(m.content.users, name)
+    const without = ({ [name]: _, ...others }: Settings["users"]): Settings["users"] => others
+    const withUser = (m: Model, next: User): void =>
+      void (m.content = {
+        ...m.content,
+        users: Object.fromEntries([...Object.entries(without(m.content.users)), [name, next]])
+      })
+    const steps: ReadonlyArray<() => Step<Model>> = [
+      () => ({ text: "get", effect: doc.get, model: (m) => m.content }),
+      () => ({ text: "get users", effect: users.get, model: (m) => m.content.users }),
+      () => ({
+        text: `get users.${name}`,
+        effect: users.at(name).get,
+        model: (m) => (hasUser(m) ? m.content.users[name] : undefined)
+      }),
+      () => ({
+        text: `get users.${name}.age`,
+        effect: users.at(name).at("age").get,
+        model: (m) => (hasUser(m) ? m.content.users[name]!.age : undefined)
+      }),
+      () => ({
+        text: `set theme.dark`,
+        effect: doc
+          .at("theme")
+          .at("dark")
+          .set(number % 2 === 0),
+        model: (m) => void (m.content = { ...m.content, theme: { ...m.content.theme, dark: number % 2 === 0 } })
+      }),
+      () => ({ text: `set users.${name}`, effect: users.at(name).set(user), model: (m) => withUser(m, user) }),
+      () => ({
+        text: `remove users.${name}`,
+        effect: users.at(name).set(undefined),
+        model: (m) => void (m.content = { ...m.content, users: without(m.content.users) })
+      }),
+      () => ({
+        text: `update users.${name}`,
+        effect: users.at(name).update((old) => (old === undefined ? user : { ...old, age: old.age + 1 })),
+        model: (m) =>
+          withUser(m, hasUser(m) ? { ...m.content.users[name]!, age: m.content.users[name]!.age + 1 } : user)
+      }),
+      () => ({
+        text: `set owner`,
+        effect: doc.at("owner").set({ name: `o${number}` }),
+        model: (m) => void (m.content = { ...m.content, owner: { name: `o${number}` } })
+      }),
+      () => ({
+        text: `remove owner`,
+        effect: doc.at("owner").set(undefined),
+        model: (m) => {
+          const { owner: _, ...others } = m.content
+          m.content = others
+        }
+      }),
+      () => ({
+        text: "set all",
+        effect: doc.set({ ...initial, users: { bob: user } }),
+        model: (m) => void (m.content = { ...initial, users: { bob: user } })
+      })
+    ]
+    if (hasUser(model) && random.chance(0.1)) {
+      return {
+        text: `set users.${name}.age`,
+        effect: users.at(name).at("age").set(number),
+        model: (m) => withUser(m, { ...m.content.users[name]!, age: number })
+      }
+    }
+    if (model.content.owner !== undefined && random.chance(0.1)) {
+      return {
+        text: "set owner.name",
+        effect: doc.at("owner").at("name").set(`p${number}`),
+        model: (m) => void (m.content = { ...m.content, owner: { name: `p${number}` } })
+      }
+    }
+    return random.pick(steps)()
+  },
+  readEverything: (doc) => ({ text: "everything", effect: doc.get, model: (m) => m.content })
+}
+
+/** Tests of documents that were never changed, or whose schema has changed. */
+export const docLaws: ReadonlyArray<Law> = [
+  {
+    name: "an object has only its own parts, and a part of an absent object can't be set",
+    run: Effect.gen(function* () {
+      const doc = DDoc.make("law-doc-own", { value: Settings, initial })
+      const user = doc.at("users").at("constructor")
+      const check = Effect.gen(function* () {
+        ensure((yield* user.get) === undefined, "it has a part of its prototype")
+        const { reason } = yield* Effect.flip(user.at("age").set(1))
+        ensure(reason._tag === "InvalidInput", reason._tag)
+      })
+      yield* check
+      yield* doc.at("theme").at("dark").set(true)
+      yield* check
+    })
+  },
+  {
+    name: "a part that was stored as one value, because it had a check, can be replaced",
+    run: Effect.gen(function* () {
+      const size = Schema.Struct({ width: Schema.Int })
+      const checked = Schema.Struct({ size: size.check(Schema.makeFilter(({ width }) => width > 0)) })
+      const start = { size: { width: 1 } }
+      yield* DDoc.make("law-doc-check", { value: checked, initial: start }).set({ size: { width: 2 } })
+      const doc = DDoc.make("law-doc-check", { value: Schema.Struct({ size }), initial: start })
+      const { reason } = yield* Effect.flip(doc.get)
+      ensure(reason._tag === "Undecodable", reason._tag)
+      yield* doc.at("size").set({ width: 3 })
+      ensure((yield* doc.at("size").at("width").get) === 3, "it was not replaced")
+    })
+  }
+]

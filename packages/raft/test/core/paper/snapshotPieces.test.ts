@@ -1,0 +1,189 @@
+/** Snapshots with several pieces in flight: the window, losses, full transports and slow disks. */
+import { assert, describe, it } from "@effect/vitest"
+import { normalConfiguration } from "../../../src/core/membership/Configurations.ts"
+import type { SnapshotPiece } from "../../../src/core/Types.ts"
+import { heartbeat, Server } from "./kit.ts"
+
+/** Leader `a` sends a snapshot of 100 bytes to `c`, in pieces of 10 bytes. Three may be in flight. */
+const makeLeader = () => {
+  const limits = { keepEntries: 0, snapshotPieceBytes: 10, windowBytes: 30, snapshotRetryTicks: 5 }
+  const a = new Server({ log: [1, 1, 1, 1], commit: 4, limits })
+  a.step({ _tag: "SnapshotMade", index: 4, bytes: 100 })
+  a.lead("b").refuse("c", 4, 0, 0).refuse("c", 1, 0, 0)
+  /** Answers all requests for pieces. Returns the messages that were sent. */
+  const read = (): ReadonlyArray<SnapshotPiece> => {
+    const { wanted } = a
+    a.wanted = []
+    a.take()
+    for (const { length, meta, offset, to } of wanted) {
+      a.step({ _tag: "PieceRead", to, index: meta.index, offset, data: new Uint8Array(length) })
+    }
+    return a.takeOf("SnapshotPiece")
+  }
+  const offsets = (): ReadonlyArray<number> => read().map(({ offset }) => offset)
+  const answer = (offset: number, sentAt: number): void => {
+    const reply = { _tag: "SnapshotReply", from: "c", to: "a", term: 2, index: 4, installed: false } as const
+    a.step({ _tag: "Receive", message: { ...reply, offset, sentAt } })
+  }
+  return { a, answer, offsets, read }
+}
+
+describe("a leader that sends a snapshot", () => {
+  it("has several pieces in flight, within the window", () => {
+    const { answer, offsets } = makeLeader()
+    assert.deepStrictEqual(offsets(), [0, 10, 20])
+    assert.deepStrictEqual(offsets(), [])
+    answer(20, 10)
+    assert.deepStrictEqual(offsets(), [30, 40])
+    answer(50, 10)
+    assert.deepStrictEqual(offsets(), [50, 60, 70])
+  })
+
+  it("marks the last piece", () => {
+    const { answer, read } = makeLeader()
+    for (let offset = 0; offset < 70; offset += 10) {
+      assert.isFalse(read().some(({ done }) => done))
+      answer(offset + 10, 10)
+    }
+    assert.deepStrictEqual(
+      read().map(({ done, offset }) => [offset, done]),
+      [[90, true]]
+    )
+  })
+
+  it("after a loss continues there, once, although every later piece reports it", () => {
+    const { a, answer, offsets } = makeLeader()
+    offsets()
+    answer(10, 10)
+    offsets()
+    a.wait(1)
+    answer(10, 10)
+    assert.deepStrictEqual(offsets(), [10, 20, 30])
+    answer(10, 10)
+    answer(10, 10)
+    assert.deepStrictEqual(offsets(), [])
+    answer(0, 11.5)
+    assert.deepStrictEqual(offsets(), [0, 10, 20], "the receiver has restarted")
+  })
+
+  it("after a silence sends the pieces again, but not while it is still reading them", () => {
+    const { a, offsets } = makeLeader()
+    a.tick(4).heartbeatReply("b", 0).heartbeatReply("c", 0).tick(4)
+    assert.deepStrictEqual(offsets(), [0, 10, 20])
+    a.tick(4)
+    assert.deepStrictEqual(offsets(), [])
+    a.tick(1)
+    assert.deepStrictEqual(offsets(), [0, 10, 20])
+  })
+
+  it("waits longer each time, because the link may only be slow, but not if the connection was lost", () => {
+    const { a, answer, offsets } = makeLeader()
+    offsets()
+    const repeats = (ticks: number): number => {
+      let count = 0
+      for (let at = 0; at < ticks; at++) {
+        a.tick().heartbeatReply("b", 0).heartbeatReply("c", 0)
+        if (offsets().length > 0) count++
+      }
+      return count
+    }
+    // After 5, 15 and 35 ticks.
+    assert.deepStrictEqual([repeats(36), repeats(36)], [3, 0])
+    a.step({ _tag: "Unreachable", peer: "c" })
+    assert.deepStrictEqual(offsets(), [0, 10, 20])
+    answer(10, 100)
+    offsets()
+    assert.strictEqual(repeats(6), 1)
+  })
+
+  it("begins again if the receiver has lost everything during a silence", () => {
+    const { a, answer, offsets } = makeLeader()
+    offsets()
+    answer(30, 10)
+    offsets()
+    a.tick(4).heartbeatReply("b", 0).heartbeatReply("c", 0).tick(1)
+    assert.deepStrictEqual(offsets(), [30, 40, 50])
+    // It answers the repeated pieces, which were sent at this moment.
+    answer(0, 15)
+    assert.deepStrictEqual(offsets(), [0, 10, 20])
+  })
+
+  it("does not send what was read before a repetition twice", () => {
+    const { a, answer, offsets } = makeLeader()
+    offsets()
+    answer(30, 10)
+    a.wait(1)
+    answer(30, 10)
+    assert.deepStrictEqual(offsets(), [30, 40, 50])
+  })
+
+  it("continues after a full transport with the peer's next answer", () => {
+    const { a, offsets, read } = makeLeader()
+    for (const message of read().slice(1)) a.step({ _tag: "Dropped", message })
+    assert.deepStrictEqual(offsets(), [])
+    a.wait(1).heartbeatReply("c", 0)
+    assert.deepStrictEqual(offsets(), [10, 20])
+  })
+})
+
+describe("a leader whose own snapshot is damaged", () => {
+  it("makes another one, instead of reading it again and again", () => {
+    const { a } = makeLeader()
+    a.ack("b", 5).step({ _tag: "SnapshotMade", index: 5, bytes: 10 })
+    a.wanted = []
+    a.step({ _tag: "PieceRead", to: "c", index: 4, offset: 0, data: undefined })
+    assert.deepStrictEqual(
+      a.wanted.map(({ meta }) => meta.index),
+      [5],
+      "a newer one has replaced it"
+    )
+    a.wanted = []
+    a.step({ _tag: "PieceRead", to: "c", index: 5, offset: 0, data: undefined })
+    assert.deepStrictEqual(a.wanted, [])
+    // Nothing has changed since. Another snapshot needs another entry.
+    a.ack("b", 6)
+    assert.strictEqual(a.snapshots.at(-1), 6)
+    a.step({ _tag: "SnapshotMade", index: 6, bytes: 10 }).tick()
+    assert.deepStrictEqual(
+      a.wanted.map(({ meta }) => meta.index),
+      [6]
+    )
+  })
+})
+
+describe("a node that receives a snapshot", () => {
+  const configuration = normalConfiguration({ voters: ["a", "b", "c"] })
+  const meta = { index: 9, term: 1, configuration, configurationIndex: 1, bytes: 30 }
+  const piece = (offset: number, term = 1): SnapshotPiece => {
+    const data = new Uint8Array(10)
+    return { _tag: "SnapshotPiece", from: "b", to: "a", term, meta, offset, data, done: offset === 20, sentAt: offset }
+  }
+  const take = (a: Server) =>
+    a.takeOf("SnapshotReply").map(({ installed, offset }) => (installed ? "installed" : offset))
+
+  it("acknowledges a piece when its disk has taken it, and the last one after the install", () => {
+    const a = new Server()
+    a.receive(heartbeat(1))
+    a.raft.step({ _tag: "Receive", message: piece(0) })
+    a.raft.step({ _tag: "Receive", message: piece(10) })
+    assert.lengthOf(a.raft.ready().pieces, 2)
+    a.step()
+    assert.deepStrictEqual(take(a), [])
+    a.step({ _tag: "PieceStored", index: 9, end: 10 })
+    assert.deepStrictEqual(take(a), [10])
+    a.step({ _tag: "PieceStored", index: 9, end: 20 }, { _tag: "Receive", message: piece(20) })
+    assert.deepStrictEqual(take(a), [20])
+    a.step({ _tag: "SnapshotInstalled", index: 9 })
+    assert.deepStrictEqual(take(a), ["installed"])
+  })
+
+  it("begins again with the pieces of a later leader, although its disk still works on earlier ones", () => {
+    const a = new Server()
+    a.step({ _tag: "Receive", message: piece(0) })
+    a.take()
+    a.step({ _tag: "Receive", message: piece(10, 2) })
+    assert.deepStrictEqual(take(a), [0])
+    a.step({ _tag: "PieceStored", index: 9, end: 10 })
+    assert.deepStrictEqual(take(a), [])
+  })
+})

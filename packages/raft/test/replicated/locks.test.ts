@@ -1,0 +1,241 @@
+/** Replicated locks on three nodes in one process. */
+import { assert, describe, it } from "@effect/vitest"
+import { Clock, Deferred, Effect, Exit, Fiber, Option, Scope } from "effect"
+import { LocalNetwork } from "../../src/LocalNetwork.ts"
+import * as Locks from "../../src/Locks.ts"
+import { OutcomeUnknown, RaftError } from "../../src/RaftError.ts"
+import { startThree } from "../support/objects.ts"
+
+const start = Effect.fnUntraced(function* (lease: "1 hour" | "1 second") {
+  const transport = new LocalNetwork()
+  const nodes = yield* startThree({ locks: Locks.table }, { transport })
+  const holders = yield* Effect.forEach(nodes, ({ objects }) => Locks.make(objects.locks, { lease }))
+  return { transport, tables: nodes.map(({ objects }) => objects.locks), holders }
+})
+
+/** Tries until the lock is free. */
+const acquire = (holder: Locks.Locks, lock: string): Effect.Effect<number, unknown> =>
+  Effect.flatMap(
+    holder.tryAcquire(lock),
+    Option.match({
+      onSome: Effect.succeed,
+      onNone: () =>
+        Effect.delay(
+          Effect.suspend(() => acquire(holder, lock)),
+          20
+        )
+    })
+  )
+
+describe("locks", () => {
+  it.live("have one holder at a time, with a higher token each", () =>
+    Effect.gen(function* () {
+      const { holders } = yield* start("1 hour")
+      const [a, b] = holders
+      const first = Option.getOrThrow(yield* a!.tryAcquire("x"))
+      assert.deepStrictEqual(yield* a!.tryAcquire("x"), Option.some(first))
+      assert.deepStrictEqual(yield* b!.tryAcquire("x"), Option.none())
+      assert.deepStrictEqual([yield* a!.isAcquired("x"), yield* b!.isAcquired("x")], [true, false])
+      assert.isFalse(yield* b!.release("x"))
+      assert.isTrue(yield* a!.release("x"))
+      const second = Option.getOrThrow(yield* b!.tryAcquire("x"))
+      assert.isAbove(second, first)
+      assert.isFalse(yield* a!.isAcquired("x"))
+    })
+  )
+
+  it.live("are released when their program ends", () =>
+    Effect.gen(function* () {
+      const { holders, tables } = yield* start("1 hour")
+      const scope = yield* Scope.make()
+      const ending = yield* Scope.provide(Locks.make(tables[0]!), scope)
+      yield* ending.tryAcquire("x")
+      yield* Scope.close(scope, Exit.void)
+      assert.isTrue(Option.isSome(yield* holders[1]!.tryAcquire("x")))
+    })
+  )
+
+  it.live("are released when their holder is cut off, but not while it renews them", () =>
+    Effect.gen(function* () {
+      const { holders, transport } = yield* start("1 second")
+      const [a, b, c] = holders
+      yield* acquire(a!, "a")
+      yield* acquire(c!, "c")
+      transport.isolated.add("a")
+      yield* acquire(b!, "a")
+      // The old holder knew it before, without hearing from the others.
+      assert.isFalse(yield* a!.isAcquired("a"))
+      assert.deepStrictEqual(yield* b!.tryAcquire("c"), Option.none())
+      transport.isolated.delete("a")
+      assert.deepStrictEqual(yield* a!.tryAcquire("a"), Option.none())
+    })
+  )
+
+  it.live("a lock stays if another fiber that asked for it was interrupted", () =>
+    Effect.gen(function* () {
+      const { holders } = yield* start("1 second")
+      const [a, b] = holders
+      yield* acquire(a!, "other")
+      const first = yield* Effect.forkChild(a!.tryAcquire("x"), { startImmediately: true })
+      const second = yield* Effect.forkChild(a!.tryAcquire("x"), { startImmediately: true })
+      yield* Fiber.interrupt(first)
+      assert.isTrue(Option.isSome(yield* Fiber.join(second)))
+      // Some renewals later.
+      yield* Effect.sleep(800)
+      assert.deepStrictEqual(yield* b!.tryAcquire("x"), Option.none())
+    })
+  )
+
+  it.live("a program goes on renewing its locks while another command has no answer", () =>
+    Effect.gen(function* () {
+      const { tables } = yield* start("1 hour")
+      const [table] = tables
+      yield* table!.acquire({ lock: "y", holder: "gone" })
+      const asked = yield* Deferred.make<void>()
+      let renewals = 0
+      const handle: typeof table = {
+        ...table!,
+        expire: () => Effect.andThen(Deferred.succeed(asked, undefined), Effect.never),
+        // The first one is never answered, either.
+        renew: (payload) => (++renewals === 1 ? Effect.never : table!.renew(payload))
+      }
+      yield* acquire(yield* Locks.make(handle, { lease: "200 millis" }), "x")
+      yield* Deferred.await(asked)
+      const before = renewals
+      while (renewals < before + 3) yield* Effect.sleep(10)
+    })
+  )
+
+  it.live("a lease that was not renewed ends, although its holder asks for locks of others", () =>
+    Effect.gen(function* () {
+      const { holders, tables } = yield* start("1 hour")
+      yield* acquire(holders[1]!, "of others")
+      const lost = new RaftError({ node: "a", operation: "propose", reason: new OutcomeUnknown({}) })
+      const silent = yield* Locks.make({ ...tables[0]!, renew: () => Effect.fail(lost) }, { lease: "1 second" })
+      yield* acquire(silent, "x")
+      yield* Effect.sleep(600)
+      assert.deepStrictEqual(yield* silent.tryAcquire("of others"), Option.none())
+      yield* Effect.sleep(500)
+      assert.isFalse(yield* silent.isAcquired("x"))
+    })
+  )
+
+  it.live("a renewal from before the lock was lost does not bring it back", () =>
+    Effect.gen(function* () {
+      const { tables } = yield* start("1 hour")
+      const [table] = tables
+      yield* table!.acquire({ lock: "x", holder: "old" })
+      const { holders } = yield* table!.read()
+      yield* table!.expire({ holder: "old", renewal: holders.get("old")! })
+      yield* table!.acquire({ lock: "x", holder: "new" })
+      yield* table!.renew({ holder: "old", locks: ["x"] })
+      yield* table!.expire({ holder: "new", renewal: 1 })
+      assert.strictEqual((yield* table!.read()).locks.get("x")?.holder, "new")
+    })
+  )
+
+  it.live("a lock stays if a renewal that began before it arrives later", () =>
+    Effect.gen(function* () {
+      const { holders, tables } = yield* start("1 hour")
+      const sent = yield* Deferred.make<void>()
+      const [table] = tables
+      // The cluster gets a renewal late, as after a change of the leader.
+      const renew: NonNullable<typeof table>["renew"] = (payload) =>
+        Effect.andThen(Deferred.succeed(sent, undefined), Effect.delay(table!.renew(payload), 200))
+      const slow = yield* Locks.make({ ...table!, renew }, { lease: "2 seconds" })
+      yield* acquire(slow, "other")
+      yield* Deferred.await(sent)
+      assert.isTrue(Option.isSome(yield* slow.tryAcquire("x")))
+      yield* Effect.sleep(300)
+      assert.deepStrictEqual(yield* holders[1]!.tryAcquire("x"), Option.none())
+    })
+  )
+
+  it.live("a lock stays if an interrupted release from before it arrives later", () =>
+    Effect.gen(function* () {
+      const { holders, tables } = yield* start("1 hour")
+      const [table] = tables
+      const sent = yield* Deferred.make<void>()
+      const release: NonNullable<typeof table>["release"] = (payload) =>
+        Effect.andThen(Deferred.succeed(sent, undefined), Effect.delay(table!.release(payload), 100))
+      const late: typeof table = {
+        ...table!,
+        // As in a cluster: once it is sent, it takes effect, whatever becomes of its caller.
+        release: (payload) => Effect.flatMap(Effect.forkDetach(release(payload)), Fiber.join)
+      }
+      const slow = yield* Locks.make(late, { lease: "1 hour" })
+      const first = yield* acquire(slow, "x")
+      const releasing = yield* Effect.forkChild(slow.release("x"))
+      yield* Deferred.await(sent)
+      yield* Fiber.interrupt(releasing)
+      assert.isAbove(yield* acquire(slow, "x"), first)
+      yield* Effect.sleep(200)
+      assert.deepStrictEqual(yield* holders[1]!.tryAcquire("x"), Option.none())
+    })
+  )
+
+  it.live("a program gets another lock although its renewals overlap", () =>
+    Effect.gen(function* () {
+      const { tables } = yield* start("1 hour")
+      const [table] = tables
+      const renew: NonNullable<typeof table>["renew"] = (payload) => Effect.delay(table!.renew(payload), 400)
+      const slow = yield* Locks.make({ ...table!, renew }, { lease: "1 second" })
+      yield* acquire(slow, "x")
+      yield* Effect.sleep(600)
+      yield* acquire(slow, "y")
+    })
+  )
+
+  it.live("a program with a short lease leaves the locks of one with a long lease", () =>
+    Effect.gen(function* () {
+      const { holders, tables } = yield* start("1 hour")
+      yield* acquire(holders[0]!, "x")
+      yield* tables[1]!.acquire({ lock: "y", holder: "gone" })
+      // It releases the locks of all that it takes for gone at the same time.
+      yield* Locks.make(tables[1]!, { lease: "100 millis" })
+      let { locks } = yield* tables[1]!.read()
+      while (locks.has("y")) locks = (yield* Effect.delay(tables[1]!.read(), 20)).locks
+      assert.isTrue(locks.has("x"))
+    })
+  )
+
+  it.live("a lock that was lost, and acquired again without an answer, is released", () =>
+    Effect.gen(function* () {
+      const { holders, tables } = yield* start("1 hour")
+      const [table] = tables
+      let isLost = false
+      const lost = new RaftError({ node: "a", operation: "propose", reason: new OutcomeUnknown({}) })
+      const acquireOnce: NonNullable<typeof table>["acquire"] = (payload) =>
+        Effect.tap(table!.acquire(payload), () => (isLost ? Effect.fail(lost) : Effect.void))
+      const program = yield* Locks.make({ ...table!, acquire: acquireOnce }, { lease: "1 second" })
+      yield* acquire(program, "x")
+      // A renewal that arrives between the two calls keeps the lock.
+      for (let now = yield* table!.read(); now.locks.size > 0; now = yield* table!.read()) {
+        const { holder } = now.locks.get("x")!
+        yield* table!.expire({ holder, renewal: now.holders.get(holder)! })
+      }
+      isLost = true
+      yield* Effect.flip(program.tryAcquire("x"))
+      isLost = false
+      yield* acquire(program, "other")
+      yield* acquire(holders[1]!, "x")
+    })
+  )
+
+  it.live("a lease ends while the machine is suspended", () =>
+    Effect.gen(function* () {
+      const { tables } = yield* start("1 hour")
+      const real = Clock.Clock.defaultValue()
+      let wallMillis = 0
+      // On Linux, the monotonic clock stops during that time.
+      const clock: Clock.Clock = Object.assign(Object.create(real), {
+        currentTimeMillisUnsafe: () => real.currentTimeMillisUnsafe() + wallMillis
+      })
+      const sleeper = yield* Effect.provideService(Locks.make(tables[0]!, { lease: "1 hour" }), Clock.Clock, clock)
+      yield* acquire(sleeper, "x")
+      assert.isTrue(yield* sleeper.isAcquired("x"))
+      wallMillis = 2 * 60 * 60 * 1000
+      assert.isFalse(yield* sleeper.isAcquired("x"))
+    })
+  )
+})

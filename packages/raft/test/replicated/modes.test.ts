@@ -1,0 +1,63 @@
+/** What the answer to a command promises: that a majority has it, that all voters have applied it, or only the leader. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { LocalNetwork } from "../../src/LocalNetwork.ts"
+import * as Objects from "../../src/Objects.ts"
+import type { Unconfirmed } from "../../src/Replicated.ts"
+import { startThree } from "../support/objects.ts"
+
+/** Three nodes that have a leader, the leader first. */
+const startLed = (transport: LocalNetwork, leaderWaitMillis: number) =>
+  Effect.gen(function* () {
+    const nodes = yield* startThree({ counter: Objects.counter }, { transport, leaderWaitMillis })
+    yield* nodes[0]!.objects.counter.set(0)
+    // Opens a session, for which a node needs the others.
+    for (const { bestEffort } of nodes) yield* bestEffort.counter.add(0)
+    const isLeader = ({ node }: (typeof nodes)[number]) => node.driver.raft.role === "leader"
+    return [...nodes.filter(isLeader), ...nodes.filter((node) => !isLeader(node))]
+  })
+
+describe("commands that wait for all voters", () => {
+  it.live("are in the local state of each voter when they return", () =>
+    Effect.gen(function* () {
+      const nodes = yield* startLed(new LocalNetwork(), 10_000)
+      for (let i = 1; i <= 60; i++) {
+        assert.strictEqual(yield* nodes[i % 3]!.all.counter.inc(), i)
+        const local = yield* Effect.forEach(nodes, ({ objects }) => objects.counter.read("local"))
+        assert.deepStrictEqual(local, [i, i, i])
+      }
+    })
+  )
+
+  it.live("take effect, but fail while a voter is cut off", () =>
+    Effect.gen(function* () {
+      const transport = new LocalNetwork()
+      const [leader, , follower] = yield* startLed(transport, 500)
+      const { id } = follower!.node
+      transport.isolated.add(id)
+      const { reason } = yield* Effect.flip(leader!.all.counter.inc())
+      assert.deepStrictEqual(reason._tag === "NotApplied" && reason.nodes, [id])
+      assert.strictEqual(yield* leader!.objects.counter.read(), 1)
+      transport.isolated.clear()
+      assert.strictEqual(yield* Effect.retry(leader!.all.counter.inc(), { times: 20 }), 2)
+      assert.strictEqual(yield* follower!.objects.counter.read("local"), 2)
+    })
+  )
+})
+
+describe("commands with best effort", () => {
+  it.live("return when the leader has them, and are lost if it fails then", () =>
+    Effect.gen(function* () {
+      const transport = new LocalNetwork()
+      const [leader, follower] = yield* startLed(transport, 10_000)
+      const answer: Unconfirmed = yield* follower!.bestEffort.counter.add(10)
+      assert.strictEqual(answer._tag, "Unconfirmed")
+      assert.strictEqual(yield* leader!.objects.counter.read(), 10)
+      transport.isolated.add(leader!.node.id)
+      yield* leader!.bestEffort.counter.add(100)
+      assert.strictEqual(yield* follower!.objects.counter.inc(), 11)
+      transport.isolated.clear()
+      assert.strictEqual(yield* leader!.objects.counter.inc(), 12)
+    })
+  )
+})

@@ -1,0 +1,200 @@
+/** The web page: its files, who may use it, and the calls behind it, over a real HTTP server. */
+import { createServer } from "node:http"
+import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
+import { assert, describe, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import * as HttpRouter from "effect/http/HttpRouter"
+import { HttpServer } from "effect/http/HttpServer"
+import * as RpcClient from "effect/rpc/RpcClient"
+import * as RpcSerialization from "effect/rpc/RpcSerialization"
+import * as Socket from "effect/socket/Socket"
+import { Backend, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import * as Lock from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreError from "@weft/domain/StoreError"
+import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
+import { AdminRpcs } from "../../src/protocol/AdminRpcs.ts"
+import * as Page from "../../src/Page.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { audit } from "../../src/auth/Rights.ts"
+import { serve } from "../support/served.ts"
+
+const served = (options?: Page.Options, store = MemoryBackend.layer()): Layer.Layer<HttpServer | Backend> =>
+  HttpRouter.serve(Page.routes(options), { disableLogger: true, disableListenLog: true }).pipe(
+    Layer.provideMerge(NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 })),
+    Layer.provideMerge(store),
+    Layer.orDie
+  )
+
+/** A store in which single cells of the queue `inbox` are damaged. */
+const damaged = Layer.sync(Backend, () => {
+  const { capabilities, changes, commit, outcome, read } = MemoryBackend.make()
+  const isDamaged = (key: string) => key.startsWith(encode(["inbox"]))
+  return Backend.of({
+    capabilities,
+    changes,
+    commit,
+    outcome,
+    read: (request) =>
+      request.keys.some(isDamaged)
+        ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "the item is damaged" })))
+        : read(request)
+  })
+})
+
+const port = Effect.map(HttpServer, ({ address }) => ("port" in address ? address.port : 0))
+
+const ask = (path: string, init: RequestInit = {}) =>
+  Effect.flatMap(port, (port) =>
+    Effect.promise(() => fetch(`http://127.0.0.1:${port}${path}`, { redirect: "manual", ...init }))
+  )
+
+const client = Effect.gen(function* () {
+  const protocol = RpcClient.layerProtocolSocket().pipe(
+    Layer.provide(Socket.layerWebSocket(`ws://127.0.0.1:${yield* port}/rpc`)),
+    Layer.provide(Socket.layerWebSocketConstructorGlobal),
+    Layer.provide(RpcSerialization.layerJson)
+  )
+  return yield* Effect.provideContext(RpcClient.make(AdminRpcs), yield* Layer.build(protocol))
+})
+
+const people = DMap.make("people", { key: Schema.String, value: Schema.Struct({ age: Schema.Int }) })
+const mails = DJobs.make("mails", { value: Schema.String })
+const inbox = DQueue.make("inbox", { value: Schema.String, maxDeliveries: 1 })
+const desk = StoreTupleSpace.make("desk", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+
+describe("the page", () => {
+  it.live("shows collections, locks and takers, and retries what has failed", () =>
+    Effect.gen(function* () {
+      const admin = yield* client
+      yield* Effect.gen(function* () {
+        yield* people.set("ada", { age: 36 })
+        yield* mails.add("hello", { id: "m1" })
+        yield* inbox.offer("broken")
+        yield* Effect.exit(inbox.process(() => Effect.fail("no such address")))
+        yield* desk.out(["other", 1])
+        yield* Effect.forkScoped(desk.take(["job", TupleSpace.any]))
+        yield* Lock.write("/reports/2026").scoped
+      })
+      const found = yield* admin["Admin.collections"]()
+      assert.deepStrictEqual(
+        found.map(({ kind, name, parts }) => [name, kind, parts[0]?.count]),
+        [
+          ["inbox", "DQueue", 0],
+          ["mails", "DJobs", 1],
+          ["people", "DMap", 1]
+        ]
+      )
+      const rows = yield* admin["Admin.rows"]({ collection: "people", part: "entries", limit: 10 })
+      assert.deepStrictEqual(rows, [{ id: '"ada"', cells: { key: "ada", value: { age: 36 } } }])
+      const [dead] = yield* admin["Admin.rows"]({ collection: "inbox", part: "dead", limit: 10 })
+      assert.include(String(dead?.cells["error"]), "no such address")
+      assert.isTrue(yield* admin["Admin.change"]({ collection: "inbox", part: "dead", id: dead!.id, action: "retry" }))
+      assert.lengthOf(yield* admin["Admin.rows"]({ collection: "inbox", part: "waiting", limit: 10 }), 1)
+      const locks = yield* admin["Admin.locks"]()
+      assert.isTrue(
+        locks.some(({ mode, path, state }) => mode === "X" && path.join("/") === "reports/2026" && state === "holds")
+      )
+      // The take waits a moment after its fiber was started.
+      yield* Effect.repeat(admin["Admin.spaces"](), {
+        until: ([space]) => space?.waiting.length === 1,
+        schedule: Schedule.spaced(5)
+      })
+      const overview = yield* Stream.runHead(admin["Admin.overview"]({ past: 1 }))
+      assert.strictEqual(overview._tag, "Some")
+    }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served())))
+  )
+
+  it.live("shows which transactions of clients had conflicts", () =>
+    Effect.gen(function* () {
+      const admin = yield* client
+      const url = `weft://127.0.0.1:${yield* serve({}, Layer.succeed(Backend, yield* Backend))}`
+      yield* people.set("ada", { age: 35 })
+      const hasRead = yield* Latch.make()
+      const hasChanged = yield* Latch.make()
+      const birthday = Effect.gen(function* () {
+        yield* people.get("ada")
+        yield* Effect.andThen(hasRead.open, hasChanged.await)
+        yield* people.set("ada", { age: 37 })
+      }).pipe(Tx.transactWith({ label: "birthday" }), Effect.provide(Store.layer(RemoteStore.layer({ url }))))
+      const running = yield* Effect.forkScoped(birthday)
+      yield* Effect.andThen(hasRead.await, people.set("ada", { age: 36 }))
+      yield* hasChanged.open
+      const [found] = yield* admin["Admin.overview"]({ past: 0 }).pipe(
+        Stream.map(({ contended }) => contended.filter(({ label }) => label === "birthday")),
+        Stream.filter(({ length }) => length > 0),
+        Stream.runHead,
+        Effect.map(Option.getOrThrow)
+      )
+      assert.strictEqual(found?.attempts, 2)
+      assert.deepStrictEqual(found?.keys, ['("people", true, "ada")'])
+      yield* Fiber.join(running)
+    }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served())))
+  )
+
+  it.live("records what people change in the audit of the server", () =>
+    Effect.gen(function* () {
+      const admin = yield* client
+      yield* mails.add("hello", { id: "m1" })
+      const job = { collection: "mails", part: "waiting", id: "m1" }
+      assert.isTrue(yield* admin["Admin.change"]({ ...job, action: "remove" }))
+      const found = yield* audit.values()
+      assert.deepStrictEqual(
+        found.map(({ collections, user }) => [user, collections]),
+        [[undefined, ["mails"]]]
+      )
+    }).pipe(
+      Effect.scoped,
+      Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served({ audit: true })))
+    )
+  )
+
+  it.live("shows the other collections if one is damaged", () =>
+    Effect.gen(function* () {
+      yield* Effect.andThen(inbox.offer("hello"), people.set("ada", { age: 36 }))
+      const found = yield* (yield* client)["Admin.collections"]()
+      assert.deepStrictEqual(
+        found.map(({ name, problem }) => [name, problem]),
+        [
+          ["inbox", "the item is damaged"],
+          ["people", undefined]
+        ]
+      )
+    }).pipe(
+      Effect.scoped,
+      Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served({}, damaged)))
+    )
+  )
+
+  it.live("refuses requests that other web sites make", () =>
+    Effect.gen(function* () {
+      assert.strictEqual((yield* ask("/")).status, 200)
+      assert.strictEqual((yield* ask("/rpc", { headers: { origin: "http://example.org" } })).status, 403)
+    }).pipe(Effect.scoped, Effect.provide(served()))
+  )
+
+  it.live("asks for the token", () =>
+    Effect.gen(function* () {
+      const login = (token: string) => ask("/login", { method: "POST", body: new URLSearchParams({ token }) })
+      assert.strictEqual((yield* ask("/page.js")).status, 401)
+      assert.strictEqual((yield* ask("/rpc")).status, 401)
+      assert.strictEqual((yield* login("wrong")).status, 401)
+      // Strangers can't make the server read more than a short form.
+      const long = new URLSearchParams({ token: "right", more: "x".repeat(100_000) })
+      assert.strictEqual((yield* ask("/login", { method: "POST", body: long })).status, 401)
+      const entered = yield* login("right")
+      assert.strictEqual(entered.status, 303)
+      const cookie = entered.headers.getSetCookie()[0]!.split(";")[0]!
+      assert.strictEqual((yield* ask("/page.js", { headers: { cookie } })).status, 200)
+    }).pipe(Effect.scoped, Effect.provide(served({ token: Redacted.make("right") })))
+  )
+})

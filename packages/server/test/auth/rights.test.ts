@@ -1,0 +1,320 @@
+/** Users try to go beyond their rights. */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { describe, expect, it } from "vitest"
+import { DCounter, DJobs, DMap, DQueue, DRef, Store, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import type { CommitRecord, Write } from "@weft/domain/core/commits/Commit"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { cleanupPrefix, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
+import * as Lock from "@weft/domain/Lock"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Access } from "../../src/auth/Access.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { audit, rights } from "../../src/auth/Rights.ts"
+import { run, serve } from "../support/served.ts"
+
+const full = process.env["WEFT_SCALE"] === "full"
+const token = Redacted.make("administrator")
+const users = { ada: Redacted.make("a"), bob: Redacted.make("b") }
+
+/** A server, and the store as the administrator and two users have it. */
+const served = (options = {}) =>
+  Effect.map(serve({ token, users, ...options }), (port) => {
+    const as = (token: Redacted.Redacted) => RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, token })
+    const stores = { admin: as(token), ada: as(users.ada), bob: as(users.bob) }
+    return {
+      backend: stores.ada,
+      as: <A, E>(who: keyof typeof stores, program: Effect.Effect<A, E, Store>): Effect.Effect<A, E | StoreError> =>
+        Effect.provide(program, Store.layer(stores[who]))
+    }
+  })
+
+const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int })
+const orders = DQueue.make("orders", { value: Schema.String })
+const secret = DRef.make("secret", { value: Schema.String, initial: "" })
+const total = DCounter.make("total")
+
+/** Commits one write without a transaction. */
+const commit = (sequence: number, write: Write) =>
+  Effect.gen(function* () {
+    const { commit } = yield* Backend
+    const id = { session: "raw", sequence }
+    const [reply] = yield* commit([
+      { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }
+    ])
+    return reply
+  })
+
+const denied = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
+
+describe("a user", () => {
+  it("who may only read is told why an index can't be read", () =>
+    run(
+      Effect.gen(function* () {
+        const { as } = yield* served()
+        const indexed = DMap.indexed("prices", {
+          key: Schema.String,
+          value: Schema.Int,
+          indexes: { price: { key: Schema.Int, of: (price: number) => [price] } }
+        })
+        const find = indexed.by.price.get(3)
+        const errorOf = (program: Effect.Effect<unknown, StoreError, Store>) =>
+          Effect.map(Effect.flip(as("ada", program)), ({ reason }) => `${reason._tag}: ${reason.message}`)
+        yield* as("admin", rights.set("ada", { read: ["prices"], write: [] }))
+        // At first the index is new. Later a program that does not declare it changes the map.
+        for (const name of ["tea", "coffee"]) {
+          yield* as("admin", prices.set(name, 3))
+          expect(yield* errorOf(find)).toMatch(/^Denied: An index of "prices" is not up to date/)
+          yield* as("admin", find)
+          expect(yield* as("ada", find)).toContainEqual([name, 3])
+        }
+        expect(yield* errorOf(indexed.set("tea", 5))).toContain('may not use ("prices", true, "tea")')
+        yield* as("admin", rights.remove("ada"))
+        expect(yield* errorOf(find)).toContain("may not use")
+      })
+    ))
+
+  it("may do nothing at first, and later what an administrator has allowed", () =>
+    run(
+      Effect.gen(function* () {
+        const { as } = yield* served()
+        yield* as("admin", Effect.all([prices.set("tea", 3), secret.set("42"), orders.offer("first")]))
+        yield* as("ada", Effect.all([denied(prices.get("tea")), denied(orders.take), denied(total.increment)]))
+        yield* as("ada", denied(Lock.write("/desk").withLock(Effect.void)))
+
+        yield* as("admin", rights.set("ada", { read: ["price*"], write: ["orders"] }))
+        yield* as(
+          "ada",
+          Effect.gen(function* () {
+            expect(yield* prices.entries()).toEqual([["tea", 3]])
+            expect(yield* orders.take).toBe("first")
+            yield* orders.offer("second")
+            yield* denied(prices.set("tea", 0))
+            yield* denied(secret.get)
+            yield* denied(secret.set("43"))
+            // A transaction with one forbidden part has no effect at all.
+            yield* denied(Tx.transact(Effect.andThen(orders.offer("third"), total.increment)))
+            expect(yield* orders.size).toBe(1)
+          })
+        )
+        yield* as("bob", denied(orders.take))
+      })
+    ))
+
+  it("can't change rights, even with a right to everything", () =>
+    run(
+      Effect.gen(function* () {
+        const { as } = yield* served()
+        yield* as("admin", rights.set("ada", { read: ["*"], write: ["*", "weft.rights", "weft.*"] }))
+        yield* as(
+          "ada",
+          Effect.gen(function* () {
+            yield* secret.set("43")
+            yield* denied(rights.get("ada"))
+            yield* denied(rights.set("ada", { read: [], write: [] }))
+            yield* denied(rights.clear)
+          })
+        )
+      })
+    ))
+
+  it("can't have other programs do what it may not", () =>
+    run(
+      Effect.gen(function* () {
+        const { as, backend } = yield* served()
+        yield* as("admin", rights.set("ada", { read: [], write: ["orders"] }))
+        const victim = encode(["secret", true])
+        const order = (keys: ReadonlyArray<string>) => {
+          const key = cleanupPrefix("a session that has ended") + encode(["x"])
+          const write = { _tag: "Set", key, value: cleanupValue({ kind: "remove", keys }) } as const
+          return Effect.provide(commit(keys.length, write), backend)
+        }
+        expect(yield* order([victim])).toMatchObject({ _tag: "Refused", reason: "Denied" })
+        expect(yield* order([encode(["orders", true]), victim])).toMatchObject({ reason: "Denied" })
+      })
+    ))
+
+  it("can't take the ids of others' commits, which would then have no effect", () =>
+    run(
+      Effect.gen(function* () {
+        const { as, backend } = yield* served()
+        yield* as("admin", rights.set("ada", { read: ["total"], write: [] }))
+        yield* as(
+          "admin",
+          Effect.gen(function* () {
+            yield* total.increment
+            yield* Effect.gen(function* () {
+              const { changes, commit, outcome } = yield* Backend
+              const seen = yield* Stream.runHead(
+                Stream.filter(changes({ from: 0, values: false }), ({ _tag }) => _tag === "Commit")
+              )
+              const { id, version } = Option.getOrThrow(seen) as CommitRecord
+              const next = (n: number) => ({ ...id, sequence: id.sequence + n })
+              const empty = { resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes: [] }
+              yield* commit([1, 2, 3].map((n) => ({ ...empty, id: next(n) })))
+              yield* Effect.forEach([4, 5, 6], (n) => outcome(next(n)))
+            }).pipe(Effect.provide(backend))
+            for (let n = 2; n <= 8; n++) {
+              yield* total.increment
+              expect(yield* total.get).toBe(n)
+            }
+          })
+        )
+      })
+    ))
+
+  it("recognizes its own changes", () =>
+    run(
+      Effect.gen(function* () {
+        const { as } = yield* served()
+        yield* as("admin", Effect.andThen(rights.set("ada", { read: [], write: ["prices"] }), prices.set("tea", 3)))
+        const seen = yield* as(
+          "ada",
+          Effect.andThen(prices.set("tea", 4), Stream.runCollect(Stream.take(prices.changes({ from: 0 }), 2)))
+        )
+        expect(seen.map((change) => "isLocal" in change && change.isLocal)).toEqual([false, true])
+      })
+    ))
+
+  it("can use all that its collections need: sessions, locks and jobs", () =>
+    run(
+      Effect.gen(function* () {
+        const { as } = yield* served()
+        yield* as("admin", rights.set("ada", { read: [], write: ["orders", "jobs"] }))
+        const jobs = DJobs.make("jobs", { value: Schema.String })
+        const done = as(
+          "ada",
+          Effect.gen(function* () {
+            yield* orders.offer("one")
+            expect(yield* orders.process((order) => Effect.succeed(order))).toBe("one")
+            yield* jobs.add("work")
+            expect(yield* jobs.process((value) => Effect.succeed(value))).toBe("work")
+            return yield* Lock.write("/desk").withLock(orders.size)
+          })
+        )
+        expect(yield* done).toBe(0)
+      })
+    ))
+
+  it("sees only changes that it may read, also after its rights have changed", () =>
+    run(
+      Effect.gen(function* () {
+        const { as } = yield* served()
+        yield* as("admin", rights.set("ada", { read: ["prices"], write: [] }))
+        const seen = yield* as("ada", Stream.runCollect(Stream.take(prices.changes({ from: 0 }), 2))).pipe(
+          Effect.forkChild
+        )
+        yield* as("admin", Effect.all([secret.set("44"), prices.set("tea", 3)]))
+        yield* as("admin", rights.set("ada", { read: ["prices", "orders"], write: [] }))
+        yield* as("admin", prices.set("tea", 4))
+        expect((yield* Fiber.join(seen)).map(({ _tag }) => _tag)).toEqual(["Added", "Updated"])
+        yield* as("ada", denied(Stream.runDrain(Store.changes({ ranges: [{ start: "", end: "\xff" }] }))))
+      })
+    ))
+})
+
+it("no commit counts after the one that took the right away", () =>
+  run(
+    Effect.gen(function* () {
+      const { as } = yield* served()
+      const mayCount = rights.set("ada", { read: [], write: ["total"] })
+      for (let round = 0; round < (full ? 50 : 3); round++) {
+        yield* as("admin", mayCount)
+        let acknowledged = yield* as("admin", total.get)
+        const counting = Effect.whileLoop({
+          while: () => true,
+          body: () => total.increment,
+          step: () => void acknowledged++
+        })
+        const four = Effect.all([counting, counting, counting, counting], { concurrency: "unbounded" })
+        const work = yield* Effect.forkChild(Effect.exit(as("ada", four)))
+        yield* Effect.sleep(10 + round)
+        // The number at the moment at which the right ends.
+        const last = yield* as("admin", Tx.transact(Effect.andThen(rights.remove("ada"), total.get)))
+        const end = yield* Fiber.join(work)
+        expect(String(end)).toContain("Denied")
+        expect(yield* as("admin", total.get)).toBe(last)
+        expect(acknowledged).toBeLessThanOrEqual(last)
+      }
+    })
+  ))
+
+it("a commit that reads nothing is refused, too, if its right has ended since the last one", () =>
+  run(
+    Effect.gen(function* () {
+      const { as, backend } = yield* served()
+      yield* as("admin", Effect.andThen(total.increment, rights.set("ada", { read: [], write: ["total"] })))
+      yield* Effect.gen(function* () {
+        const write = { _tag: "Add", key: encode(["total", true]), delta: 1 } as const
+        expect(yield* commit(1, write)).toMatchObject({ _tag: "Committed" })
+        yield* as("admin", rights.remove("ada"))
+        expect(yield* commit(2, write)).toMatchObject({ _tag: "Conflict" })
+        expect(yield* commit(3, write)).toMatchObject({ _tag: "Refused", reason: "Denied" })
+        // A copy of the commit that took effect.
+        expect(yield* commit(1, write)).toMatchObject({ _tag: "Committed" })
+      }).pipe(Effect.provide(backend))
+      expect(yield* as("admin", total.get)).toBe(2)
+    })
+  ))
+
+it("the audit has every change of a collection, with the user who made it", () =>
+  run(
+    Effect.gen(function* () {
+      const { as } = yield* served({ audit: true })
+      yield* as("admin", rights.set("ada", { read: [], write: ["orders"] }))
+      yield* as("ada", Effect.andThen(orders.offer("one"), orders.take))
+      yield* as("admin", Tx.transact(Effect.andThen(prices.set("tea", 3), total.increment)))
+      const found = yield* as("admin", audit.values())
+      const made = found.map(({ collections, user }) => [user, collections.toSorted()])
+      expect(made).toEqual([
+        [undefined, ["weft.rights"]],
+        ["ada", ["orders"]],
+        ["ada", ["orders"]],
+        [undefined, ["prices", "total"]]
+      ])
+    })
+  ))
+
+it("the audit also tells of a range that begins or ends in another collection", () =>
+  run(
+    Effect.gen(function* () {
+      const { as, backend } = yield* served({ audit: true })
+      yield* as("admin", rights.set("ada", { read: [], write: ["stock-*"] }))
+      const [a, b] = [encode(["stock-a"]), encode(["stock-b"])]
+      const ranges = [
+        [a, prefixEnd(a)],
+        [a, prefixEnd(b)],
+        [a.slice(0, -2), b]
+      ] as const
+      for (const [i, [start, end]] of ranges.entries())
+        yield* Effect.provide(commit(i, { _tag: "DeleteRange", start, end }), backend)
+      const [, ...found] = yield* as("admin", audit.values())
+      expect(found.map(({ collections }) => collections)).toEqual([["stock-a"], ["*"], ["*"]])
+    })
+  ))
+
+describe("names of collections", () => {
+  const mayRead = (names: ReadonlyArray<string>, name: string) =>
+    new Access({ read: names, write: [] }).unreadableKey({ keys: [encode([name, true, 1])], ranges: [] }) === undefined
+
+  it.each([
+    [["shop"], "shop", true],
+    [["shop"], "shops", false],
+    [["shop"], "sho", false],
+    [["shop*"], "shops", true],
+    [["shop*"], "sho", false],
+    [["*"], "anything", true],
+    [["*"], "weft.rights", false],
+    [["weft*"], "weft.rights", false],
+    [["weft*"], "wefts", true],
+    [["weft.rights"], "weft.rights", false],
+    [[], "shop", false]
+  ])("%j cover %s: %s", (names, name, expected) => expect(mayRead(names, name)).toBe(expected))
+})

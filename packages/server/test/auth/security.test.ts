@@ -1,0 +1,229 @@
+/** Tries to use a served store without permission, and to wear the server out. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Redacted from "effect/Redacted"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import { describe, expect, it } from "vitest"
+import { DCounter, DRef, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { Value } from "@weft/domain/core/values/Value"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { ada, authority, bob, eve, server } from "../support/certificates.ts"
+import { attack, memory, prng, random } from "../support/hostile.ts"
+import { connect, recorder, run, serve, slowLine, version } from "../support/served.ts"
+
+const token = Redacted.make("open sesame")
+const total = DCounter.make("total")
+
+describe("who may use a served store", () => {
+  it("a client with the token, in the options or in the address", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ token })
+        expect(yield* version({ url: `weft://127.0.0.1:${port}`, token })).toBe(0)
+        expect(yield* version({ url: `weft://open%20sesame@localhost:${port}` })).toBe(0)
+      })
+    ))
+
+  it("no client without it or with another one", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ token })
+        for (const wrong of [undefined, "", "open sesam", "open sesame "]) {
+          const given = wrong === undefined ? {} : { token: Redacted.make(wrong) }
+          const error = yield* Effect.flip(version({ url: `weft://127.0.0.1:${port}`, ...given }))
+          expect(error.reason._tag).toBe("Denied")
+        }
+      })
+    ))
+
+  it("nobody who has recorded a client: the token is not in it, and its proof is refused", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ token })
+        const sent: Array<Buffer> = []
+        yield* version({ url: `weft://127.0.0.1:${yield* recorder(port, sent)}`, token })
+        expect(Buffer.concat(sent).toString("latin1")).not.toContain("sesame")
+
+        const thief = yield* connect(port)
+        thief.socket.write(sent[0]!)
+        expect(yield* thief.line).toContain("challenge")
+        thief.socket.write(sent[1]!)
+        expect(yield* thief.line).toContain("Denied")
+        yield* thief.closed
+      })
+    ))
+
+  it("with an authority, only clients with a certificate that it has signed", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ tls: { ...server, ca: authority } })
+        const url = `wefts://localhost:${port}`
+        expect(yield* version({ url, tls: { ca: authority, ...ada } })).toBe(0)
+        for (const tls of [{ ca: authority }, { ca: authority, ...eve }]) {
+          const error = yield* Effect.flip(version({ url, tls, timeout: "300 millis" }))
+          expect(error.reason._tag).toBe("Unavailable")
+        }
+        const plain = yield* Effect.flip(version({ url: `weft://localhost:${port}`, timeout: "300 millis" }))
+        expect(plain.reason._tag).toBe("Unavailable")
+        // A client does not trust a server whose certificate it can't check.
+        const untrusted = yield* Effect.flip(version({ url, tls: ada, timeout: "300 millis" }))
+        expect(untrusted.reason._tag).toBe("Unavailable")
+      })
+    ))
+
+  it("with an administrator's name, other certificates are those of users without rights", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ tls: { ...server, ca: authority }, admin: "ada" })
+        const motto = DRef.make("motto", { value: Schema.String, initial: "" })
+        const as = (tls: typeof ada) =>
+          Store.layer(RemoteStore.layer({ url: `wefts://localhost:${port}`, tls: { ca: authority, ...tls } }))
+        yield* Effect.provide(motto.set("hello"), as(ada))
+        const error = yield* Effect.flip(Effect.provide(motto.get, as(bob)))
+        expect(error.reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining(`"bob"`) })
+      })
+    ))
+
+  it("a server that would be open to a network does not start", () =>
+    run(
+      Effect.gen(function* () {
+        for (const host of ["0.0.0.0", "::", "192.0.2.1"]) {
+          const error = yield* Effect.flip(serve({ host }))
+          expect(error.reason._tag).toBe("Denied")
+        }
+        const error = yield* Effect.flip(serve({ token: Redacted.make("") }))
+        expect(error.reason._tag).toBe("Denied")
+        const shared = yield* Effect.flip(serve({ token, users: { ada: token } }))
+        expect(shared.reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining("the same token") })
+        const broken = yield* Effect.flip(serve({ tls: { ...server, cert: "no certificate" } }))
+        expect(broken.reason._tag).toBe("InvalidInput")
+        yield* serve({ host: "0.0.0.0", token })
+        yield* serve({ host: "0.0.0.0", allowAnyone: true })
+      })
+    ))
+})
+
+describe("limits", () => {
+  it("a client too many is told so, and may connect once another has left", () =>
+    run(
+      Effect.gen(function* () {
+        // The others say nothing, so they would have to leave after a while.
+        const url = `weft://127.0.0.1:${yield* serve({ maxConnections: 2, handshakeMillis: 3_600_000 })}`
+        const scope = yield* Effect.scope
+        const others = yield* Effect.forEach([1, 2], () => Scope.fork(scope))
+        for (const other of others) yield* Layer.buildWithScope(RemoteStore.layer({ url }), other)
+        const refused = Effect.flip(version({ url, timeout: "300 millis" }))
+        // On a busy machine, the time can be over before the server has said why.
+        const error = yield* Effect.repeat(refused, { until: ({ message }) => message.includes("maxConnections") })
+        expect(error.reason._tag).toBe("Unavailable")
+        yield* Scope.close(others[0]!, Exit.void)
+        expect(yield* version({ url })).toBe(0)
+      })
+    ))
+
+  it("strangers who say nothing keep no client out", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ token, maxConnections: 2, handshakeMillis: 600_000 })
+        const [first] = yield* Effect.forEach([1, 2, 3, 4], () => connect(port))
+        expect(yield* version({ url: `weft://127.0.0.1:${port}`, token })).toBe(0)
+        // The oldest stranger had to leave.
+        yield* first!.closed
+      })
+    ))
+
+  it("a client that does not say who it is has to leave", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ handshakeMillis: 50 })
+        const silent = yield* connect(port)
+        expect(yield* silent.line).toContain("within 50 ms")
+        const slow = yield* connect(port)
+        slow.socket.write('{"we')
+        yield* slow.closed
+      })
+    ))
+
+  it("a connection can't follow more streams than maxSubscriptions", () =>
+    run(
+      Effect.gen(function* () {
+        const url = `weft://127.0.0.1:${yield* serve({ maxSubscriptions: 2 })}`
+        yield* Effect.gen(function* () {
+          const { changes } = yield* Backend
+          const follow = Stream.runDrain(changes({ from: 0, values: false }))
+          const open = yield* Effect.forEach([1, 2], () => Effect.forkChild(follow, { startImmediately: true }))
+          const error = yield* Effect.flip(follow)
+          expect(error.reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxSubscriptions", max: 2 })
+          // A stream that ends makes room for the next one.
+          yield* Fiber.interruptAll(open)
+          yield* Effect.provide(total.increment, Store.layer(RemoteStore.layer({ url })))
+          const first = Effect.retry(Stream.runHead(changes({ from: 0, values: false })), Schedule.spaced(5))
+          yield* Effect.repeat(first, { times: 5 })
+        }).pipe(Effect.provide(RemoteStore.layer({ url })))
+      })
+    ))
+})
+
+it("a client that does not read its answers takes little memory, and gets them later", () =>
+  run(
+    Effect.gen(function* () {
+      const port = yield* serve({})
+      const { hold, port: slowPort } = yield* slowLine(port)
+      const { commit, read } = yield* Effect.provide(
+        Backend,
+        yield* Layer.build(RemoteStore.layer({ url: `weft://127.0.0.1:${slowPort}` }))
+      )
+      const write = { _tag: "Set", key: "k", value: new Value(new Uint8Array(1_000_000)) } as const
+      const id = { session: "s", sequence: 1 }
+      yield* commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }])
+      const before = memory()
+      hold(true)
+      const reads = yield* Effect.forkChild(
+        Effect.forEach(Array(60), () => read({ keys: ["k"], ranges: [] }), { concurrency: "unbounded", discard: true })
+      )
+      // The server answers another client after it has seen these calls.
+      yield* Effect.repeat(version({ url: `weft://127.0.0.1:${port}` }), { times: 5 })
+      expect(memory() - before).toBeLessThan(40_000_000)
+      hold(false)
+      yield* Fiber.join(reads)
+    })
+  ))
+
+describe("hostile bytes do not end a server, and take no memory for good", () => {
+  it("from strangers", { timeout: 1_200_000 }, () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({ token })
+        const line = () => Buffer.concat([Buffer.from('{"weft":1'), random(20), Buffer.from("}\n")])
+        yield* attack(port, () => [random(200), line(), new Uint8Array(100_000).fill(123)][prng.below(3)]!)
+        expect(yield* version({ url: `weft://127.0.0.1:${port}`, token })).toBe(0)
+      })
+    )
+  )
+
+  it("from clients: messages with flipped bytes, and with lengths that are too large", { timeout: 1_200_000 }, () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({})
+        const sent: Array<Buffer> = []
+        const url = `weft://127.0.0.1:${yield* recorder(port, sent)}`
+        yield* Effect.provide(Effect.andThen(total.addAndGet(1), total.get), Store.layer(RemoteStore.layer({ url })))
+        const messages = sent.slice(2)
+        const flipped = () => {
+          const bytes = Uint8Array.from(messages[prng.below(messages.length)]!)
+          for (let i = prng.between(1, 4); i > 0; i--) bytes[prng.below(bytes.length)] = prng.below(256)
+          return bytes
+        }
+        const oversized = () => Buffer.concat([Buffer.from([255, 255, 255, prng.below(128) + 1]), random(200)])
+        yield* attack(port, () => [random(200), flipped(), flipped(), oversized()][prng.below(4)]!, "client")
+        yield* version({ url: `weft://127.0.0.1:${port}` })
+      })
+    )
+  )
+})

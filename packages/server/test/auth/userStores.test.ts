@@ -1,0 +1,192 @@
+/** What a user of a server can learn and do through each method of a store. Most of it has no other way to be noticed. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Stream from "effect/Stream"
+import { describe, expect, it } from "vitest"
+import { Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import type { Change, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
+import { type CleanupAction, cleanupPrefix, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
+import { Value } from "@weft/domain/core/values/Value"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { Access, mayUse } from "../../src/auth/Access.ts"
+import { withRights } from "../../src/auth/withRights.ts"
+import { rights } from "../../src/auth/Rights.ts"
+import { run } from "../support/served.ts"
+
+const value = new Value(new Uint8Array(3))
+const price = encode(["prices", true, "tea"])
+const secret = encode(["secret", true])
+
+const request = (parts: Partial<CommitRequest>): CommitRequest => ({
+  id: undefined,
+  resolvedBelow: 0,
+  base: 0,
+  atMillis: 0,
+  reads: [],
+  ranges: [],
+  writes: [],
+  ...parts
+})
+
+/** A store as Ada may use it, and the same one as the server has it. */
+const served = Effect.gen(function* () {
+  const backend = MemoryBackend.make()
+  const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend))), Store)
+  let sequence = 0
+  return {
+    backend,
+    /** The store, with other methods if the server gets something else from it. */
+    adaOn: (methods: Partial<Backend["Service"]>) => withRights({ ...backend, ...methods }, store, "ada"),
+    mayRead: (...read: ReadonlyArray<string>) =>
+      Effect.orDie(Effect.provideService(rights.set("ada", { read, write: [] }), Store, store)),
+    set: (key: Key) =>
+      backend.commit([
+        request({ id: { session: "admin", sequence: ++sequence }, writes: [{ _tag: "Set", key, value }] })
+      ])
+  }
+})
+
+const keysOf = (changes: Iterable<Change>) =>
+  [...changes].flatMap((change) => (change._tag === "Commit" ? change.changes.map(({ key }) => key) : []))
+
+describe("a user of a store", () => {
+  it("reads nothing after the loss of the right, nor what was there before it", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, mayRead, set } = yield* served
+        const ada = adaOn({})
+        yield* mayRead("prices")
+        yield* set(price)
+        const { version } = yield* ada.read({ keys: [price], ranges: [] })
+        yield* mayRead()
+        for (const at of [version, undefined]) {
+          const { reason } = yield* Effect.flip(ada.read({ keys: [price], ranges: [], at }))
+          expect(reason._tag).toBe("Denied")
+        }
+      })
+    ))
+
+  it("does not learn which other keys have changed", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, backend, mayRead } = yield* served
+        const ada = adaOn({
+          read: (asked) => Effect.map(backend.read(asked), (reply) => ({ ...reply, changed: [price, secret] }))
+        })
+        yield* mayRead("prices")
+        expect((yield* ada.read({ keys: [], ranges: [], at: 0 })).changed).toEqual([price])
+      })
+    ))
+
+  it("sees in changes neither the rights, nor anything after the loss of the right", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, backend, mayRead, set } = yield* served
+        yield* mayRead("prices")
+        yield* set(price)
+        const seen: Array<Change> = []
+        const last = backend.sync!.version + 3
+        const changes = adaOn({})
+          .changes({ from: 0, values: false })
+          .pipe(
+            Stream.tap((change) =>
+              Effect.suspend(() => {
+                seen.push(change)
+                // Both happen while the stream is open.
+                return keysOf([change]).includes(price) ? Effect.andThen(mayRead(), set(price)) : Effect.void
+              })
+            ),
+            Stream.takeUntil((change) => change._tag !== "Gap" && change.version >= last - 1)
+          )
+        yield* Stream.runDrain(changes)
+        expect(keysOf(seen)).toEqual([price])
+      })
+    ))
+
+  it("whose right was lost in a gap of the changes sees none after it", () =>
+    run(
+      Effect.gen(function* () {
+        const gap = { _tag: "Gap", from: 0, to: 5, reason: "overrun" } as const
+        const commit = { _tag: "Commit", version: 6, id: { session: "", sequence: 0 }, atMillis: 0 } as const
+        const { adaOn, mayRead } = yield* served
+        const ada = adaOn({
+          // The store gives what it is asked for.
+          changes: ({ ranges = [] }) => {
+            const isAsked = ranges.some(({ end, start }) => start <= price && price < end)
+            const next = isAsked ? { ...commit, changes: [{ key: price }] } : { _tag: "Progress" as const, version: 6 }
+            return Stream.concat(Stream.fromEffect(Effect.as(mayRead(), gap)), Stream.succeed(next))
+          }
+        })
+        yield* mayRead("prices")
+        const seen = yield* Stream.runCollect(Stream.take(ada.changes({ from: 0, values: false }), 4))
+        expect(keysOf(seen)).toEqual([])
+      })
+    ))
+})
+
+describe("a user who may write to one collection", () => {
+  const access = new Access({ read: [], write: ["orders"] })
+  const own = encode(["orders", true, 1])
+  const range = { start: encode(["orders"]), end: prefixEnd(encode(["orders"])) }
+  const isForbidden = (parts: Partial<CommitRequest>) => access.forbiddenKey(request(parts)) !== undefined
+
+  it("can't write to others, nor ask whether these have changed", () => {
+    const beyond = { start: range.start, end: prefixEnd(secret) }
+    const parts = (key: Key, { end, start }: typeof range): ReadonlyArray<Partial<CommitRequest>> => {
+      const writes: ReadonlyArray<Write> = [
+        { _tag: "Set", key, value },
+        { _tag: "Delete", key },
+        { _tag: "Add", key, delta: 1 },
+        { _tag: "Append", prefix: key, index: 0, suffix: "", value },
+        { _tag: "DeleteRange", start, end }
+      ]
+      const reads = [{ reads: [{ key, version: 0 }] }, { ranges: [{ start, end, version: 0 }] }]
+      return [...writes.map((write) => ({ writes: [write] })), ...reads]
+    }
+    expect(parts(own, range).map(isForbidden)).toEqual(Array(7).fill(false))
+    expect(parts(secret, beyond).map(isForbidden)).toEqual(Array(7).fill(true))
+  })
+
+  it("can't have other programs change others when its session ends", () => {
+    const key = cleanupPrefix("session") + encode(["x"])
+    const queue = { inFlight: own, ready: own, dead: own, size: own, deliveriesMax: 1 }
+    const giveBack = { kind: "giveBack", ...queue, pause: { delayed: own, tail: "", millis: 1 } } as const
+    const tuple = { inFlight: own, ready: own, dead: own, registry: own, index: [own], masks: [], returnsMax: 1 }
+    const restore = { kind: "restore", nonce: "", ...tuple } as const
+    const allowed: ReadonlyArray<CleanupAction> = [giveBack, restore, { kind: "jobs", name: "orders" }]
+    const forbidden: ReadonlyArray<CleanupAction> = [
+      ...(["inFlight", "ready", "dead", "size"] as const).map((name) => ({ ...giveBack, [name]: secret })),
+      { ...giveBack, pause: { ...giveBack.pause, delayed: secret } },
+      ...(["inFlight", "ready", "dead", "registry"] as const).map((name) => ({ ...restore, [name]: secret })),
+      { ...restore, index: [own, secret] },
+      { kind: "remove", keys: [own, secret] },
+      { kind: "ticket", prefix: secret, nonce: "" },
+      { kind: "unlock", tree: secret, nodes: [], holding: [], owner: "", nonce: "" },
+      { kind: "jobs", name: "secret" },
+      { kind: "of a newer program" } as never
+    ]
+    const store = (stored: Value): ReadonlyArray<Write> => [
+      { _tag: "Set", key, value: stored },
+      { _tag: "Append", prefix: key, index: 0, suffix: "", value: stored }
+    ]
+    const areForbidden = (stored: Value) => store(stored).map((write) => isForbidden({ writes: [write] }))
+    for (const action of allowed) expect(areForbidden(cleanupValue(action))).toEqual([false, false])
+    for (const action of forbidden) {
+      expect(areForbidden(cleanupValue(action)), JSON.stringify(action)).toEqual([true, true])
+    }
+    expect(areForbidden(value), "an action that the server cannot read").toEqual([true, true])
+  })
+
+  it("can't use the server's own collections, whatever its rights say", () => {
+    for (const name of ["weft.rights", "weft.audit"]) {
+      const all = { read: ["*", name], write: ["*", "weft*", name] }
+      expect(mayUse(all, name, false)).toBe(false)
+      expect(new Access(all).unreadableKey({ keys: [encodePart(name)], ranges: [] })).toBeDefined()
+    }
+    expect(mayUse({ read: [], write: ["*"] }, "wefts", true)).toBe(true)
+  })
+})

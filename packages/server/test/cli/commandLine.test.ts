@@ -1,0 +1,257 @@
+/** Runs the commands that docs/guide/command-line.md shows, and compares what they print. Also what it says of failures. */
+import { spawnSync } from "node:child_process"
+import * as fs from "node:fs"
+import * as os from "node:os"
+import * as path from "node:path"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
+import { afterAll, beforeAll, describe, expect, it } from "vitest"
+import { DJobs, DMap, DQueue, DTopic, Store } from "@weft/domain"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { Backend } from "@weft/domain/Backend"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { prefixes } from "@weft/domain/core/sessions/SessionCells"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { table } from "../../src/cli/output.ts"
+import { type Result, runWeft, withoutWait } from "../support/runWeft.ts"
+import { serve } from "../support/served.ts"
+
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-cli-"))
+afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
+
+const file = path.join(directory, "desk.weft")
+const environment = { WEFT_STORE: `file:${file}` }
+
+const run = runWeft(environment)
+
+/** Runs `weft` in a process of its own, for commands that start another program. */
+const runApart = (...args: ReadonlyArray<string>): Result => runInto("pipe", ...args)
+
+/** The same, with its output in an open file. */
+const runInto = (output: "pipe" | number, ...args: ReadonlyArray<string>): Result => {
+  const program = path.join(import.meta.dirname, "../../src/weft.ts")
+  const env = { ...process.env, ...environment }
+  const done = spawnSync(process.execPath, ["--no-warnings", program, ...args], {
+    env,
+    encoding: "utf8",
+    stdio: ["ignore", output, "pipe"]
+  })
+  return { printed: (done.stdout ?? "").trimEnd(), errors: withoutWait(done.stderr), exitCode: done.status ?? -1 }
+}
+
+/** Splits a line as a shell does, without variables. */
+const words = (line: string): ReadonlyArray<string> =>
+  Array.from(line.matchAll(/'([^']*)'|(\S+)/g), ([, quoted, plain]) => quoted ?? plain!)
+
+/** Each command of the guide with the lines below it. */
+const examples = (): ReadonlyArray<{ readonly command: string; readonly printed: string }> => {
+  const guide = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/guide/command-line.md"), "utf8")
+  return Array.from(guide.matchAll(/^```console\n(.*?)^```/gms), ([, block]) => block!)
+    .flatMap((block) => block.split(/^\$ /m).slice(1))
+    .map((example) => {
+      const [command, ...lines] = example.trimEnd().split("\n")
+      return { command: command!, printed: lines.join("\n") }
+    })
+}
+
+const users = DMap.make("users", { key: Schema.String, value: Schema.Struct({ name: Schema.String, age: Schema.Int }) })
+const inbox = DQueue.make("inbox", { value: Schema.String })
+const mails = DJobs.make("mails", { value: Schema.String })
+const news = DTopic.make("news", { value: Schema.String })
+const tasks = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+
+/** The program of the guide. */
+const program = Effect.gen(function* () {
+  yield* users.set("ada", { name: "Ada", age: 36 })
+  yield* inbox.offer("hello")
+  yield* mails.add("welcome", { id: "m1" })
+  yield* news.publish("we are open")
+  yield* tasks.out(["square", 3])
+})
+
+describe("the command line", () => {
+  beforeAll(() => Effect.runPromise(Effect.provide(program, Store.layer(FileBackend.layer({ path: file })))))
+
+  it("prints what the guide says", async () => {
+    const found = examples()
+    expect(found.length).toBeGreaterThan(10)
+    for (const { command, printed } of found) {
+      const [, ...args] = words(command)
+      const result = args[1] === "run" ? runApart(...args) : await run(...args)
+      expect({ command, ...result }).toEqual({ command, printed, errors: "", exitCode: 0 })
+    }
+  })
+
+  it("an export of a store and its import into another one give the same collections", async () => {
+    // An empty collection leaves no trace in the other store.
+    await run("job", "add", "mails", "again")
+    const { errors, printed: text } = await run("export")
+    expect(errors).toContain("Only their programs can copy tasks (it is a tuple space)")
+    expect(text).toContain('{"collection":"mails"}')
+    const copy = path.join(directory, "copy.ndjson")
+    fs.writeFileSync(copy, text)
+    const other = ["--store", `file:${path.join(directory, "other.weft")}`]
+    expect((await run("import", copy, ...other)).exitCode).toBe(0)
+    expect((await run("export", ...other)).printed).toBe(text)
+  })
+
+  it("a job that waits is not called missing when it is retried", async () => {
+    await run("job", "add", "mails", "hello", "--id", "waits")
+    expect(await run("job", "retry", "mails", "waits")).toMatchObject({
+      exitCode: 2,
+      errors: expect.stringContaining("No delayed, completed or dead job")
+    })
+    expect((await run("job", "remove", "mails", "waits")).exitCode).toBe(0)
+  })
+
+  it("lists jobs that never start", async () => {
+    await run("job", "add", "mails", "hello", "--id", "never", "--delay", "Infinity")
+    expect(await run("job", "list", "mails", "--state", "delayed", "--json")).toEqual({
+      exitCode: 0,
+      errors: "",
+      printed: '{"id":"never","attempts":0,"since":"never","value":"hello"}'
+    })
+    expect((await run("job", "remove", "mails", "never")).exitCode).toBe(0)
+  })
+
+  it("an entry keeps its deadline when it is set", async () => {
+    const holdsFile = path.join(directory, "holds.weft")
+    const holds = DMap.make("holds", { key: Schema.String, value: Schema.String, timeToLive: "1 hour" })
+    await Effect.runPromise(Effect.provide(holds.set("7a", "Ada"), Store.layer(FileBackend.layer({ path: holdsFile }))))
+    const other = ["--store", `file:${holdsFile}`]
+    const before = (await run("export", ...other)).printed
+    expect(before).toContain("expiresMillis")
+    expect(await run("set", "holds", "7a", "Bob", ...other)).toEqual({ printed: "", errors: "", exitCode: 0 })
+    expect((await run("export", ...other)).printed).toBe(before.replace("Ada", "Bob"))
+  })
+
+  it.runIf(fs.existsSync("/dev/full"))("an export to a full disk says that it is not complete", () => {
+    const full = fs.openSync("/dev/full", "w")
+    const { errors, exitCode } = runInto(full, "export")
+    fs.closeSync(full)
+    expect(exitCode).toBe(1)
+    expect(errors).toContain("not complete")
+    expect(errors).toContain("ENOSPC")
+  })
+
+  it("a backup can be restored", async () => {
+    const backup = path.join(directory, "desk.bak")
+    expect((await run("backup", backup)).exitCode).toBe(0)
+    await run("delete", "users", "ada")
+    const refused = await run("restore", backup)
+    expect(refused.errors).toContain("--replace")
+    expect((await run("get", "users", "ada")).exitCode).toBe(2)
+    expect((await run("restore", backup, "--replace")).exitCode).toBe(0)
+    expect(JSON.parse((await run("get", "users", "ada", "--json")).printed)).toEqual({ name: "Ada", age: 36 })
+  })
+
+  it("measures a store, and leaves nothing in it", async () => {
+    const { errors, printed } = await run("bench", "--time", "50 millis", "--clients", "2", "--json")
+    const rows = printed.split("\n").map((line) => JSON.parse(line))
+    expect({ errors, names: rows.map(({ operation }) => operation) }).toEqual({
+      errors: "",
+      names: ["write", "read", "read and write"]
+    })
+    for (const row of rows) {
+      expect(row.perSecond).toBeGreaterThan(0)
+      expect(row.longestMillis).toBeGreaterThanOrEqual(row.medianMillis)
+    }
+    expect((await run("range", "weft-bench")).printed).toBe("")
+    expect((await run("bench", "--clients", "0")).exitCode).toBe(1)
+  })
+
+  it("starts a cluster, lets it fail, and checks its data", { timeout: 300_000 }, async () => {
+    const report = path.join(directory, "chaos.html")
+    const { errors, printed } = await run("chaos", "--time", "1 millis", "--seed", "1", "--json", "--report", report)
+    const { faults, operations, wrong } = JSON.parse(printed)
+    expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
+    expect(operations).toBeGreaterThan(0)
+    expect(fs.readFileSync(report, "utf8")).toContain(`Faults: ${Object.keys(faults)[0]}`)
+  })
+
+  it("prints what it has taken before it closes the store", async () => {
+    const backend = MemoryBackend.make()
+    const served = Layer.succeed(Backend, backend)
+    const tasks = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.String]) })
+    // A command that waits has a session, which it ends when it closes the store.
+    const sessions: Array<number> = []
+    const { exists } = prefixes
+    const onPrint = () => void sessions.push(backend.sync!.range({ start: exists, end: prefixEnd(exists) }).length)
+    const taking = Effect.gen(function* () {
+      const port = yield* serve({}, served)
+      yield* tasks.out(["first"])
+      const take = runWeft({ WEFT_STORE: `weft://127.0.0.1:${port}` }, onPrint)(
+        "tuple",
+        "take",
+        "tasks",
+        "next",
+        "--wait"
+      )
+      while ((yield* tasks.interests).length === 0) yield* Effect.sleep(5)
+      yield* tasks.out(["next"])
+      return yield* Effect.promise(() => take)
+    })
+    const { printed } = await taking.pipe(Effect.provide(Store.layer(served)), Effect.scoped, Effect.runPromise)
+    expect({ printed, sessions }).toEqual({ printed: '["next"]', sessions: [1] })
+  })
+
+  it("asks the server in WEFT_STORE for its status", async () => {
+    const asked = Effect.flatMap(serve({}), (port) =>
+      Effect.promise(() => runWeft({ WEFT_STORE: `weft://127.0.0.1:${port}` })("status"))
+    )
+    const { errors, printed } = await asked.pipe(Effect.scoped, Effect.runPromise)
+    expect(errors).toBe("")
+    expect(printed).toContain("inproc")
+  })
+
+  it("says that a list may not be complete", async () => {
+    const many = DMap.make("many", { key: Schema.Int, value: Schema.Int })
+    const entries = Array.from({ length: 101 }, (_, i) => [i, i] as const)
+    await Effect.runPromise(Effect.provide(many.setMany(entries), Store.layer(FileBackend.layer({ path: file }))))
+    expect((await run("range", "many")).errors).toContain("Stopped after 100. If there are more, add --limit")
+    expect(await run("range", "many", "--from", "100")).toMatchObject({ errors: "" })
+    expect((await run("range", "many", "--limit", "200")).printed.split("\n")).toHaveLength(102)
+  })
+
+  it("prints a table of any length", () => {
+    const rows = Array.from({ length: 200_000 }, (_, key) => ({ key }))
+    expect(table(rows).endsWith("\n199999")).toBe(true)
+  })
+
+  it("shows characters that would control the terminal, or look like another row", () => {
+    const name = "a\u001b[2J\nb\u009b\u202e"
+    expect(table([{ name }])).toBe("name\na\\u001b[2J\\u000ab\\u009b\\u202e")
+  })
+
+  it("prints completions for a shell", async () => {
+    expect((await run("--completions", "bash")).printed).toContain("weft")
+  })
+
+  it("says what is wrong, and ends with the code of the guide", async () => {
+    const typo = path.join(directory, "dsek.weft")
+    const failures = [
+      [["get", "users", "eve"], 2, "no key eve"],
+      [["delete", "users", "eve"], 2, "none"],
+      [["get", "usres", "ada"], 1, "users"],
+      [["set", "plans", "monday", "[]"], 1, "--create"],
+      [["get", "inbox", "ada"], 1, "DQueue"],
+      [["set", "users", "eve", '{ "name": "Eve" }'], 1, "age"],
+      [["queue", "take", "users"], 1, "inbox"],
+      [["set", "ids", "a", '{ "id": 9007199254740993 }', "--create"], 1, "9007199254740993, which would be rounded"],
+      [["tuple", "take", "tasks", "_", "9007199254740993"], 1, "9007199254740993, which would be rounded"],
+      [["list", "--store", "nowhere:x"], 1, "no store called"],
+      [["serve", "memory", "--port", "0", "--http-port", "99999"], 1, "A port is a whole number"],
+      [["list", "--store", `file:${typo}`], 1, "no file"],
+      [["lock", "run", "/reports", "--", "no-such-program"], 1, "no such program. The lock is free again"],
+      [["lock", "run", "/reports", "--", "sh", "-c", "kill -9 $$"], 137, ""]
+    ] as const
+    for (const [args, exitCode, message] of failures) {
+      const result = await run(...args)
+      expect({ args, exitCode: result.exitCode }).toEqual({ args, exitCode })
+      expect(result.errors).toContain(message)
+    }
+    expect(fs.existsSync(typo)).toBe(false)
+  })
+})

@@ -1,0 +1,246 @@
+/** A store over RPC and real sockets: the suite of all stores, and connections that break. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as References from "effect/References"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import * as Rpc from "effect/rpc/Rpc"
+import * as RpcGroup from "effect/rpc/RpcGroup"
+import { describe, expect, it } from "vitest"
+import { DMap, DRef, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { Value } from "@weft/domain/core/values/Value"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { BackendSuite } from "@weft/domain/testing"
+import * as StoreError from "@weft/domain/StoreError"
+import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
+import { layerHandlers, StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import * as RpcServer from "effect/rpc/RpcServer"
+import {
+  type Format,
+  listen,
+  listenWeb,
+  protocol,
+  protocolWeb,
+  type Proxy,
+  proxy,
+  storeServer as server
+} from "../support/connection.ts"
+
+/** A store in memory, served on a free port, and used from there. */
+const remote = (format: Format) =>
+  Layer.unwrap(
+    Effect.map(listen(server, format), (port) => RemoteBackend.layer().pipe(Layer.provide(protocol(port, format))))
+  ).pipe(Layer.provide(MemoryBackend.layer()))
+
+BackendSuite.suite("remote, binary", { layer: () => remote("binary") })
+BackendSuite.suite("remote, WebSocket", {
+  layer: () =>
+    Layer.unwrap(
+      Effect.map(listenWeb(server), (port) => RemoteBackend.layer().pipe(Layer.provide(protocolWeb(port))))
+    ).pipe(Layer.provide(MemoryBackend.layer())),
+  methods: ["effect"],
+  ...(process.env["WEFT_SCALE"] === "full" ? {} : { themes: ["cells", "ranges", "changes"] })
+})
+
+describe("a remote store without answers", () => {
+  /** Runs a program on a remote store behind a proxy. */
+  const behindProxy = <A, E>(run: (between: Proxy) => Effect.Effect<A, E, Store>) =>
+    Effect.gen(function* () {
+      const port = yield* listen(server, "binary")
+      const between = yield* proxy(() => port)
+      const backend = RemoteBackend.layer({ retry: Schedule.spaced("5 millis") }).pipe(
+        Layer.provide(protocol(between.port, "binary"))
+      )
+      return yield* Effect.provide(run(between), Store.layer(backend))
+    }).pipe(
+      Effect.provide(MemoryBackend.layer()),
+      // Servers log each connection that was cut.
+      Effect.provideService(References.MinimumLogLevel, "None"),
+      Effect.scoped,
+      Effect.runPromise
+    )
+
+  it("counts each increment once while connections are cut and answers are lost", async () => {
+    const total = DRef.make("total", { value: Schema.Int, initial: 0 })
+    const rounds = 30
+    let cuts = 0
+    const found = await behindProxy((between) =>
+      Effect.gen(function* () {
+        const one = total.update((n) => n + 1)
+        for (let round = 0; round < rounds; round++) {
+          const work = yield* Effect.forkChild(
+            Effect.all(
+              Array.from({ length: 8 }, () => one),
+              { concurrency: "unbounded" }
+            )
+          )
+          yield* Effect.yieldNow
+          if (round % 2 === 0) between.swallowAnswers()
+          yield* Effect.sleep(5)
+          cuts += between.cut()
+          yield* Fiber.join(work)
+        }
+        return yield* total.get
+      })
+    )
+    expect(found).toBe(8 * rounds)
+    expect(cuts).toBeGreaterThan(rounds / 2)
+  })
+
+  it("continues a stream of changes where it was", async () => {
+    const numbers = DMap.make("numbers", { key: Schema.Int, value: Schema.Int })
+    const heard = await behindProxy((between) =>
+      Effect.gen(function* () {
+        yield* numbers.set(0, 0)
+        const heard = yield* numbers.follow.pipe(
+          Stream.filter(({ _tag }) => _tag === "Added"),
+          Stream.take(20),
+          Stream.runCollect,
+          Effect.forkChild
+        )
+        for (let i = 1; heard.pollUnsafe() === undefined; i++) {
+          yield* numbers.set(i, i)
+          if (i % 4 === 0) between.cut()
+          yield* Effect.sleep(2)
+        }
+        return yield* Fiber.join(heard)
+      })
+    )
+    const keys = heard.map((change) => ("key" in change ? change.key : -1))
+    expect(keys).toEqual(keys.map((_, i) => keys[0]! + i))
+  })
+
+  it("continues a stream without changes whose connection breaks now and then", async () => {
+    const total = DRef.make("total", { value: Schema.Int, initial: 0 })
+    const heard = await behindProxy((between) =>
+      Effect.gen(function* () {
+        let aheadMillis = 0
+        const clock = yield* Clock.Clock
+        const later: Clock.Clock = Object.assign(Object.create(clock) as Clock.Clock, {
+          currentTimeMillisUnsafe: () => clock.currentTimeMillisUnsafe() + aheadMillis,
+          currentTimeMillis: Effect.sync(() => clock.currentTimeMillisUnsafe() + aheadMillis)
+        })
+        const heard = yield* Store.changes({ from: 0 }).pipe(
+          Stream.runHead,
+          Effect.provideService(Clock.Clock, later),
+          Effect.forkChild
+        )
+        for (let cuts = 0; cuts < 3; cuts++) {
+          yield* Effect.sleep(100)
+          between.cut()
+          aheadMillis += 3_600_000
+        }
+        yield* total.set(7)
+        return yield* Fiber.join(heard)
+      })
+    )
+    expect(Option.isSome(heard)).toBe(true)
+  })
+})
+
+const busy = { message: "too many calls", limit: "maxCalls", max: 1, actual: 2 }
+
+it.for([
+  ["the store is unavailable", Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "no leader" })))],
+  ["the server has no room for more calls", Effect.fail(StoreError.make(new StoreError.LimitExceeded(busy)))],
+  ["the store has forgotten it", Effect.succeed([{ _tag: "TooOld", horizon: 0, version: 0 } as const])]
+] as const)("a commit whose answer was lost counts once, even if %s when it is repeated", async ([, answer]) => {
+  const total = DRef.make("total", { value: Schema.Int, initial: 0 })
+  const inner = MemoryBackend.make()
+  let commits = 0
+  const failing: Backend["Service"] = {
+    ...inner,
+    sync: undefined,
+    commit: (requests) => {
+      commits++
+      // An interrupt by the server is a lost answer.
+      if (commits === 3) return Effect.andThen(inner.commit(requests), Effect.interrupt)
+      if (commits !== 4) return inner.commit(requests)
+      return answer
+    }
+  }
+  const found = await Effect.gen(function* () {
+    const port = yield* listen(server, "binary")
+    const backend = RemoteBackend.layer().pipe(Layer.provide(protocol(port, "binary")))
+    const one = total.update((n) => n + 1)
+    return yield* Effect.provide(Effect.andThen(Effect.repeat(one, { times: 4 }), total.get), Store.layer(backend))
+  }).pipe(Effect.provideService(Backend, failing), Effect.scoped, Effect.runPromise)
+  expect(found).toBe(5)
+  expect(commits).toBeGreaterThan(5)
+})
+
+it("an answer that is too long for a message is refused, and other calls go on", async () => {
+  const photos = DMap.make("photos", { key: Schema.Int, value: Schema.Uint8Array })
+  const count = 9
+  await Effect.gen(function* () {
+    const port = yield* listen(server, "binary")
+    const photo = new Uint8Array(15 * 1024 * 1024)
+    const served = Layer.effect(Backend, Backend)
+    yield* Effect.provide(
+      Effect.forEach(
+        Array.from({ length: count }, (_, key) => key),
+        (key) => photos.set(key, photo)
+      ),
+      Store.layer(served)
+    )
+    const remote = RemoteBackend.layer({ timeout: "1 minute" }).pipe(Layer.provide(protocol(port, "binary")))
+    yield* Effect.gen(function* () {
+      const waiting = yield* Effect.forkChild(Stream.runHead(Store.changes()))
+      const { reason } = yield* Effect.flip(photos.entries())
+      expect(reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxFrameBytes" })
+      expect(yield* photos.size).toBe(count)
+      expect(yield* photos.entries({ limit: 1 })).toHaveLength(1)
+      yield* photos.removeMany([0])
+      expect(Option.isSome(yield* Fiber.join(waiting))).toBe(true)
+    }).pipe(Effect.provide(Store.layer(remote)))
+  }).pipe(Effect.provide(MemoryBackend.layer()), Effect.scoped, Effect.runPromise)
+})
+
+it("commits that are too long for one message only together fail as a whole, so that each is sent alone", async () => {
+  const value = new Value(new Uint8Array(40 * 1024 * 1024))
+  const rest = { resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [] }
+  const commits = ["a", "b"].map((session) => ({
+    id: { session, sequence: 1 },
+    writes: [{ _tag: "Set", key: session, value } as const],
+    ...rest
+  }))
+  const { reason } = await Effect.flatMap(Backend, ({ commit }) => Effect.flip(commit(commits))).pipe(
+    Effect.provide(remote("binary")),
+    Effect.runPromise
+  )
+  expect(reason).toMatchObject({ _tag: "LimitExceeded", limit: "requestBytes" })
+})
+
+describe("a server that a client does not understand", () => {
+  const open = (serving: Effect.Effect<number, unknown, Backend | Scope.Scope>) =>
+    Effect.gen(function* () {
+      const port = yield* serving
+      const backend = RemoteBackend.layer().pipe(Layer.provide(protocol(port, "binary")))
+      return yield* Effect.flip(Layer.build(backend))
+    }).pipe(Effect.provide(MemoryBackend.layer()), Effect.scoped, Effect.runPromise)
+
+  it("another protocol is named in the error", async () => {
+    const newer = StoreRpcs.toLayerHandler("Store.open", () =>
+      Effect.fail(StoreError.make(new StoreError.Denied({ message: "The client speaks protocol 1 and the server 2" })))
+    )
+    const others = Layer.merge(layerHandlers, newer)
+    const error = await open(listen(RpcServer.layer(StoreRpcs).pipe(Layer.provide(others)), "binary"))
+    expect(error.reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining("protocol") })
+  })
+
+  it("a server of other RPCs is named in the error", async () => {
+    const Other = RpcGroup.make(Rpc.make("hello"))
+    const other = RpcServer.layer(Other).pipe(Layer.provide(Other.toLayer({ hello: () => Effect.void })))
+    const error = await open(listen(other, "binary"))
+    expect(error.reason).toMatchObject({
+      _tag: "Unavailable",
+      message: expect.stringContaining("does not serve a store")
+    })
+  })
+})

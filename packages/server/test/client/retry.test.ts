@@ -1,0 +1,58 @@
+/** A call that one of several servers refuses goes to the next one. Its error must not hide that a copy took effect. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { TestClock } from "effect/testing"
+import { expect, it } from "vitest"
+import * as StoreError from "@weft/domain/StoreError"
+import { withoutDefects } from "../../src/serve/defects.ts"
+import { untilAnswered } from "../../src/client/retry.ts"
+
+const refusal = StoreError.make(new StoreError.Unavailable({ message: "there is no leader" }))
+
+const overWire = Schema.toCodecJson(StoreError.StoreError)
+
+/** Sends a call whose copies have these results, for a second. */
+const ask = (results: ReadonlyArray<Effect.Effect<string, StoreError.StoreError>>) => {
+  let copies = 0
+  const sent = Effect.suspend(() => results[copies++] ?? Effect.fail(refusal))
+  return Effect.gen(function* () {
+    const retry = Schedule.spaced("100 millis")
+    const asked = yield* Effect.forkChild(untilAnswered(sent, retry, 1_000, false, () => Effect.void))
+    yield* TestClock.adjust("2 seconds")
+    return yield* Fiber.await(asked)
+  }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
+}
+
+it("the next server answers", async () => {
+  expect(await ask([Effect.fail(refusal), Effect.succeed("done")])).toEqual(Exit.succeed("done"))
+})
+
+it("all servers refuse: nothing was written", async () => {
+  expect(await ask([])).toEqual(Exit.fail(refusal))
+})
+
+it("a server with too many calls of this client says so at once, and keeps its connection", async () => {
+  const max = { message: "too many calls", limit: "maxCalls", max: 1, actual: 2 }
+  const busy = StoreError.make(new StoreError.LimitExceeded(max))
+  let isLeft = false
+  const leave = Effect.sync(() => void (isLeft = true))
+  const asked = untilAnswered(Effect.fail(busy), Schedule.forever, 1_000, false, () => leave)
+  expect(await Effect.runPromise(Effect.flip(asked))).toBe(busy)
+  expect(isLeft).toBe(false)
+})
+
+it("a fault of the server is its answer, because the others have it, too", async () => {
+  const failing = withoutDefects("Store.read", Effect.die(new Error("no such function")))
+  const sent = Effect.catch(failing, (error) =>
+    Effect.fail(Schema.decodeSync(overWire)(Schema.encodeSync(overWire)(error)))
+  )
+  expect(String(await ask([sent, Effect.succeed("done")]))).toContain("no such function")
+})
+
+it("an answer is missing: it may have been written", async () => {
+  expect(await ask([Effect.fail(refusal), Effect.never])).toEqual(Exit.fail(refusal.message))
+  expect(await ask([Effect.interrupt])).toEqual(Exit.fail(refusal.message))
+})

@@ -1,0 +1,154 @@
+/** Connections on which little or nothing arrives: a long message over a slow line, and a server that is gone. */
+import * as fs from "node:fs"
+import * as net from "node:net"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { TestClock } from "effect/testing"
+import { expect, it } from "vitest"
+import * as RaftBackend from "@weft/backends/RaftBackend"
+import { DMap, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { Value } from "@weft/domain/core/values/Value"
+import * as Sessions from "@weft/domain/Sessions"
+import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { run, serve } from "../support/served.ts"
+
+/** A way to a port. While it is slow, it keeps what servers answer until `pass` lets some bytes through. */
+const slowLine = (port: number) =>
+  Effect.acquireRelease(
+    Effect.callback<{
+      readonly server: net.Server
+      readonly port: number
+      readonly opened: () => number
+      readonly slow: () => void
+      readonly pass: (bytes: number) => number
+    }>((resume) => {
+      let opened = 0
+      let isSlow = false
+      let kept = Buffer.alloc(0)
+      let last: net.Socket | undefined
+      const server = net.createServer((client) => {
+        opened++
+        last = client
+        kept = Buffer.alloc(0)
+        const upstream = net.connect(port, "127.0.0.1")
+        upstream.on("data", (bytes) => {
+          if (isSlow) kept = Buffer.concat([kept, bytes])
+          else client.write(bytes)
+        })
+        client.on("data", (bytes) => upstream.write(bytes))
+        for (const [one, other] of [
+          [client, upstream],
+          [upstream, client]
+        ] as const)
+          one.on("error", () => {}).on("close", () => other.destroy())
+      })
+      const pass = (bytes: number) => {
+        last?.write(kept.subarray(0, bytes))
+        kept = kept.subarray(bytes)
+        return kept.length
+      }
+      server.listen(0, "127.0.0.1", () =>
+        resume(
+          Effect.succeed({
+            server,
+            port: (server.address() as net.AddressInfo).port,
+            opened: () => opened,
+            slow: () => void (isSlow = true),
+            pass
+          })
+        )
+      )
+    }),
+    ({ server }) => Effect.sync(() => server.close())
+  )
+
+const users = DMap.make("users", { key: Schema.String, value: Schema.Int })
+
+const pause = TestClock.withLive(Effect.sleep("20 millis"))
+
+/** Lets the simulated time pass until an effect has ended, `millis` in each 20 ms. */
+const whileTimePasses = <A, E, R>(millis: number, self: Effect.Effect<A, E, R>) =>
+  Effect.raceFirst(self, Effect.forever(Effect.andThen(pause, TestClock.adjust(millis))))
+
+it("a long answer arrives, however slow the line is, and a silent connection is replaced", () =>
+  run(
+    Effect.gen(function* () {
+      const line = yield* slowLine(yield* TestClock.withLive(serve({})))
+      const program = Effect.gen(function* () {
+        const { commit, read } = yield* Backend
+        const value = new Value(new Uint8Array(100_000))
+        const write = { _tag: "Set", key: "a", value } as const
+        const id = { session: "s", sequence: 1 }
+        const request = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }
+        expect(yield* commit([request])).toMatchObject([{ _tag: "Committed" }])
+        line.slow()
+        const reading = yield* Effect.forkChild(read({ keys: ["a"], ranges: [] }))
+        while (line.pass(0) < 100_000) yield* pause
+        while (line.pass(10_000) > 0) {
+          yield* pause
+          yield* TestClock.adjust("5 seconds")
+        }
+        expect((yield* Fiber.join(reading)).cells[0]?.value.size).toBe(100_000)
+        expect(line.opened()).toBe(1)
+        while (line.opened() === 1) {
+          yield* TestClock.adjust("5 seconds")
+          yield* pause
+        }
+      })
+      const url = `weft://127.0.0.1:${line.port}`
+      const opening = yield* Effect.forkScoped(Layer.build(RemoteStore.layer({ url, timeout: "10 minutes" })))
+      // Its time limit is five seconds, so a pause must be a small part of them.
+      while (opening.pollUnsafe() === undefined) yield* Effect.andThen(pause, TestClock.adjust("20 millis"))
+      yield* Effect.provideContext(program, yield* Fiber.join(opening))
+    }).pipe(Effect.provide(TestClock.layer()))
+  ))
+
+it("a client of a server that is cut off from its cluster keeps its session, and gets all changes", () =>
+  run(
+    Effect.gen(function* () {
+      const transport = new LocalNetwork()
+      const started = RaftBackend.makeCluster(["a", "b", "c"], () => ({ transport, tickMillis: 10 }))
+      const nodes = yield* TestClock.withLive(started)
+      const raftOf = (node: (typeof nodes)[number]) => Context.get(node, RaftBackend.Replica).node.driver.raft
+      const { leader } = raftOf(nodes[0]!)
+      const others = nodes.filter((node) => raftOf(node).id !== leader)
+      const ofLeader = nodes.filter((node) => raftOf(node).id === leader)
+      const ports = yield* Effect.forEach([...ofLeader, ...others], (node) => serve({}, Layer.succeedContext(node)))
+      const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
+      const store = yield* whileTimePasses(20, Layer.build(Store.layer(RemoteStore.layer({ url }))))
+      yield* Effect.gen(function* () {
+        const session = yield* whileTimePasses(20, Sessions.make())
+        const changed = yield* Effect.forkScoped(Stream.runHead(users.changes({ from: 0 })))
+        yield* pause
+        transport.isolated.add(leader!)
+        const write = Effect.provide(users.set("ada", 1), Store.layer(Layer.succeedContext(others[0]!)))
+        yield* TestClock.withLive(write)
+        yield* whileTimePasses(200, Effect.sleep("20 seconds"))
+        expect(session.isLost()).toBe(false)
+        yield* whileTimePasses(200, Fiber.join(changed))
+      }).pipe(Effect.provideContext(store))
+    }).pipe(Effect.provide(TestClock.layer()))
+  ))
+
+it.runIf(fs.existsSync("/proc/net/tcp"))("a server notices that the machine of a client is gone", () =>
+  run(
+    Effect.gen(function* () {
+      const port = yield* serve({})
+      const socket = yield* Effect.acquireRelease(
+        Effect.sync(() => net.connect(port, "127.0.0.1")),
+        (socket) => Effect.sync(() => socket.destroy())
+      )
+      // Linux shows the timer of each connection. 02 is the one of `keepAlive`.
+      const hex = port.toString(16).toUpperCase().padStart(4, "0")
+      const timer = new RegExp(`^ *\\d+: 0100007F:${hex} [0-9A-F]+:[0-9A-F]+ 01 \\S+ (\\d\\d):`, "m")
+      while (timer.exec(fs.readFileSync("/proc/net/tcp", "utf8"))?.[1] !== "02") yield* Effect.sleep("5 millis")
+      expect(socket.destroyed).toBe(false)
+    })
+  )
+)

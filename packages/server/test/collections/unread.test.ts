@@ -1,0 +1,76 @@
+/** Collections over RPC: dead letters, and values that the server cannot read. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { describe, expect, it } from "vitest"
+import { DMap, DQueue, Store } from "@weft/domain"
+import * as Collections from "../../src/Collections.ts"
+import { type Format, protocol, serve } from "../support/connection.ts"
+
+const User = Schema.Struct({ name: Schema.String, age: Schema.BigInt })
+const collections = {
+  users: DMap.make("users", { key: Schema.Tuple([Schema.String, Schema.BigInt]), value: User }),
+  inbox: DQueue.make("inbox", { value: Schema.Number })
+}
+const client = Collections.remote(collections)
+
+/** Runs a program of a client in the scope of a server and its store. */
+const connected = <A, E>(
+  run: () => Effect.Effect<A, E, Collections.Remote | Store>,
+  { format }: { readonly format?: Format } = {}
+) =>
+  Effect.gen(function* () {
+    const port = yield* serve(Collections.rpcs(collections), Collections.layerHandlers(collections), format)
+    const remote = Collections.layerRemote(collections).pipe(Layer.provide(protocol(port, format)))
+    return yield* Effect.provide(run(), remote)
+  }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise)
+
+describe("items that are not delivered", () => {
+  for (const format of ["ndjson", "binary"] as const) {
+    it(`${format}: are listed, put back and removed`, () =>
+      connected(
+        () =>
+          Effect.gen(function* () {
+            yield* client.inbox.offerAll([1, 2, 3])
+            yield* client.inbox.offer(4, { delay: "1 hour" })
+            const fails = Effect.exit(collections.inbox.process(() => Effect.fail("no")))
+            yield* fails
+            const delayed = yield* client.inbox.delayed()
+            expect(delayed).toEqual(yield* collections.inbox.delayed())
+            expect(delayed.map(({ failure, value }) => [Option.getOrThrow(value), failure])).toEqual([
+              [1, "no"],
+              [4, undefined]
+            ])
+            const hopeless = DQueue.make("inbox", { value: Schema.Number, maxDeliveries: 1 })
+            yield* Effect.exit(hopeless.process(() => Effect.fail("never")))
+            yield* Effect.exit(hopeless.process(() => Effect.fail("never")))
+            const [two, three] = yield* client.inbox.deadLetters()
+            expect(yield* client.inbox.deadLetters({ after: two!.stamp, limit: 5 })).toEqual([three])
+            expect(yield* client.inbox.reviveDeadLetters([three!.stamp])).toBe(1)
+            expect(yield* client.inbox.clearDeadLetters()).toBe(1)
+            expect(yield* client.inbox.take).toBe(3)
+          }),
+        { format }
+      ))
+  }
+})
+
+describe("a value that the server cannot read", () => {
+  it("is a failure among the results, and holds up no others", () =>
+    connected(() =>
+      Effect.gen(function* () {
+        const Newer = Schema.Struct({ ...User.fields, note: Schema.optionalKey(Schema.String) })
+        const newer = DMap.make("users", { key: Schema.Tuple([Schema.String, Schema.BigInt]), value: Newer })
+        yield* client.users.set(["a", 1n], { name: "Ada", age: 36n })
+        yield* newer.set(["b", 1n], { name: "Bob", age: 1n, note: "new" })
+        const [ada, bob] = yield* client.users.results()
+        expect(ada).toEqual([["a", 1n], Result.succeed({ name: "Ada", age: 36n })])
+        expect(bob![1]._tag === "Failure" && bob![1].failure.reason).toMatchObject({
+          _tag: "Undecodable",
+          newerSchema: 2
+        })
+      })
+    ))
+})

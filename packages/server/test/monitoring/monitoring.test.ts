@@ -1,0 +1,119 @@
+/** The HTTP endpoints of a server, over real sockets. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { HttpServer } from "effect/http/HttpServer"
+import { expect, it } from "vitest"
+import { DRef, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreError from "@weft/domain/StoreError"
+import * as RaftBackend from "@weft/backends/RaftBackend"
+import * as Monitoring from "../../src/Monitoring.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { attack, prng, random } from "../support/hostile.ts"
+import { run, serve } from "../support/served.ts"
+
+/** Answers of a server about its store. */
+const monitor = (backend: Layer.Layer<Backend>) =>
+  Effect.map(Layer.build(Monitoring.layer({ port: 0 }).pipe(Layer.provide(backend))), (context) => {
+    const { address } = Context.get(context, HttpServer)
+    const port = "port" in address ? address.port : 0
+    const get = (path: string) =>
+      Effect.promise(async () => {
+        const answer = await fetch(`http://127.0.0.1:${port}${path}`)
+        return { status: answer.status, text: await answer.text() }
+      })
+    return { get, port }
+  })
+
+it("tells the state, the metrics and the spans of a server", () =>
+  run(
+    Effect.gen(function* () {
+      const store = MemoryBackend.layer()
+      const backend = Layer.succeedContext(yield* Layer.build(store))
+      const { get } = yield* monitor(backend)
+      const port = yield* serve({ traces: true }, backend)
+      const motto = DRef.make("motto", { value: Schema.String, initial: "" })
+      yield* Effect.provide(motto.set("hello"), Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}` })))
+
+      const health = yield* get("/healthz")
+      expect(health.status).toBe(200)
+      expect(JSON.parse(health.text)).toMatchObject({ status: "ok", problems: [], store: { durability: "memory" } })
+      expect(yield* get("/readyz")).toMatchObject({ status: 200, text: '{"ready":true}' })
+      const metrics = yield* get("/metrics")
+      for (const name of ["weft_server_requests_total", "weft_server_commit_millis", "weft_server_connections"]) {
+        expect(metrics.text).toContain(`# TYPE ${name} `)
+      }
+      const spans = JSON.parse((yield* get("/traces")).text)
+      expect(JSON.stringify(spans)).toContain("Store.commit")
+      expect((yield* get("/etc/passwd")).status).toBe(404)
+    }).pipe(Effect.provide(Monitoring.layerTraces))
+  ))
+
+it("a server is degraded while its store refuses commits, although reads work", () =>
+  run(
+    Effect.gen(function* () {
+      const store = Context.get(yield* Layer.build(MemoryBackend.layer()), Backend)
+      let isFull = true
+      const refused = Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "the disk is full" })))
+      const commit: typeof store.commit = (batch) => (isFull ? refused : store.commit(batch))
+      const backend = Layer.succeed(Backend, { ...store, commit })
+      const { get } = yield* monitor(backend)
+      const port = yield* serve({}, backend)
+      const motto = DRef.make("motto", { value: Schema.String, initial: "" })
+      yield* Effect.gen(function* () {
+        yield* Effect.flip(motto.set("hello"))
+        expect(yield* get("/healthz")).toMatchObject({ status: 503, text: expect.stringContaining("degraded") })
+        expect((yield* get("/readyz")).status).toBe(200)
+        isFull = false
+        yield* motto.set("hello")
+        expect((yield* get("/healthz")).status).toBe(200)
+      }).pipe(Effect.provide(Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}` }))))
+    })
+  ))
+
+it("a cluster is degraded without one node, and unavailable without two", () =>
+  run(
+    Effect.gen(function* () {
+      const quick = { tickMillis: 10, leaderWaitMillis: 200 }
+      const [a, b, c] = yield* RaftBackend.makeCluster(["a", "b", "c"], () => quick)
+      const { get } = yield* monitor(Layer.succeedContext(a!))
+      const until = (status: string, path: string, code: number) =>
+        Effect.gen(function* () {
+          const answer = yield* get(path)
+          if (!answer.text.includes(status) || answer.status !== code) return yield* Effect.fail(answer)
+        }).pipe(Effect.retry(Schedule.spaced("50 millis")))
+      yield* until('"ok"', "/healthz", 200)
+      yield* Context.get(b!, RaftBackend.Replica).node.stop
+      yield* until('"degraded"', "/healthz", 503)
+      yield* until("true", "/readyz", 200)
+      yield* Context.get(c!, RaftBackend.Replica).node.stop
+      yield* until('"unavailable"', "/healthz", 503)
+      yield* until("false", "/readyz", 503)
+    })
+  ))
+
+it("a server whose node was removed from the cluster says so", () =>
+  run(
+    Effect.gen(function* () {
+      const [a, b] = yield* RaftBackend.makeCluster(["a", "b"], () => ({ tickMillis: 10, leaderWaitMillis: 200 }))
+      const { get } = yield* monitor(Layer.succeedContext(b!))
+      yield* Effect.retry(Context.get(a!, RaftBackend.Replica).node.remove("b"), Schedule.spaced("50 millis"))
+      const isTold = ({ text }: { readonly text: string }) => text.includes('Node \\"b\\" was removed from the cluster')
+      yield* Effect.repeat(get("/healthz"), { until: isTold, schedule: Schedule.spaced("50 millis") })
+    })
+  ))
+
+it("survives bytes that are no requests", { timeout: 1_200_000 }, () =>
+  run(
+    Effect.gen(function* () {
+      const { get, port } = yield* monitor(MemoryBackend.layer())
+      const request = () => Buffer.concat([Buffer.from("GET /metrics HTTP/1.1\r\n"), random(200)])
+      yield* attack(port, () => (prng.below(2) === 0 ? random(200) : request()))
+      expect((yield* get("/healthz")).status).toBe(200)
+    })
+  )
+)

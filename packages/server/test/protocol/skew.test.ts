@@ -1,0 +1,148 @@
+/** Clients and servers of different versions: what one of them does not know is a typed error for the caller. */
+import * as fs from "node:fs"
+import * as net from "node:net"
+import * as path from "node:path"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as References from "effect/References"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import * as Rpc from "effect/rpc/Rpc"
+import * as RpcClient from "effect/rpc/RpcClient"
+import * as RpcGroup from "effect/rpc/RpcGroup"
+import * as RpcServer from "effect/rpc/RpcServer"
+import { describe, expect, it } from "vitest"
+import { DMap, DRef, Store, type StoreError } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Collections from "../../src/Collections.ts"
+import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
+import { layerHandlers, protocol as protocolNumber, StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import { listen, protocol, storeServer } from "../support/connection.ts"
+
+const run = <A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
+  program.pipe(Effect.provideService(References.MinimumLogLevel, "None"), Effect.scoped, Effect.runPromise)
+
+const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
+  Effect.map(Effect.flip(self), ({ reason }) => reason._tag)
+
+describe("collections that differ between client and server", () => {
+  const theirs = { notes: DMap.make("notes", { key: Schema.String, value: Schema.String }) }
+  const ours = {
+    notes: DMap.make("notes", { key: Schema.Int, value: Schema.String }),
+    added: DRef.make("added", { value: Schema.Int, initial: 0 })
+  }
+  const client = Collections.remote(ours)
+
+  const connected = <A, E>(
+    serving: Layer.Layer<never, never, RpcServer.Protocol>,
+    use: Effect.Effect<A, E, Collections.Remote>
+  ) =>
+    run(
+      Effect.flatMap(listen(serving, "binary"), (port) =>
+        Effect.provide(use, Collections.layerRemote(ours).pipe(Layer.provide(protocol(port, "binary"))))
+      )
+    )
+
+  it("an unknown call changes nothing; of another payload, a write is of unknown outcome", () =>
+    connected(
+      RpcServer.layer(Collections.rpcs(theirs)).pipe(
+        Layer.provide(Collections.layerHandlers(theirs)),
+        Layer.provide(Store.layerMemory)
+      ),
+      Effect.gen(function* () {
+        expect(yield* reasonOf(client.added.get)).toBe("Denied")
+        expect(yield* reasonOf(client.added.set(1))).toBe("Denied")
+        expect(yield* reasonOf(Stream.runDrain(client.added.changes()))).toBe("Denied")
+        expect(yield* reasonOf(client.notes.get(1))).toBe("Denied")
+        expect(yield* reasonOf(client.notes.set(1, "a"))).toBe("CommitUnknown")
+      })
+    ))
+
+  it("an error that the client does not know", () => {
+    const Newer = RpcGroup.make(
+      Rpc.make("added.get", {
+        success: Schema.Int,
+        error: Schema.TaggedStruct("StoreError", { reason: Schema.String })
+      })
+    )
+    const newer = Newer.toLayer({ "added.get": () => Effect.fail({ _tag: "StoreError" as const, reason: "TooTired" }) })
+    return connected(
+      RpcServer.layer(Newer).pipe(Layer.provide(newer)),
+      Effect.map(reasonOf(client.added.get), (reason) => expect(reason).toBe("Denied"))
+    )
+  })
+})
+
+it("a store without one of the calls", () =>
+  run(
+    Effect.gen(function* () {
+      const port = yield* listen(
+        RpcServer.layer(StoreRpcs.omit("Store.outcome", "Store.commit")).pipe(
+          Layer.provide(layerHandlers as Layer.Layer<any, never, Backend>)
+        ),
+        "binary"
+      )
+      const opened = yield* Layer.build(RemoteBackend.layer().pipe(Layer.provide(protocol(port, "binary"))))
+      const backend = Context.get(opened, Backend)
+      expect(yield* reasonOf(backend.outcome({ session: "s", sequence: 1 }))).toBe("Denied")
+      expect(yield* reasonOf(backend.commit([]))).toBe("Denied")
+    }).pipe(Effect.provide(MemoryBackend.layer()))
+  ))
+
+it("an older client that waits for a version hears of each commit", () =>
+  run(
+    Effect.gen(function* () {
+      const { commit } = yield* Backend
+      const port = yield* listen(storeServer, "binary")
+      const connection = yield* Layer.build(protocol(port, "binary"))
+      const client = yield* Effect.provide(RpcClient.make(StoreRpcs, { flatten: true }), connection)
+      const write = (sequence: number) => {
+        const writes = [{ _tag: "Add", key: "other", delta: 1 }] as const
+        const id = { session: "s", sequence }
+        return commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes }])
+      }
+      let heard = 0
+      // It does not know the field `progress`.
+      const request = { from: 0, ranges: [{ start: "a", end: "b" }], values: false }
+      const changes = client("Store.changes", { request }).pipe(
+        // After another answer, the stream waits again.
+        Stream.tap(() => Effect.andThen(client("Store.read", { request: { keys: [], ranges: [] } }), write(++heard))),
+        Stream.take(5)
+      )
+      yield* write(0)
+      yield* Stream.runDrain(changes)
+      expect(heard).toBe(5)
+    }).pipe(Effect.provide(MemoryBackend.layer()))
+  ))
+
+/** What a client of each protocol sends to open a store, to set the cell "a", and to read it. */
+const recorded = path.join(import.meta.dirname, "recorded")
+
+describe("clients of earlier releases, as recorded", () => {
+  for (const name of fs.readdirSync(recorded)) {
+    it(`${name}: the server does what they say`, () =>
+      run(
+        Effect.gen(function* () {
+          const port = yield* listen(storeServer, "binary")
+          const sent = Buffer.from(fs.readFileSync(path.join(recorded, name), "utf8"), "base64")
+          yield* Effect.callback<void>((resume) => {
+            const socket = net.connect(port, "127.0.0.1", () => socket.write(sent))
+            // The last answer has the value that was set.
+            let answers = ""
+            socket.on("data", (bytes) => {
+              answers += bytes.toString("latin1")
+              if (answers.includes("hello from the past")) resume(Effect.sync(() => socket.destroy()))
+            })
+            socket.on("close", () => resume(Effect.die(new Error(`the server refused it: ${answers}`))))
+          })
+        }).pipe(Effect.provide(MemoryBackend.layer()))
+      ))
+  }
+
+  it("the present protocol is among them", () => {
+    expect(fs.readdirSync(recorded)).toContain(`protocol-${protocolNumber}.txt`)
+  })
+})

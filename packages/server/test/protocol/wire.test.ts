@@ -1,0 +1,75 @@
+/** How calls and changes are encoded. */
+import { createHash } from "node:crypto"
+import * as SchemaBinary from "effect/encoding/SchemaBinary"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import * as RpcSchema from "effect/rpc/RpcSchema"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import type { Followed } from "@weft/domain/Changes"
+import * as Shape from "@weft/domain/core/values/Shape"
+import type * as DRef from "@weft/domain/DRef"
+import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
+import { make as storeError, Undecodable } from "@weft/domain/StoreError"
+import * as Collections from "../../src/Collections.ts"
+import { StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import { followedOf } from "../../src/protocol/Wire.ts"
+
+const json = Schema.toCodecJson(followedOf<string, number>(Schema.String, Schema.Int))
+const decode = (text: string) => Schema.decodeUnknownSync(json)(JSON.parse(text))
+
+const unread = { key: undefined, error: storeError(new Undecodable({ message: "newer", key: "m" })) }
+const snapshot: Followed<string, number> = { _tag: "Snapshot", version: 1, entries: [["a", 1]], unreadable: [unread] }
+const place = { version: 2, index: 0, origin: { session: "s", sequence: 1 }, isLocal: true, atMillis: 0 }
+
+it("clients hear of entries that the server's program cannot read", () => {
+  for (const sent of [snapshot, { _tag: "Unreadable", ...unread, ...place, isPresent: true } as const]) {
+    expect(decode(JSON.stringify(Schema.encodeSync(json)(sent)))).toEqual(sent)
+  }
+})
+
+it("clients read the snapshots of older servers", () => {
+  const text = '{ "_tag": "Snapshot", "version": 1, "entries": [["a", 1]] }'
+  expect(decode(text)).toEqual({ ...snapshot, unreadable: [] })
+})
+
+/** The Schemas of what a call sends and gets. */
+const schemasOf = (rpc: Rpc.AnyWithProps) => ({
+  payload: rpc.payloadSchema,
+  ...(RpcSchema.isStreamSchema(rpc.successSchema)
+    ? { success: rpc.successSchema.success, error: rpc.successSchema.error }
+    : { success: rpc.successSchema, error: rpc.errorSchema })
+})
+
+const groupOf = (make: () => unknown) => Collections.rpcs({ it: make() as DRef.DRef<number> })
+const callsOf = (group: RpcGroup.Any) => (group as RpcGroup.RpcGroup<Rpc.AnyWithProps>).requests.values()
+
+it("each call of each collection has a binary form", () => {
+  for (const { make, name } of CollectionSuite.subjects) {
+    for (const rpc of callsOf(groupOf(make))) {
+      for (const schema of Object.values(schemasOf(rpc))) {
+        expect(() => SchemaBinary.toCodec(schema), `${name}: ${rpc._tag}`).not.toThrow()
+      }
+    }
+  }
+})
+
+/**
+ * Clients and servers of two versions may meet. A changed line means that one may misread the other: in binary, a field
+ * that became `optional` instead of `optionalKey`, or nullable, reads as absent. New fields that may be absent are safe.
+ * If the change is safe, record the lines again with `vitest -u`. Otherwise raise `protocol`, or give the call a new name.
+ */
+it("calls keep their binary form", async () => {
+  const kinds = new Map(CollectionSuite.subjects.map(({ make, name }) => [name.split(" ")[0]!, make]))
+  const groups = [["Store", StoreRpcs] as const, ...Array.from(kinds, ([kind, make]) => [kind, groupOf(make)] as const)]
+  const lines = groups.flatMap(([kind, group]) =>
+    Array.from(callsOf(group), (rpc) => {
+      const { payload, success } = schemasOf(rpc)
+      const [sent, received] = [payload, success].map((schema) => hashOf(Shape.of(Schema.toEncoded(schema))))
+      return `${kind} ${rpc._tag.split(".")[1]}: sent ${sent}, received ${received}\n`
+    })
+  )
+  await expect(lines.join("")).toMatchFileSnapshot("binaryForms.txt")
+})
+
+const hashOf = (shape: Shape.Shape) => createHash("sha256").update(JSON.stringify(shape)).digest("hex").slice(0, 8)

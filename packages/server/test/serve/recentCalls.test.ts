@@ -1,0 +1,61 @@
+/** The memory of calls that a server keeps for data in its own memory. */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
+import * as Fiber from "effect/Fiber"
+import { TestClock } from "effect/testing"
+import { expect, it } from "vitest"
+import { make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
+import { rememberedMillis } from "../../src/protocol/callId.ts"
+import { RecentCalls } from "../../src/serve/RecentCalls.ts"
+
+const idOf = (series: string, sequence = 1) => ({ series, sequence })
+
+it("of two copies that wait for the end of the first one, only one takes effect", async () => {
+  const calls = new RecentCalls()
+  let results = 0
+  await Effect.gen(function* () {
+    const end = yield* Deferred.make<void>()
+    const failed = Effect.andThen(Deferred.await(end), storeError(new Unavailable({ message: "no answer" })))
+    const first = yield* Effect.forkChild(calls.once(idOf("a"), () => Effect.uninterruptible(failed)))
+    yield* Effect.yieldNow
+    const again = calls.once(idOf("a"), (done) => Effect.map(Effect.sleep(1), () => done(++results)))
+    const copies = yield* Effect.forEach([1, 2], () => Effect.forkChild(again))
+    yield* Effect.yieldNow
+    yield* Deferred.succeed(end, undefined)
+    yield* Fiber.await(first)
+    yield* Effect.forEach(copies, Fiber.await)
+  }).pipe(Effect.runPromise)
+  expect(results).toBe(1)
+})
+
+it("forgets calls that ended without a result, after the time in which they may be repeated", async () => {
+  const calls = new RecentCalls()
+  await Effect.gen(function* () {
+    const waiting = yield* Effect.forkChild(calls.once(idOf("left"), () => Effect.never))
+    yield* Effect.yieldNow
+    expect(calls.knows(idOf("left"))).toBe(true)
+    yield* Fiber.interrupt(waiting)
+    yield* TestClock.adjust(rememberedMillis + 1)
+    for (let i = 0; i < 2_000; i++) yield* calls.once(idOf(String(i)), (done) => Effect.sync(() => done(i)))
+  }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
+  expect(calls.knows(idOf("left"))).toBe(false)
+})
+
+it("what a call took can be put back again after a failure", async () => {
+  const calls = new RecentCalls()
+  let attempts = 0
+  const putBack = Effect.suspend(() =>
+    ++attempts === 1 ? Effect.fail(storeError(new Unavailable({ message: "no answer" }))) : Effect.void
+  )
+  await Effect.gen(function* () {
+    yield* Effect.forkChild(calls.once(idOf("a"), (done) => Effect.sync(() => done(1, putBack))))
+    yield* Effect.yieldNow
+    // It needs what `putBack` needs: nothing.
+    const giveBack = calls.giveBack(idOf("a"), identity) as Effect.Effect<void, StoreError>
+    yield* Effect.flip(giveBack)
+    yield* giveBack
+    yield* giveBack
+  }).pipe(Effect.runPromise)
+  expect(attempts).toBe(2)
+})
