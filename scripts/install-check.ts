@@ -68,7 +68,7 @@ program.pipe(Effect.provide(Store.layer(FileBackend.layer({ path: "s.weft" }))),
 `
 
 const readPage = `import { Effect } from "effect"
-import { pageFiles } from "@weft/server/admin/pageFiles"
+const { pageFiles } = await import(new URL("admin/pageFiles.js", import.meta.resolve("@weft/server")))
 await Effect.runPromise(pageFiles)
 `
 

@@ -6,20 +6,20 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { Backend } from "@weft/domain/Backend"
-import * as Apply from "@weft/domain/core/commits/Apply"
-import type {
-  Cell,
-  Change,
-  ChangesRequest,
-  CommitRecord,
-  Entry,
-  Outcome,
-  Range
-} from "@weft/domain/core/commits/Commit"
-import * as Limits from "@weft/domain/core/commits/Limits"
-import { sealRequest } from "@weft/domain/core/machine/Machine"
-import { select } from "@weft/domain/core/machine/MachineReads"
+import {
+  Apply,
+  Backend,
+  type Cell,
+  type Change,
+  type ChangesRequest,
+  type CommitRecord,
+  type Entry,
+  Limits,
+  type Outcome,
+  type Range,
+  sealRequest,
+  select
+} from "@weft/domain/BackendKit"
 
 const limits = Limits.make({ sessions: 1_000_000, recentCommits: 1_000_000, outcomesPerSession: 1_000_000 })
 

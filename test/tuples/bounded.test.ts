@@ -14,7 +14,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { Collection } from "@weft/domain/extension"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { toCounter } from "@weft/domain/core/values/Value"
-import { SpaceKeys } from "@weft/tuplespace/internal/SpaceKeys"
+import { SpaceKeys } from "../../packages/tuplespace/src/internal/SpaceKeys.ts"
 import { space, maxTuples } from "./boundedWorker.ts"
 
 const seed = Number(process.env["WEFT_SEED"] ?? 7)

@@ -5,29 +5,15 @@
  * and runs on every store. These names may change between minor versions.
  */
 export { codecOf, Collection, isExpiredNow } from "./collections/Collection.ts"
-export * as Description from "./collections/Description.ts"
-export { DocNode } from "./collections/doc/DocNode.ts"
-export { cronOf, storedCron, StoredCron } from "./collections/jobs/StoredCron.ts"
 export { inSmallSteps } from "./collections/scan.ts"
 export { Codec } from "./collections/schema/Codec.ts"
 export { ShardedCapacity } from "./collections/ShardedCapacity.ts"
-export { outsideLocks, releaseInBackground } from "./locks/internal/HeldRecord.ts"
-export { buildingValue, entryValue, putBack, readyValue } from "./sessions/tupleCleanup.ts"
-export * as sessionOps from "./sessions/sessionOps.ts"
-export {
-  type ContendedTransaction,
-  contendedOn,
-  maxContended,
-  maxContendedKeys
-} from "./transaction/engine/ContendedTransactions.ts"
+export { outsideLocks, releaseInBackground } from "./transaction/run/eventually.ts"
 export type { StoreKey, StoreShape } from "./transaction/engine/StoreKey.ts"
-export { NamespaceMismatch } from "./transaction/run/defects.ts"
 export { inMillis, millisOf } from "./transaction/run/durations.ts"
 export { GroupTake, shapeOf, type Source } from "./transaction/run/GroupTake.ts"
 export { wholeOption } from "./transaction/run/numbers.ts"
 export * as Operation from "./transaction/run/Operation.ts"
 export { limitsOf } from "./transaction/run/refusals.ts"
-export { attemptOf } from "./transaction/run/runTransaction.ts"
 export { type Item, retry, type TxView } from "./transaction/run/TxView.ts"
-export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { versionedOf } from "./transaction/run/withVersion.ts"

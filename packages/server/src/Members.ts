@@ -7,91 +7,14 @@
  * yield* members.remove("b")
  * ```
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Layer from "effect/Layer"
-import * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import * as Rpc from "effect/rpc/Rpc"
 import * as RpcClient from "effect/rpc/RpcClient"
-import * as RpcGroup from "effect/rpc/RpcGroup"
-import { Replica } from "@weft/backends/Replica"
 import * as StoreError from "@weft/domain/StoreError"
-import type { RaftError } from "@weft/raft/RaftError"
-import { clusterOf } from "./admin/overview.ts"
-import { Cluster } from "./protocol/AdminRpcs.ts"
+import type { Cluster } from "./protocol/AdminRpcs.ts"
+import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { protocolError } from "./protocol/protocolError.ts"
 import { defaultRetry, untilAnswered } from "./client/retry.ts"
-
-export class MemberRpcs extends RpcGroup.make(
-  Rpc.make("Members.list", { success: Cluster, error: StoreError.StoreError }),
-  Rpc.make("Members.remove", { payload: { id: Schema.String }, error: StoreError.StoreError }),
-  Rpc.make("Members.transfer", {
-    payload: { to: Schema.optionalKey(Schema.String) },
-    success: Schema.UndefinedOr(Schema.String),
-    error: StoreError.StoreError
-  }),
-  Rpc.make("Members.snapshot", { error: StoreError.StoreError }),
-  Rpc.make("Members.raiseEpoch", { error: StoreError.StoreError })
-) {}
-
-/** Whether the client of this connection is an administrator. */
-export const IsAdministrator = Context.Reference<boolean>("@weft/server/IsAdministrator", {
-  defaultValue: () => false
-})
-
-/** Answers administrators, if the store of the context is a Raft cluster. */
-export const layerHandlers: Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof MemberRpcs>>> = MemberRpcs.toLayer(
-  Effect.map(Effect.serviceOption(Replica), (replica) => {
-    const own = Effect.flatMap(IsAdministrator, (isAdministrator) => {
-      if (!isAdministrator) return refuse(new StoreError.Denied({ message: onlyAdministrators }))
-      return Option.isSome(replica)
-        ? Effect.succeed(replica.value)
-        : refuse(new StoreError.InvalidInput({ message: noCluster }))
-    })
-    const node = Effect.map(own, ({ node }) => node)
-    const list = Effect.map(
-      Effect.flatMap(node, ({ status }) => status),
-      clusterOf
-    )
-    return MemberRpcs.of({
-      "Members.list": () => list,
-      "Members.remove": ({ id }) => Effect.flatMap(node, ({ remove }) => Effect.mapError(remove(id), unavailable)),
-      "Members.transfer": ({ to }) =>
-        Effect.andThen(
-          to === undefined ? Effect.void : checkMember(list, to, true),
-          Effect.flatMap(node, ({ transfer }) => Effect.mapError(transfer(to), unavailable))
-        ),
-      "Members.snapshot": () => Effect.flatMap(node, ({ compact }) => compact),
-      "Members.raiseEpoch": () => Effect.flatMap(own, ({ raiseEpoch }) => raiseEpoch)
-    })
-  })
-)
-
-const refuse = (reason: StoreError.Reason) => Effect.fail(StoreError.make(reason))
-
-const onlyAdministrators = "Only administrators may see and change the members. Nothing was changed"
-
-const noCluster = "The store of this server is not a Raft cluster, so it has no members. Nothing was changed"
-
-const noMember = (id: string, members: Cluster["members"]): string =>
-  `${JSON.stringify(id)} is no member of the cluster. Nothing was changed. The members are ${members.map(({ id }) => id).join(", ")}`
-
-/** While a leader hands over, it takes no commits. So it must not try that with a member that is down. */
-const checkMember = (list: Members["list"], id: string, mustRun = false): Effect.Effect<void, StoreError.StoreError> =>
-  Effect.flatMap(list, ({ members }) => {
-    const member = members.find((each) => each.id === id)
-    if (member === undefined) return refuse(new StoreError.InvalidInput({ message: noMember(id, members) }))
-    if (member.isConnected || !mustRun) return Effect.void
-    const message = `This server can't reach ${JSON.stringify(id)}, so that one can't lead. Nothing was changed`
-    return refuse(new StoreError.InvalidInput({ message }))
-  })
-
-const unavailable = ({ reason }: RaftError) =>
-  StoreError.make(
-    new StoreError.Unavailable({ message: `The cluster did not do it: ${reason.message}`, cause: reason })
-  )
 
 /** Changes the members of the cluster behind a server. Every call can be repeated without harm. */
 export interface Members {

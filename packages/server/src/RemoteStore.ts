@@ -21,8 +21,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import { type Certificates, connectToAny, protocolOptions, type Server } from "./client/failover.ts"
 import { LeaveServer } from "./client/leaveServer.ts"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
-import { layerSerialization } from "./protocol/StoreRpcs.ts"
-import { defaultPort } from "./StoreServer.ts"
+import { defaultPort, layerSerialization } from "./protocol/StoreRpcs.ts"
 
 export interface Options extends RemoteBackend.Options {
   /**

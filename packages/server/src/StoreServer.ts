@@ -25,13 +25,13 @@ import { withAuditLog, openAudit } from "./auth/withAuditLog.ts"
 import { withMetrics } from "./monitoring/withMetrics.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRights } from "./auth/withRights.ts"
-import * as Members from "./Members.ts"
-import { ConnectionStore, layerHandlers, layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
+import { IsAdministrator, layerMemberHandlers } from "./admin/members.ts"
+import { MemberRpcs } from "./protocol/MemberRpcs.ts"
+import { defaultPort, layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
+import { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"
 
 export { checkSafety } from "./serve/listen.ts"
-
-/** The port of `weft serve`. */
-export const defaultPort = 7411
+export { defaultPort }
 
 export interface Options extends ListenOptions {
   /** Default {@link defaultPort}. 0: any free port. */
@@ -51,8 +51,8 @@ export interface Options extends ListenOptions {
  * `Unavailable` if the port is taken.
  */
 export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketServer, StoreError, Backend> =>
-  RpcServer.layer(StoreRpcs.merge(Members.MemberRpcs), { disableTracing: options.traces !== true }).pipe(
-    Layer.provide([layerHandlers, Members.layerHandlers]),
+  RpcServer.layer(StoreRpcs.merge(MemberRpcs), { disableTracing: options.traces !== true }).pipe(
+    Layer.provide([layerHandlers, layerMemberHandlers]),
     Layer.provide(RpcServer.layerProtocolSocketServer),
     Layer.provide(layerSerialization),
     Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept(options)))
@@ -65,7 +65,7 @@ const accept = Effect.fnUntraced(function* (options: Options) {
   const storeOf = yield* storesOf(options)
   const contextOf = (identity: Identity) =>
     Context.make(ConnectionStore, limited(storeOf(identity), { maxCalls, maxSubscriptions })).pipe(
-      Context.add(Members.IsAdministrator, identity === undefined)
+      Context.add(IsAdministrator, identity === undefined)
     )
   return yield* listen({ ...options, port }, contextOf, yield* whenCutOff)
 })

@@ -2,7 +2,8 @@
  * Flaws of tuple space designs that model checking found, as far as the models (`TupleModels.test.ts`) don't cover
  * them. docs/internals/TUPLES.md explains them by number.
  */
-import { Operation, sessionOps, type TxView } from "@weft/domain/extension"
+import { Operation, type TxView } from "@weft/domain/extension"
+import { sessionOps } from "@weft/domain/internal"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { existsKey } from "@weft/domain/core/sessions/SessionCells"
 import * as Sessions from "@weft/domain/Sessions"

@@ -9,7 +9,7 @@ import { Collection } from "@weft/domain/extension"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import * as SessionCells from "@weft/domain/core/sessions/SessionCells"
-import { SpaceKeys, stampOf } from "@weft/tuplespace/internal/SpaceKeys"
+import { SpaceKeys, stampOf } from "../../../packages/tuplespace/src/internal/SpaceKeys.ts"
 
 /** Stamps that are there, in order. */
 class Line {

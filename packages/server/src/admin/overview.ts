@@ -6,7 +6,7 @@ import { Replica } from "@weft/backends/Replica"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { format } from "@weft/domain/core/keys/KeyDecode"
-import { contendedOn } from "@weft/domain/extension"
+import { contendedOn } from "@weft/domain/internal"
 import type * as RaftNode from "@weft/raft/RaftNode"
 import type { Cluster, Load, Member, Overview } from "../protocol/AdminRpcs.ts"
 

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Queue from "effect/Queue"
 import type { Capabilities } from "@weft/domain/Backend"
-import { type ContendedTransaction, contendedOn, maxContended } from "@weft/domain/extension"
+import { type ContendedTransaction, contendedOn, maxContended } from "@weft/domain/internal"
 import { maxLabelLength } from "../protocol/StoreRpcs.ts"
 
 /** Sends at most one message per second, until the scope ends. */

@@ -5,7 +5,7 @@ import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { RpcClientError } from "effect/rpc/RpcClientError"
 import { Denied, make, StoreError } from "@weft/domain/StoreError"
-import { isFault } from "../serve/defects.ts"
+import { isFault } from "../protocol/protocolError.ts"
 
 export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
   Schedule.exponential("50 millis"),

@@ -1,34 +1,29 @@
 /**
- * The RPCs by which a program lets other programs use its store: reads, commits and streams of changes. `layerHandlers`
- * serves the store of this program. `RemoteBackend` is the client.
+ * The RPCs by which a program lets other programs use its store: reads, commits and streams of changes.
  *
  * A client first calls `Store.open` with the protocol number that it speaks. So two programs that do not understand
  * each other get an error that says so.
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
-import * as Stream from "effect/Stream"
-import type { Headers } from "effect/http/Headers"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
-import { Backend, type Capabilities, type ChangesRequest, type ReadReply, type ReadRequest } from "@weft/domain/Backend"
+import { type Capabilities, type ChangesRequest, type ReadReply, type ReadRequest } from "@weft/domain/Backend"
 import type { Cell, Change, CommitRequest, Outcome, Reply, Write } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
-import { type ContendedTransaction, contendedOn, maxContended, maxContendedKeys } from "@weft/domain/extension"
-import { Denied, InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
-import { isChanges, isCommit, isId, isRead } from "./wellFormed.ts"
-import { share } from "../serve/idempotency.ts"
-import { streamWithoutDefects, withoutDefects } from "../serve/defects.ts"
-import { inMessages, inOneMessage, limitMessages, maxFrameBytes } from "./messageSize.ts"
-import { answerWhenRead, partsWhenRead } from "../serve/backpressure.ts"
+import { type ContendedTransaction, maxContended, maxContendedKeys } from "@weft/domain/internal"
+import { StoreError } from "@weft/domain/StoreError"
+import { limitMessages, maxFrameBytes } from "./messageSize.ts"
 import { wire } from "./Wire.ts"
 
 /** Number of the protocol of this group. It rises when an older client or server would misunderstand a message. */
 export const protocol = 1
+
+/** The port of `weft serve`. */
+export const defaultPort = 7411
 
 /**
  * With this header, a client names the store that it has opened, if that ends with its server. After a restart, the
@@ -218,86 +213,3 @@ export class StoreRpcs extends RpcGroup.make(
     payload: { transactions: Schema.Array(Contended).check(Schema.isMaxLength(maxContended)) }
   })
 ) {}
-
-/** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
-export const ConnectionStore = Context.Reference<Backend["Service"] | undefined>("@weft/server/ConnectionStore", {
-  defaultValue: () => undefined
-})
-
-/** Serves the store of the context. */
-export const layerHandlers: Layer.Layer<
-  Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>,
-  never,
-  Backend
-> = StoreRpcs.toLayer(
-  Effect.map(Backend, (shared) => {
-    share(shared)
-    const contended = contendedOn(shared.capabilities)
-    const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
-      if (!isWellFormed) return Effect.fail(malformed)
-      const opened = headers[identityHeader]
-      return opened === undefined || opened === shared.capabilities.identity
-        ? Effect.map(ConnectionStore, (own) => own ?? shared)
-        : Effect.fail(otherStore)
-    }
-    return StoreRpcs.of({
-      "Store.open": ({ protocol: theirs }) =>
-        theirs === protocol ? Effect.succeed(shared.capabilities) : Effect.fail(otherProtocol(theirs)),
-      "Store.read": ({ request }, call) =>
-        withoutDefects(
-          "Store.read",
-          Effect.flatMap(storeFor(call, isRead(request)), (own) =>
-            answerWhenRead(Effect.flatMap(own.read(request), inOneMessage))
-          )
-        ),
-      "Store.commit": ({ requests }, call) =>
-        withoutDefects(
-          "Store.commit",
-          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) => own.commit(requests)),
-          requests.find(({ id }) => id !== undefined)?.id
-        ),
-      "Store.outcome": ({ id }, call) =>
-        withoutDefects(
-          "Store.outcome",
-          Effect.flatMap(storeFor(call, isId(id)), (own) => own.outcome(id))
-        ),
-      "Store.changes": ({ request }, call) =>
-        streamWithoutDefects(
-          "Store.changes",
-          inMessages(
-            partsWhenRead(
-              Stream.unwrap(
-                Effect.map(storeFor(call, isChanges(request)), (own) =>
-                  // Older clients don't say whether they wait for a version.
-                  own.changes({ ...request, progress: request.progress ?? true })
-                )
-              )
-            )
-          )
-        ),
-      "Store.contended": ({ transactions }) => Effect.sync(() => transactions.forEach((each) => contended.add(each)))
-    })
-  })
-)
-
-const malformed = storeError(
-  new InvalidInput({
-    message:
-      "The request has a character that is no byte, or a number that is no version. Nothing was read or written. Use the client of @weft/server"
-  })
-)
-
-const otherStore = storeError(
-  new Denied({
-    message:
-      "The store that this program has opened was in the memory of another server process. If that has ended, the data is lost. " +
-      "Nothing was read or written here. Open the store again"
-  })
-)
-
-const otherProtocol = (theirs: number): StoreError =>
-  storeError(
-    new Denied({
-      message: `The client speaks protocol ${theirs} and the server ${protocol}. Nothing was read or written. Install the same version of @weft/server on both`
-    })
-  )

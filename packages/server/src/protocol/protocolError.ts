@@ -23,3 +23,10 @@ export const protocolError = (call: string, defect: unknown): StoreError =>
 
 /** Whether the server has refused a call that it does not know. */
 export const isUnknownCall = (defect: unknown): boolean => textOf(defect).startsWith("Unknown request tag")
+
+/** Name of the cause of `Unavailable` if the handler of a call has a defect. */
+export const faultName = "ServerFault"
+
+/** Whether a server has failed by a fault of its own, which other servers of its store probably have, too. */
+export const isFault = ({ reason }: StoreError): boolean =>
+  reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === faultName

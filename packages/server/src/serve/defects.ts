@@ -7,14 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
-import { defectOf } from "../protocol/protocolError.ts"
-
-/** Name of the error that is the cause of `Unavailable` then. */
-const faultName = "ServerFault"
-
-/** Whether a server has failed by a fault of its own, which other servers of its store probably have, too. */
-export const isFault = ({ reason }: StoreError): boolean =>
-  reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === faultName
+import { defectOf, faultName } from "../protocol/protocolError.ts"
 
 /** `commit`: the call may have made this commit before the defect. */
 const failed = (name: string, defect: unknown, commit?: CommitId): Effect.Effect<never, StoreError> => {

@@ -19,7 +19,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { BackendSuite } from "@weft/domain/testing"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
-import { layerHandlers, StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import { layerHandlers, StoreRpcs } from "../../src/StoreRpcs.ts"
 import * as RpcServer from "effect/rpc/RpcServer"
 import {
   type Format,

@@ -21,11 +21,11 @@ import { run, serve } from "../support/served.ts"
  * names of our functions, so that these can change.
  */
 const changes: Readonly<Record<string, ReadonlyArray<readonly [find: RegExp, replace: string]>>> = {
-  "StoreRpcs.ts": [
+  "protocol/StoreRpcs.ts": [
     [/  Rpc\.make\("Store\.outcome"/, '  Rpc.make("Store.describe", { error: StoreError }),\n$&'],
     [/    writes: Schema\.Array\(/, "    urgency: Schema.Number,\n$&"]
   ],
-  "RemoteBackend.ts": [
+  "client/RemoteBackend.ts": [
     [/(client\("Store\.commit", \{ requests)/, "$1: requests.map((each) => ({ ...each, urgency: 3 }))"],
     [/    outcome: \(id\) => (.*)"Store\.outcome", \{ id \}(.*)/, '$&,\n    describe: $1"Store.describe", undefined$2']
   ],
@@ -43,7 +43,7 @@ const changes: Readonly<Record<string, ReadonlyArray<readonly [find: RegExp, rep
 const build = (home: string): void => {
   const own = path.join(import.meta.dirname, "../..")
   fs.cpSync(path.join(own, "src"), path.join(home, "src"), { recursive: true })
-  fs.mkdirSync(path.join(home, "test"))
+  fs.mkdirSync(path.join(home, "test/protocol"), { recursive: true })
   fs.copyFileSync(path.join(own, "test/protocol/newerClient.ts"), path.join(home, "test/protocol/newerClient.ts"))
   fs.copyFileSync(path.join(own, "package.json"), path.join(home, "package.json"))
   fs.symlinkSync(path.join(own, "../../node_modules"), path.join(home, "node_modules"))

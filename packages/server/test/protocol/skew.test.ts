@@ -19,7 +19,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
-import { layerHandlers, protocol as protocolNumber, StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import { layerHandlers, protocol as protocolNumber, StoreRpcs } from "../../src/StoreRpcs.ts"
 import { listen, protocol, storeServer } from "../support/connection.ts"
 
 const run = <A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>

@@ -24,7 +24,7 @@ import * as Scope from "effect/Scope"
 import * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
-import { layerHandlers, layerSerialization, StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import { layerHandlers, layerSerialization, StoreRpcs } from "../../src/StoreRpcs.ts"
 
 const serialization = {
   ndjson: RpcSerialization.layerNdjson,

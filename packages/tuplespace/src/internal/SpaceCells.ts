@@ -4,16 +4,8 @@
  * docs/internals/TUPLES.md.
  */
 import * as Result from "effect/Result"
-import {
-  buildingValue,
-  type Collection,
-  entryValue,
-  isExpiredNow,
-  limitsOf,
-  putBack,
-  readyValue,
-  type TxView
-} from "@weft/domain/extension"
+import { type Collection, isExpiredNow, limitsOf, type TxView } from "@weft/domain/extension"
+import { buildingValue, entryValue, putBack, readyValue } from "@weft/domain/internal"
 import { deliveriesOf, withDeadline } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { type Restore, type Ticket, cleanupOf, cleanupValue } from "@weft/domain/core/sessions/SessionCells"

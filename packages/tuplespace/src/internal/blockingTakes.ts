@@ -8,15 +8,8 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
-import {
-  outsideLocks,
-  releaseInBackground,
-  retry,
-  shapeOf,
-  versionedOf,
-  withoutYield,
-  type TxView
-} from "@weft/domain/extension"
+import { outsideLocks, releaseInBackground, retry, shapeOf, versionedOf, type TxView } from "@weft/domain/extension"
+import { withoutYield } from "@weft/domain/internal"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Sessions from "@weft/domain/Sessions"

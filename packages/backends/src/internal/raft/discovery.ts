@@ -2,7 +2,7 @@
 import { lookup } from "node:dns/promises"
 import { isIP } from "node:net"
 import { networkInterfaces } from "node:os"
-import { formatAddress, isUnspecified, parseAddress } from "@weft/raft/tcp/address"
+import { formatAddress, isUnspecified, parseAddress } from "@weft/raft/internal"
 
 /** The port of nodes that are not given one. */
 const defaultPort = 7000

@@ -6,14 +6,12 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as Lock from "../LockTree.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
-import type * as StoreError from "../../backend/StoreError.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { eventually, settleUnknown } from "../../transaction/run/eventually.ts"
+import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { type Fence, Fences } from "../../transaction/run/LockFences.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
@@ -136,28 +134,3 @@ export abstract class HeldRecord<Id> implements Fence {
     })
   }
 }
-
-/** Runs without the caller's locks. The locks' own transactions must not depend on them. */
-export const outsideLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.withFiber(({ context }) => withoutFences(self, context))
-
-const withoutFences = <A, E, R>(
-  self: Effect.Effect<A, E, R>,
-  context: Context.Context<never>
-): Effect.Effect<A, E, R> =>
-  Context.get(context, Fences).length === 0 ? self : Effect.provideService(self, Fences, [])
-
-/**
- * Runs a release. If the store doesn't answer, retries it in the store's scope. `undone` is the end of the work that this
- * takes back. If the outcome of its commit is unknown, the release first makes sure that it can't take effect later.
- */
-export const releaseInBackground = <Id>(
-  store: StoreKey<Id>,
-  self: Effect.Effect<unknown, StoreError.StoreError, Id>,
-  undone: Exit.Exit<unknown, unknown> = Exit.void
-): Effect.Effect<void, never, Id> =>
-  Effect.withFiber(({ context }) => {
-    const shape = Context.getUnsafe(context, store)
-    const release = Effect.andThen(settleUnknown(shape.engine, undone), withoutFences(self, context))
-    return eventually(shape.engine, release, Context.make(store, shape))
-  })

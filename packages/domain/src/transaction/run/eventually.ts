@@ -3,7 +3,7 @@
  * caller's last commit may have taken items that nobody receives now. They are put back.
  */
 import * as Cause from "effect/Cause"
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -12,6 +12,8 @@ import type { TakenItems } from "../../core/commits/TakenItems.ts"
 import * as StoreError from "../../backend/StoreError.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { PendingCommit } from "../engine/PendingCommit.ts"
+import type { StoreKey } from "../engine/StoreKey.ts"
+import { Fences } from "./LockFences.ts"
 
 const pauses = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
@@ -109,3 +111,28 @@ const notAnswered = StoreError.make(
     message: "The store has not answered yet whether a commit took effect. Ask again later."
   })
 )
+
+/** Runs without the caller's locks. The locks' own transactions must not depend on them. */
+export const outsideLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.withFiber(({ context }) => withoutFences(self, context))
+
+const withoutFences = <A, E, R>(
+  self: Effect.Effect<A, E, R>,
+  context: Context.Context<never>
+): Effect.Effect<A, E, R> =>
+  Context.get(context, Fences).length === 0 ? self : Effect.provideService(self, Fences, [])
+
+/**
+ * Runs a release. If the store doesn't answer, retries it in the store's scope. `undone` is the end of the work that this
+ * takes back. If the outcome of its commit is unknown, the release first makes sure that it can't take effect later.
+ */
+export const releaseInBackground = <Id>(
+  store: StoreKey<Id>,
+  self: Effect.Effect<unknown, StoreError.StoreError, Id>,
+  undone: Exit.Exit<unknown, unknown> = Exit.void
+): Effect.Effect<void, never, Id> =>
+  Effect.withFiber(({ context }) => {
+    const shape = Context.getUnsafe(context, store)
+    const release = Effect.andThen(settleUnknown(shape.engine, undone), withoutFences(self, context))
+    return eventually(shape.engine, release, Context.make(store, shape))
+  })

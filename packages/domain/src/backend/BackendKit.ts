@@ -1,0 +1,12 @@
+/**
+ * What you need to write a store of your own: the contract, its types, and the rules that decide a commit. Test the store
+ * with `@weft/domain/testing/BackendSuite`.
+ */
+export * as Apply from "../core/commits/Apply.ts"
+export type * from "../core/commits/Commit.ts"
+export * as Limits from "../core/commits/Limits.ts"
+export * as Version from "../core/commits/Version.ts"
+export { outcomeOf, sealRequest } from "../core/machine/Machine.ts"
+export { select } from "../core/machine/MachineReads.ts"
+export { Value } from "../core/values/Value.ts"
+export { Backend, type Capabilities } from "./Backend.ts"

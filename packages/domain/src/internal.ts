@@ -1,0 +1,15 @@
+/** What only Weft's own packages need. These names can change in any version. */
+export * as Description from "./collections/Description.ts"
+export { DocNode } from "./collections/doc/DocNode.ts"
+export { cronOf, storedCron, StoredCron } from "./collections/jobs/StoredCron.ts"
+export { buildingValue, entryValue, putBack, readyValue } from "./sessions/tupleCleanup.ts"
+export * as sessionOps from "./sessions/sessionOps.ts"
+export {
+  type ContendedTransaction,
+  contendedOn,
+  maxContended,
+  maxContendedKeys
+} from "./transaction/engine/ContendedTransactions.ts"
+export { NamespaceMismatch } from "./transaction/run/defects.ts"
+export { attemptOf } from "./transaction/run/runTransaction.ts"
+export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"

@@ -1,0 +1,54 @@
+/** Handles the RPCs that list and change the members of a Raft cluster. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { Replica } from "@weft/backends/Replica"
+import * as StoreError from "@weft/domain/StoreError"
+import type { RaftError } from "@weft/raft/RaftError"
+import { checkMember, MemberRpcs, refuse } from "../protocol/MemberRpcs.ts"
+import { clusterOf } from "./overview.ts"
+
+/** Whether the client of this connection is an administrator. */
+export const IsAdministrator = Context.Reference<boolean>("@weft/server/IsAdministrator", {
+  defaultValue: () => false
+})
+
+/** Answers administrators, if the store of the context is a Raft cluster. */
+export const layerMemberHandlers: Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof MemberRpcs>>> = MemberRpcs.toLayer(
+  Effect.map(Effect.serviceOption(Replica), (replica) => {
+    const own = Effect.flatMap(IsAdministrator, (isAdministrator) => {
+      if (!isAdministrator) return refuse(new StoreError.Denied({ message: onlyAdministrators }))
+      return Option.isSome(replica)
+        ? Effect.succeed(replica.value)
+        : refuse(new StoreError.InvalidInput({ message: noCluster }))
+    })
+    const node = Effect.map(own, ({ node }) => node)
+    const list = Effect.map(
+      Effect.flatMap(node, ({ status }) => status),
+      clusterOf
+    )
+    return MemberRpcs.of({
+      "Members.list": () => list,
+      "Members.remove": ({ id }) => Effect.flatMap(node, ({ remove }) => Effect.mapError(remove(id), unavailable)),
+      "Members.transfer": ({ to }) =>
+        Effect.andThen(
+          to === undefined ? Effect.void : checkMember(list, to, true),
+          Effect.flatMap(node, ({ transfer }) => Effect.mapError(transfer(to), unavailable))
+        ),
+      "Members.snapshot": () => Effect.flatMap(node, ({ compact }) => compact),
+      "Members.raiseEpoch": () => Effect.flatMap(own, ({ raiseEpoch }) => raiseEpoch)
+    })
+  })
+)
+
+const onlyAdministrators = "Only administrators may see and change the members. Nothing was changed"
+
+const noCluster = "The store of this server is not a Raft cluster, so it has no members. Nothing was changed"
+
+const unavailable = ({ reason }: RaftError) =>
+  StoreError.make(
+    new StoreError.Unavailable({ message: `The cluster did not do it: ${reason.message}`, cause: reason })
+  )

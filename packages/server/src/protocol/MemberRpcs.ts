@@ -1,0 +1,38 @@
+/** The RPCs that list and change the members of a served Raft cluster, and the check that both sides make. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Rpc from "effect/rpc/Rpc"
+import * as RpcGroup from "effect/rpc/RpcGroup"
+import * as StoreError from "@weft/domain/StoreError"
+import { Cluster } from "./AdminRpcs.ts"
+
+export class MemberRpcs extends RpcGroup.make(
+  Rpc.make("Members.list", { success: Cluster, error: StoreError.StoreError }),
+  Rpc.make("Members.remove", { payload: { id: Schema.String }, error: StoreError.StoreError }),
+  Rpc.make("Members.transfer", {
+    payload: { to: Schema.optionalKey(Schema.String) },
+    success: Schema.UndefinedOr(Schema.String),
+    error: StoreError.StoreError
+  }),
+  Rpc.make("Members.snapshot", { error: StoreError.StoreError }),
+  Rpc.make("Members.raiseEpoch", { error: StoreError.StoreError })
+) {}
+
+export const refuse = (reason: StoreError.Reason) => Effect.fail(StoreError.make(reason))
+
+const noMember = (id: string, members: Cluster["members"]): string =>
+  `${JSON.stringify(id)} is no member of the cluster. Nothing was changed. The members are ${members.map(({ id }) => id).join(", ")}`
+
+/** While a leader hands over, it takes no commits. So it must not try that with a member that is down. */
+export const checkMember = (
+  list: Effect.Effect<Cluster, StoreError.StoreError>,
+  id: string,
+  mustRun = false
+): Effect.Effect<void, StoreError.StoreError> =>
+  Effect.flatMap(list, ({ members }) => {
+    const member = members.find((each) => each.id === id)
+    if (member === undefined) return refuse(new StoreError.InvalidInput({ message: noMember(id, members) }))
+    if (member.isConnected || !mustRun) return Effect.void
+    const message = `This server can't reach ${JSON.stringify(id)}, so that one can't lead. Nothing was changed`
+    return refuse(new StoreError.InvalidInput({ message }))
+  })

@@ -1,0 +1,100 @@
+/** Handles the RPCs of a store: reads, commits and streams of changes. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Layer from "effect/Layer"
+import * as Stream from "effect/Stream"
+import type { Headers } from "effect/http/Headers"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { Backend } from "@weft/domain/Backend"
+import { contendedOn } from "@weft/domain/internal"
+import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { inMessages, inOneMessage } from "../protocol/messageSize.ts"
+import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
+import { isChanges, isCommit, isId, isRead } from "../protocol/wellFormed.ts"
+import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
+import { streamWithoutDefects, withoutDefects } from "./defects.ts"
+import { share } from "./idempotency.ts"
+
+/** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
+export const ConnectionStore = Context.Reference<Backend["Service"] | undefined>("@weft/server/ConnectionStore", {
+  defaultValue: () => undefined
+})
+
+/** Serves the store of the context. */
+export const layerHandlers: Layer.Layer<
+  Rpc.ToHandler<RpcGroup.Rpcs<typeof StoreRpcs>>,
+  never,
+  Backend
+> = StoreRpcs.toLayer(
+  Effect.map(Backend, (shared) => {
+    share(shared)
+    const contended = contendedOn(shared.capabilities)
+    const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
+      if (!isWellFormed) return Effect.fail(malformed)
+      const opened = headers[identityHeader]
+      return opened === undefined || opened === shared.capabilities.identity
+        ? Effect.map(ConnectionStore, (own) => own ?? shared)
+        : Effect.fail(otherStore)
+    }
+    return StoreRpcs.of({
+      "Store.open": ({ protocol: theirs }) =>
+        theirs === protocol ? Effect.succeed(shared.capabilities) : Effect.fail(otherProtocol(theirs)),
+      "Store.read": ({ request }, call) =>
+        withoutDefects(
+          "Store.read",
+          Effect.flatMap(storeFor(call, isRead(request)), (own) =>
+            answerWhenRead(Effect.flatMap(own.read(request), inOneMessage))
+          )
+        ),
+      "Store.commit": ({ requests }, call) =>
+        withoutDefects(
+          "Store.commit",
+          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) => own.commit(requests)),
+          requests.find(({ id }) => id !== undefined)?.id
+        ),
+      "Store.outcome": ({ id }, call) =>
+        withoutDefects(
+          "Store.outcome",
+          Effect.flatMap(storeFor(call, isId(id)), (own) => own.outcome(id))
+        ),
+      "Store.changes": ({ request }, call) =>
+        streamWithoutDefects(
+          "Store.changes",
+          inMessages(
+            partsWhenRead(
+              Stream.unwrap(
+                Effect.map(storeFor(call, isChanges(request)), (own) =>
+                  // Older clients don't say whether they wait for a version.
+                  own.changes({ ...request, progress: request.progress ?? true })
+                )
+              )
+            )
+          )
+        ),
+      "Store.contended": ({ transactions }) => Effect.sync(() => transactions.forEach((each) => contended.add(each)))
+    })
+  })
+)
+
+const malformed = storeError(
+  new InvalidInput({
+    message:
+      "The request has a character that is no byte, or a number that is no version. Nothing was read or written. Use the client of @weft/server"
+  })
+)
+
+const otherStore = storeError(
+  new Denied({
+    message:
+      "The store that this program has opened was in the memory of another server process. If that has ended, the data is lost. " +
+      "Nothing was read or written here. Open the store again"
+  })
+)
+
+const otherProtocol = (theirs: number): StoreError =>
+  storeError(
+    new Denied({
+      message: `The client speaks protocol ${theirs} and the server ${protocol}. Nothing was read or written. Install the same version of @weft/server on both`
+    })
+  )
