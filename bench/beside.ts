@@ -7,7 +7,7 @@ import { spawnSync } from "node:child_process"
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { root } from "../scripts/house/files.ts"
+import { root } from "../scripts/files.ts"
 
 const run = (command: string): void => {
   const { status, stderr } = spawnSync("sh", ["-c", command], { cwd: root, encoding: "utf8" })

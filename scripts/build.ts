@@ -9,8 +9,8 @@
 import { spawnSync } from "node:child_process"
 import { cpSync, existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { dirname, join, relative } from "node:path"
-import { root } from "./house/files.ts"
-import { importsOf } from "./house/Source.ts"
+import { parseSync } from "oxc-parser"
+import { root } from "./files.ts"
 import { bundle } from "../packages/server/page/bundle.ts"
 
 type Json = Readonly<Record<string, unknown>>
@@ -37,8 +37,9 @@ const sources = (name: string): ReadonlyArray<string> => {
   const add = (path: string): void => {
     if (found.has(path)) return
     found.add(path)
-    for (const { specifier } of importsOf(readFileSync(join(home, path), "utf8"))) {
-      if (/^\.\.?\//.test(specifier)) add(join(dirname(path), specifier))
+    const { staticExports, staticImports } = parseSync(path, readFileSync(join(home, path), "utf8")).module
+    for (const { moduleRequest } of [...staticImports, ...staticExports.flatMap(({ entries }) => entries)]) {
+      if (moduleRequest?.value.startsWith(".") === true) add(join(dirname(path), moduleRequest.value))
     }
   }
   for (const path of globSync("src/**/*.ts", { cwd: home })) add(path)

@@ -4,7 +4,7 @@
  * `--fast` skips the checks that build packages.
  */
 import { spawnSync } from "node:child_process"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 interface Check {
   readonly name: string
@@ -15,10 +15,10 @@ interface Check {
 const checks: ReadonlyArray<Check> = [
   { name: "types", hint: "tsc over sources and tests" },
   { name: "consumer", hint: "a program that uses the packages and emits declarations" },
-  { name: "lint", hint: "oxlint; npm run fix corrects some" },
+  { name: "lint", hint: "oxlint, with the import rules and the purity of core/; npm run fix corrects some" },
   { name: "format", hint: "oxfmt; npm run fix corrects all" },
   { name: "effect", hint: "Effect diagnostics (effect-tsgo)" },
-  { name: "house", hint: "import directions, purity of core/, project rules" },
+  { name: "conventions", hint: "paths of one machine, casts without a reason, tests that change globals" },
   { name: "unused", hint: "knip: unused exports, files and dependencies" },
   { name: "publish", hint: "build, publint and attw over the packages as published to npm" }
 ]
@@ -43,7 +43,7 @@ console.log("")
 for (const { check, result } of results) {
   const [ok, seconds] = result
   console.log(
-    `${ok ? "✓" : "✗"} ${check.name.padEnd(9)} ${seconds.toFixed(1).padStart(5)} s${ok ? "" : `   ${check.hint}`}`
+    `${ok ? "✓" : "✗"} ${check.name.padEnd(11)} ${seconds.toFixed(1).padStart(5)} s${ok ? "" : `   ${check.hint}`}`
   )
 }
 const failed = results.filter(({ result }) => !result[0]).length

@@ -7,7 +7,7 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { count, type Report } from "./ciCount.ts"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 const npm = (args: ReadonlyArray<string>): number => {
   const started = performance.now()

@@ -5,7 +5,7 @@
  */
 import { spawnSync } from "node:child_process"
 import { join } from "node:path"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 /** Rules that do not suit this code base, with the reason. All others keep their default. */
 const severities: Readonly<Record<string, "off">> = {}

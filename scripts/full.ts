@@ -1,6 +1,6 @@
 /** `npm run test:full [-- files]`: runs the tests at full size (`WEFT_SCALE=full`), one file at a time. */
 import { spawnSync } from "node:child_process"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 const TEST_HOURS_MAX = 2
 

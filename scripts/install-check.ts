@@ -10,7 +10,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { build, packageNames, staged } from "./build.ts"
 import { blocksOf } from "./docs/blocks.ts"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 /** Versions of `effect` that must work with the packages. */
 const EFFECT_VERSIONS = ["4.2.1", "latest"]

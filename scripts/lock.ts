@@ -9,7 +9,7 @@
 import { spawnSync } from "node:child_process"
 import { readFileSync, utimesSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 interface Entry {
   readonly version?: string

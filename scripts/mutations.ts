@@ -12,7 +12,8 @@ import * as Fs from "node:fs"
 import * as Os from "node:os"
 import * as Path from "node:path"
 import { parseArgs } from "node:util"
-import { changedFiles, load, type Mutant, root, testFiles } from "./mutants/load.ts"
+import { root } from "./files.ts"
+import { changedFiles, load, type Mutant, testFiles } from "./mutants/load.ts"
 
 /** Time limit for tests without a mutant. With one, they may take three times as long as they did, plus `slackMillis`. */
 const maxBaselineMillis = 600_000

@@ -10,7 +10,7 @@ import * as Schema from "effect/Schema"
 import { DCounter, DJobs, DMap, DQueue, DTopic, type Store, Tx } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 interface Server {
   readonly url: string

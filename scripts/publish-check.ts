@@ -7,7 +7,7 @@ import { spawnSync } from "node:child_process"
 import { cpSync, existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { build, packageNames, staged } from "./build.ts"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 const consumer = join(root, "dist", "consumer")
 

@@ -15,7 +15,7 @@ import { createInterface } from "node:readline"
 import { parseArgs, promisify } from "node:util"
 import { startCeph } from "../packages/backends/test/services/ceph.ts"
 import { startRedis } from "../packages/backends/test/services/redis.ts"
-import { root } from "./house/files.ts"
+import { root } from "./files.ts"
 
 const { positionals, values } = parseArgs({
   allowPositionals: true,

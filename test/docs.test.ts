@@ -7,7 +7,7 @@ import { dirname, join } from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { blocksOf, linksOf } from "../scripts/docs/blocks.ts"
 import { compile, run, write } from "../scripts/docs/run.ts"
-import { root, sources } from "../scripts/house/files.ts"
+import { root, sources } from "../scripts/files.ts"
 
 const fence = "```"
 const fixture = [

@@ -5,7 +5,7 @@
 import { spawnSync } from "node:child_process"
 import { mkdirSync, rmSync, writeFileSync } from "node:fs"
 import { join, relative } from "node:path"
-import { root } from "../house/files.ts"
+import { root } from "../files.ts"
 import type { Block } from "./blocks.ts"
 
 const RUN_SECONDS_MAX = 150

@@ -4,6 +4,7 @@
  */
 import * as Fs from "node:fs"
 import * as Path from "node:path"
+import { root } from "../files.ts"
 
 interface Edit {
   readonly file: string
@@ -26,7 +27,6 @@ export interface Mutant {
 
 type Entry = Omit<Mutant, "edits" | "table"> & (Edit | { readonly edits: ReadonlyArray<Edit> })
 
-export const root = Path.join(import.meta.dirname, "../..")
 const sources = Fs.globSync("packages/*/src/**/*.ts", { cwd: root })
 const tests = Fs.globSync("packages/*/test/**/*.test.ts", { cwd: root })
 const named = (paths: ReadonlyArray<string>, name: string) => paths.filter((path) => path.endsWith(`/${name}`))

@@ -10,7 +10,6 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import type { Collection } from "../../collections/Collection.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import type { Engine } from "../engine/Engine.ts"
@@ -20,6 +19,12 @@ import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
 
 /** Number of fibers that one transaction takes for at most. */
 const maxGroupFibers = 1_024
+
+/** What this module needs of a `Collection`. */
+interface Base {
+  readonly mayNeedEffect: boolean
+  readonly store: StoreKey<any>
+}
 
 /** The collection to take from. */
 export interface Source<A> {
@@ -174,10 +179,10 @@ const isOfStore = (exit: Exit.Failure<unknown, StoreError>): boolean => {
 /** Takes from a collection, together with other fibers where possible. */
 export class GroupTakes<A> {
   private readonly byEngine = new WeakMap<Engine, GroupTake<A>>()
-  private readonly base: Pick<Collection<any>, "mayNeedEffect" | "store">
+  private readonly base: Base
   private readonly source: Source<A>
 
-  constructor(base: Pick<Collection<any>, "mayNeedEffect" | "store">, source: Source<A>) {
+  constructor(base: Base, source: Source<A>) {
     this.base = base
     this.source = source
   }
@@ -203,10 +208,7 @@ export class GroupTakes<A> {
  * clock than the store's, if a commit is one step of the fiber, if values are decoded by effects, or after the store was
  * closed.
  */
-export const shapeOf = (
-  { context }: Fiber.Fiber<any, any>,
-  { mayNeedEffect, store }: Pick<Collection<any>, "mayNeedEffect" | "store">
-): StoreShape | undefined => {
+export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, store }: Base): StoreShape | undefined => {
   const shape: StoreShape = Context.getUnsafe(context, store)
   const { engine } = shape
   if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined

@@ -2,12 +2,17 @@
 import { readdirSync, readFileSync } from "node:fs"
 import { join, relative, sep } from "node:path"
 import { fileURLToPath } from "node:url"
-import type { Source } from "./Source.ts"
 
-export const root = fileURLToPath(new URL("../..", import.meta.url))
+/** A file of the repository: its path from the root, with forward slashes, and its text. */
+export interface Source {
+  readonly path: string
+  readonly text: string
+}
+
+export const root = fileURLToPath(new URL("..", import.meta.url))
 
 const skipped = new Set(["node_modules", "dist", ".git", "results", "coverage", ".cache", ".vitest", "tmp"])
-const text = /(?:\.(?:ts|mts|mjs|js|json|md|yml|yaml|txt|lua|html|css|sh|npmrc|gitignore)|\/run|LICENSE)$/
+const text = /(?:\.(?:ts|tsx|mts|mjs|js|json|md|yml|yaml|txt|lua|html|css|sh|npmrc|gitignore)|\/run|LICENSE)$/
 
 const walk = (directory: string): ReadonlyArray<string> =>
   readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
@@ -17,8 +22,8 @@ const walk = (directory: string): ReadonlyArray<string> =>
     return entry.isFile() && text.test(path.replaceAll(sep, "/")) ? [path] : []
   })
 
-/** Source files under a folder of the repository (default: all), ordered by path from the root. */
-export const sources = (under = "."): ReadonlyArray<Source> =>
-  walk(join(root, under))
+/** All text files, ordered by path. */
+export const sources = (): ReadonlyArray<Source> =>
+  walk(root)
     .map((path) => ({ path: relative(root, path).replaceAll(sep, "/"), text: readFileSync(path, "utf8") }))
     .toSorted((a, b) => (a.path < b.path ? -1 : 1))

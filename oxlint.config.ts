@@ -1,0 +1,174 @@
+/** Lint rules, with the rules of which module may import which. `test/lint.test.ts` shows that each one bites. */
+import { defineConfig, type OxlintOverride } from "oxlint"
+
+interface Ban {
+  readonly regex: string
+  readonly message: string
+  readonly allowImportNames?: Array<string>
+}
+
+/** An override replaces the options of earlier ones, so each one repeats the bans of the folders around it. */
+const banImports = (files: Array<string>, patterns: Array<Ban>): OxlintOverride => ({
+  files,
+  rules: { "no-restricted-imports": ["error", { patterns }] }
+})
+
+/**
+ * A regular expression for the strings that start with none of the prefixes. `$` in a prefix is the end of the string.
+ * oxlint has no lookahead, and a negated glob would lift the other bans, too.
+ */
+const noneOf = (prefixes: ReadonlyArray<string>): string => {
+  const branches = Map.groupBy(prefixes, (prefix) => prefix[0]!)
+  const deeper = [...branches]
+    .filter(([, all]) => all.every((prefix) => prefix.length > 1))
+    .map(([first, all]) => `[${first}]${noneOf(all.map((prefix) => prefix.slice(1)))}`)
+  return `(${[`[^${[...branches.keys()].join("")}]`, ...(branches.has("$") ? [] : ["$"]), ...deeper].join("|")})`
+}
+
+/** Bans every package but these. A name that ends with `:` or `/` is a prefix. */
+const onlyPackages = (names: ReadonlyArray<string>, message: string): Ban => ({
+  regex: `^${noneOf([".", ...names.flatMap((name) => (/[:/]$/.test(name) ? [name] : [`${name}$`, `${name}/`]))])}`,
+  message
+})
+
+const node = ["node:", "@effect/platform-node"]
+
+/** What the published code of each package may import besides `effect`. */
+const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
+  "packages/domain": [],
+  "packages/raft": node,
+  "packages/backends": [...node, "@weft/domain", "@weft/raft", "redis", "koffi"],
+  "packages/tuplespace": ["node:", "@weft/domain"],
+  "packages/server": [...node, "@weft/domain", "@weft/raft", "@weft/backends", "@weft/tuplespace"],
+  "apps/demo": [...node, "@weft/"]
+}
+
+const dependenciesOf = (home: string, more: ReadonlyArray<string> = []): Ban =>
+  onlyPackages(
+    ["effect", ...(dependencies[home] ?? []), ...more],
+    "This package must not depend on it. `dependencies` in oxlint.config.ts lists what it may import."
+  )
+
+const otherPackage: Ban = {
+  regex: "^(\\.\\./)+((packages|apps)/)?(domain|raft|backends|tuplespace|server|demo)/(src|testing|test|page)/",
+  message: "Import another package by one of its exports."
+}
+const tests: Ban = { regex: "^(\\.\\./)+test/", message: "Published code must not import test/." }
+const testing: Ban = { regex: "^(\\.\\./)+testing/", message: "src/ must not import testing/." }
+const inSource = (home: string): Array<Ban> => [dependenciesOf(home), otherPackage, tests, testing]
+
+/** Effect's modules with only values and types. Nothing in them runs, waits, reads a clock or draws random numbers. */
+const plainData =
+  "Array BigDecimal BigInt Boolean Brand Chunk Data Encoding Equal Equivalence Function Hash HashMap HashSet Iterable Match Number Option Order Ordering Pipeable Predicate Record Result Schema SchemaAST SchemaIssue String Struct Tuple Types".split(
+    " "
+  )
+const pure = "core/ is pure: it imports only other cores and Effect's data types."
+const inCore = (depth: number): Array<Ban> => [
+  { regex: `^(\\.\\./){${depth + 1}}`, message: pure },
+  { regex: "^effect$", allowImportNames: plainData, message: pure },
+  { regex: `^effect/${noneOf(plainData.map((name) => `${name}$`))}`, message: pure },
+  onlyPackages(["effect", "@weft/domain/core", "@weft/raft/core"], pure)
+]
+
+const packageRules = (home: string): Array<OxlintOverride> => [
+  banImports([`${home}/src/**`, `${home}/examples/**`], inSource(home)),
+  banImports(
+    [`${home}/testing/**`],
+    [dependenciesOf(home, ["node:", "vitest", "@effect/vitest"]), otherPackage, tests]
+  ),
+  banImports([`${home}/page/**`], [dependenciesOf(home, ["preact", "rolldown", "uplot"]), otherPackage, tests]),
+  ...[0, 1, 2].map((depth) =>
+    banImports([`${home}/src/core/${"*/".repeat(depth)}*.ts`], [...inSource(home), ...inCore(depth)])
+  )
+]
+
+/** A rule for some files in the `src` of a package. */
+const layer = (name: string, files: ReadonlyArray<string>, ban: Ban): OxlintOverride =>
+  banImports(
+    files.map((file) => `packages/${name}/src/${file}`),
+    [...inSource(`packages/${name}`), ban]
+  )
+
+const layers = [
+  layer("domain", ["transaction/**"], {
+    regex: "^(\\.\\./)+(sessions|collections|locks|coordination|effect)/",
+    message: "transaction/ must not import what is built on it."
+  })
+]
+
+const impure =
+  "Date performance setTimeout setInterval setImmediate queueMicrotask Promise process console crypto globalThis navigator fetch require"
+const driver = "core/ has no clock, randomness, scheduling or I/O. Leave it to the driver."
+const everyTest = "Run every test, or use skipIf with the reason in the name."
+const shared = "Test files share a process. Pass it as an argument."
+
+export default defineConfig({
+  plugins: ["typescript", "unicorn", "oxc", "import", "node"],
+  categories: { correctness: "error", suspicious: "error" },
+  rules: {
+    "no-unused-vars": ["error", { argsIgnorePattern: "^_", varsIgnorePattern: "^_", caughtErrorsIgnorePattern: "^_" }],
+    eqeqeq: "error",
+    "no-var": "error",
+    "prefer-const": "error",
+    "no-throw-literal": "error",
+    "import/no-default-export": "error",
+    "import/no-cycle": ["error", { ignoreTypes: false }],
+    "typescript/consistent-type-imports": "error",
+    "typescript/ban-ts-comment": "error",
+    "typescript/no-non-null-assertion": "off",
+    "max-lines-per-function": ["error", { max: 70, skipBlankLines: true, skipComments: true }],
+    "require-yield": "off",
+    "no-shadow": "off",
+    "no-await-in-loop": "off",
+    "no-underscore-dangle": "off",
+    "no-unused-expressions": "off",
+    "no-extend-native": "error",
+    "import/no-unassigned-import": "off",
+    "import/namespace": "off",
+    "unicorn/consistent-function-scoping": "off",
+    "unicorn/no-array-sort": "off",
+    "unicorn/no-array-reverse": "off",
+    "unicorn/no-thenable": "off",
+    "unicorn/require-module-specifiers": "off",
+    "oxc/no-map-spread": "off",
+    "unicorn/no-new-array": "off",
+    "typescript/no-this-alias": "off",
+    "typescript/no-extraneous-class": "off",
+    "unicorn/require-post-message-target-origin": "off",
+    "no-useless-concat": "off",
+    "no-unmodified-loop-condition": "off",
+    // A long file usually has two subjects. Split it by subject, never by length.
+    "max-lines": ["warn", { max: 600, skipComments: true }],
+    "no-warning-comments": ["error", { terms: ["todo", "fixme"], decoration: ["*"] }]
+  },
+  overrides: [
+    banImports(["{packages,apps}/**"], [otherPackage]),
+    // A new package may import only `effect` until it is listed in `dependencies`.
+    ...["{packages,apps}/*", ...Object.keys(dependencies)].flatMap(packageRules),
+    ...layers,
+    {
+      files: ["packages/*/src/core/**"],
+      rules: {
+        "no-restricted-globals": ["error", ...impure.split(" ").map((name) => ({ name, message: driver }))],
+        "no-restricted-properties": ["error", { object: "Math", property: "random", message: driver }],
+        "oxc/no-async-await": "error"
+      }
+    },
+    {
+      files: ["**/test/**", "**/testing/**"],
+      rules: {
+        // `vitest/no-focused-tests` does not know `it.effect.only`.
+        "no-restricted-properties": [
+          "error",
+          { property: "only", message: everyTest },
+          ...["it", "test", "describe"].map((object) => ({ object, property: "skip", message: everyTest })),
+          { object: "process", property: "chdir", message: shared },
+          { object: "vi", message: shared }
+        ]
+      }
+    },
+    { files: ["**/test/**", "**/testing/**", "bench/**", "scripts/**"], rules: { "max-lines-per-function": "off" } },
+    { files: ["*.config.ts"], rules: { "import/no-default-export": "off" } }
+  ],
+  ignorePatterns: ["**/dist/**", "test/fixtures/**"]
+})

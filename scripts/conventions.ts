@@ -1,0 +1,55 @@
+/** `npm run check:conventions`: checks the few rules that oxlint has no rule for. Prints one line per violation. */
+import { type Source, sources } from "./files.ts"
+
+interface Rule {
+  readonly files: RegExp
+  /** Matches a line that breaks the rule. */
+  readonly line: RegExp
+  /** If this matches the line or one of the three before it, the line is fine. */
+  readonly unless?: RegExp
+  readonly message: string
+}
+
+const rules: ReadonlyArray<Rule> = [
+  {
+    files: /./,
+    line: /(?<![\w.])\/(work|home|root|Users)\/[\w.-]+|https?:\/\/(registry\.|[\w.-]+\.(internal|corp|lan)\b)/,
+    message: "this path or host exists only on one machine: use a relative path or a setting"
+  },
+  {
+    files: /^package-lock\.json$/,
+    line: /"resolved": "https?:/,
+    message: "the lock file names a registry: install with omit-lockfile-registry-resolved=true (.npmrc)"
+  },
+  { files: /\.md$/, line: /\b(TODO|FIXME)\b/, message: "unfinished work: do it now or open an issue" },
+  {
+    files: /\.tsx?$/,
+    line: /\bas (any|unknown as)\b/,
+    unless: /\/\/|\/\*|\*\/|^\s*\*/m,
+    message: "a cast needs a comment that says why it is correct"
+  },
+  {
+    files: /\/(test|testing)\/.*\.ts$|^test\/.*\.test\.ts$/,
+    line: /^[^"'`]*(\bprocess\.env(\.\w+|\[[^\]]+\])|\bglobalThis\.\w+|\.prototype\.\w+) *(\?\?|\|\|)?=(?!=)/,
+    message: "test files share a process, so this affects other tests: pass it as an argument"
+  }
+]
+
+export const violations = ({ path, text }: Source): ReadonlyArray<string> => {
+  const lines = text.split("\n")
+  return rules
+    .filter(({ files }) => files.test(path))
+    .flatMap(({ line, message, unless }) =>
+      lines.flatMap((text, i) =>
+        line.test(text) && unless?.test(lines.slice(Math.max(0, i - 3), i + 1).join("\n")) !== true
+          ? [`${path}:${i + 1} ${message}`]
+          : []
+      )
+    )
+}
+
+if (import.meta.main) {
+  const found = sources().flatMap(violations)
+  console.log([...found, `${found.length} violations of the conventions`].join("\n"))
+  process.exitCode = found.length === 0 ? 0 : 1
+}

@@ -1,0 +1,122 @@
+/** Shows that each rule of `oxlint.config.ts` and `scripts/conventions.ts` rejects an example, and accepts a good one. */
+import { spawnSync } from "node:child_process"
+import * as Fs from "node:fs"
+import { tmpdir } from "node:os"
+import { dirname, join } from "node:path"
+import { assert, beforeAll, describe, it } from "@effect/vitest"
+import { violations } from "../scripts/conventions.ts"
+import { root } from "../scripts/files.ts"
+
+/** A path under `packages`, in which `*` makes the name unique, and the text of that file. */
+type Example = readonly [path: string, text: string]
+
+const core = "domain/src/core/keys/*.ts"
+const test = "domain/test/*.test.ts"
+const imports = (path: string, ...specifiers: ReadonlyArray<string>): ReadonlyArray<Example> =>
+  specifiers.map((specifier) => [path, `import { x } from "${specifier}"`])
+const texts = (path: string, ...all: ReadonlyArray<string>): ReadonlyArray<Example> => all.map((text) => [path, text])
+
+/** Examples by the rule that must reject them. */
+const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
+  "no-restricted-imports": [
+    ...imports(
+      "domain/src/*.ts",
+      "@weft/backends/FileBackend",
+      "@weft/raft",
+      "node:path",
+      "node:fs/promises",
+      "lodash"
+    ),
+    ...imports("domain/src/*.ts", "../testing/kit.ts", "../test/kit.ts"),
+    ...imports("domain/testing/*.ts", "../test/kit.ts", "@weft/server"),
+    ...imports("backends/test/*.ts", "../../domain/src/Key.ts"),
+    ...imports("backends/src/*.ts", "@weft/server", "../../domain/src/Key.ts"),
+    ...imports("tuplespace/src/*.ts", "@weft/raft"),
+    ...imports("server/src/*.ts", "@weft/demo/Index", "preact"),
+    ...imports("new/src/*.ts", "@weft/domain"),
+    ...texts("raft/src/*.ts", `import type { X } from "@weft/domain"`, `export * from "@weft/server"`),
+    ...imports(core, "effect/Clock", "../../transaction/Store.ts"),
+    ...imports("raft/src/core/*.ts", "../Driver.ts", "node:path"),
+    ...imports("tuplespace/src/core/*.ts", "@weft/domain/Store"),
+    ...texts(core, `import { Option, Ref } from "effect"`, `import * as E from "effect"`, `import("../../Store.ts")`),
+    ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs")
+  ],
+  "no-restricted-globals": texts(core, "Date.now()", "new Date()", "setTimeout(f)", "process.env.A", "new Promise(f)"),
+  "no-restricted-properties": [
+    [core, "Math.random()"],
+    ...texts(test, "it.only(a)", "it.effect.only(a)", "describe.skip(a)"),
+    ...texts(test, "process.chdir(a)", "vi.useFakeTimers()")
+  ],
+  "no-async-await": [[core, "export const f = async () => 1"]],
+  "no-warning-comments": texts(test, "// TODO: finish", "/** FIXME */"),
+  "ban-ts-comment": [[test, "// @ts-ignore because\nf()"]],
+  "no-cycle": [["domain/src/Cycle.ts", `import "./Cycle2.ts"`]]
+}
+
+const accepted: ReadonlyArray<Example> = [
+  ...texts(core, `import { Option, Schema } from "effect"`, `// not Date.now()\nqueue.process("Date.now()")`),
+  ...imports(core, "./Key.ts", "../values/Value.ts", "effect/Option"),
+  ...imports("tuplespace/src/core/*.ts", "@weft/domain/core/keys/Key"),
+  ...imports("backends/src/*.ts", "@weft/domain/Backend", "node:fs/promises", "./internal/file/FileStore.ts"),
+  ...imports("domain/testing/*.ts", "@effect/vitest", "../src/Key.ts"),
+  ...imports(test, "@weft/backends"),
+  [test, "it.skipIf(a)(b)"],
+  [test, "// A comment.\nf()\n".repeat(600)]
+]
+
+const long: Example = [test, "f()\n".repeat(601)]
+const examples: ReadonlyArray<Example> = [
+  ...Object.values(rejected).flat(),
+  ...accepted,
+  long,
+  ["domain/src/Cycle2.ts", `import "./Cycle.ts"`]
+]
+const pathOf = (example: Example) => `packages/${example[0].replace("*", `example${examples.indexOf(example)}`)}`
+
+describe("oxlint", () => {
+  let diagnostics: ReadonlyArray<{ readonly code: string; readonly filename: string; readonly severity: string }>
+  const found = (example: Example) =>
+    diagnostics
+      .filter(({ code, filename }) => filename === pathOf(example) && !code.includes("no-unused-vars"))
+      .map(({ code, severity }) => `${severity} ${/\((.*)\)/.exec(code)![1]}`)
+
+  beforeAll(() => {
+    const folder = Fs.mkdtempSync(join(tmpdir(), "weft-lint-"))
+    Fs.symlinkSync(join(root, "node_modules"), join(folder, "node_modules"))
+    for (const name of ["oxlint.config.ts", "package.json"]) Fs.copyFileSync(join(root, name), join(folder, name))
+    for (const example of examples) {
+      const path = join(folder, pathOf(example))
+      Fs.mkdirSync(dirname(path), { recursive: true })
+      Fs.writeFileSync(path, example[1])
+    }
+    const args = ["node_modules/oxlint/bin/oxlint", "--format=json", "packages"]
+    const { stdout } = spawnSync(process.execPath, args, { cwd: folder, encoding: "utf8" })
+    Fs.rmSync(folder, { recursive: true })
+    diagnostics = JSON.parse(stdout).diagnostics
+  })
+
+  for (const [rule, all] of Object.entries(rejected)) {
+    for (const example of all) {
+      it(`${rule} rejects ${example.join(": ")}`, () => assert.include(found(example), `error ${rule}`))
+    }
+  }
+  for (const example of accepted) {
+    it(`accepts ${example.join(": ").slice(0, 100)}`, () => assert.deepStrictEqual(found(example), []))
+  }
+  it("only warns of a long file", () => assert.deepStrictEqual(found(long), ["warning max-lines"]))
+})
+
+describe("conventions", () => {
+  // The examples are in pieces, so that this file does not break the rules.
+  const bad: ReadonlyArray<Example> = [
+    ["docs/A.md", `see ${"/"}home/ada/notes`],
+    ["docs/A.md", "TODO write this"],
+    [".npmrc", `registry=${"https"}://registry.example.com/npm`],
+    ["package-lock.json", `"resolved": "https://npm.example.com/a.tgz"`],
+    ...texts("apps/demo/src/a.ts", `const a = b as ${"any"}`, `const a = b as ${"unknown"} as string`),
+    ...texts("test/a.test.ts", `process.env["A"] ??= "b"`, "globalThis.fetch = f", "Map.prototype.get = f")
+  ]
+  for (const [path, text] of bad) it(`rejects ${text}`, () => assert.lengthOf(violations({ path, text }), 1))
+  it("accepts a cast that says why", () =>
+    assert.isEmpty(violations({ path: "a.ts", text: "// Checked by the guard.\nconst a = b as any" })))
+})
