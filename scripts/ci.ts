@@ -1,12 +1,12 @@
 /**
- * Called by `.ci/run` in an installed clone. Runs `npm run check`, then `npm test` with an additional JSON report. The
- * last line is `N passed, N failed`. The exit code is 0 only if nothing failed.
+ * Called by `.ci/run` in an installed clone. Runs `npm run check`, `npm test` and `npm run test:slow`. The last line is
+ * `N passed, N failed`. The exit code is 0 only if nothing failed.
  */
 import { spawnSync } from "node:child_process"
 import { mkdtempSync, readFileSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { count, type Report } from "./ciCount.ts"
+import { count, type Report, type TestRun } from "./ciCount.ts"
 import { root } from "./files.ts"
 
 const npm = (args: ReadonlyArray<string>): number => {
@@ -26,13 +26,15 @@ const read = (path: string): Report | undefined => {
   }
 }
 
-const folder = mkdtempSync(join(tmpdir(), "weft-ci-"))
-const output = join(folder, "vitest.json")
-const checkExit = npm(["run", "check"])
-const testExit = npm(["test", "--", "--reporter=default", "--reporter=json", `--outputFile.json=${output}`])
-const report = read(output)
-rmSync(folder, { recursive: true, force: true })
+const test = (script: string): TestRun => {
+  const folder = mkdtempSync(join(tmpdir(), "weft-ci-"))
+  const output = join(folder, "vitest.json")
+  const exit = npm(["run", script, "--", "--reporter=default", "--reporter=json", `--outputFile.json=${output}`])
+  const report = read(output)
+  rmSync(folder, { recursive: true, force: true })
+  return { exit, report }
+}
 
-const { failed, passed } = count({ checkExit, testExit, report })
+const { failed, passed } = count(npm(["run", "check"]), [test("test"), test("test:slow")])
 console.log(`${passed} passed, ${failed} failed`)
 process.exitCode = failed === 0 ? 0 : 1

@@ -15,18 +15,21 @@ const brokenFiles = (report: Report): number =>
     (file) => file.status === "failed" && !file.assertionResults.some((test) => test.status === "failed")
   ).length
 
-/**
- * Number of passed and failed tests. `npm run check` counts as one test. A missing `report` means that vitest crashed,
- * which is a failure. So is an exit code that no failed test explains, for example after an unhandled rejection.
- */
-export const count = (run: {
-  readonly checkExit: number
-  readonly testExit: number
+/** One run of vitest. It has no `report` if it crashed. */
+export interface TestRun {
+  readonly exit: number
   readonly report: Report | undefined
-}): { readonly passed: number; readonly failed: number } => {
-  const { checkExit, report, testExit } = run
-  const checkFailed = checkExit === 0 ? 0 : 1
-  const inTests = report === undefined ? 1 : report.numFailedTests + brokenFiles(report)
-  const failed = checkFailed + (inTests === 0 && testExit !== 0 ? 1 : inTests)
-  return { passed: (report?.numPassedTests ?? 0) + (1 - checkFailed), failed }
 }
+
+/** A crash is a failure. So is an exit code that no failed test explains, for example after an unhandled rejection. */
+const failuresOf = ({ exit, report }: TestRun): number =>
+  report === undefined ? 1 : Math.max(report.numFailedTests + brokenFiles(report), exit === 0 ? 0 : 1)
+
+/** Number of passed and failed tests. `npm run check` counts as one test. */
+export const count = (
+  checkExit: number,
+  runs: ReadonlyArray<TestRun>
+): { readonly passed: number; readonly failed: number } => ({
+  passed: runs.reduce((sum, { report }) => sum + (report?.numPassedTests ?? 0), checkExit === 0 ? 1 : 0),
+  failed: runs.reduce((sum, run) => sum + failuresOf(run), checkExit === 0 ? 0 : 1)
+})

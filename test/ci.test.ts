@@ -1,6 +1,8 @@
-/** The last line of the CI output. */
+/** The last lines of a CI run and of a test run. */
 import { assert, describe, it } from "@effect/vitest"
-import { count, type Report } from "../scripts/ciCount.ts"
+import { count, type Report, type TestRun } from "../scripts/ciCount.ts"
+import { notRun } from "../scripts/tests/notRun.ts"
+import { projects, slowProjects } from "../scripts/tests/projects.ts"
 
 const report = (more: Partial<Report> = {}): Report => ({
   numPassedTests: 5,
@@ -11,28 +13,49 @@ const report = (more: Partial<Report> = {}): Report => ({
 const unloadable = { status: "failed", assertionResults: [] }
 const withFailure = { status: "failed", assertionResults: [{ status: "failed" }] }
 
+const good = { exit: 0, report: report() }
+
 describe("the count of a CI run", () => {
-  const rows: ReadonlyArray<readonly [string, Parameters<typeof count>[0], string]> = [
-    ["all is well", { checkExit: 0, testExit: 0, report: report() }, "6 passed, 0 failed"],
-    ["a check failed", { checkExit: 1, testExit: 0, report: report() }, "5 passed, 1 failed"],
+  const rows: ReadonlyArray<readonly [string, number, TestRun, string]> = [
+    ["all is well", 0, good, "11 passed, 0 failed"],
+    ["a check failed", 1, good, "10 passed, 1 failed"],
     [
       "tests failed",
-      { checkExit: 0, testExit: 1, report: report({ numFailedTests: 2, testResults: [withFailure] }) },
-      "6 passed, 2 failed"
+      0,
+      { exit: 1, report: report({ numFailedTests: 2, testResults: [withFailure] }) },
+      "11 passed, 2 failed"
     ],
     [
       "a file could not be loaded",
-      { checkExit: 0, testExit: 1, report: report({ testResults: [unloadable] }) },
-      "6 passed, 1 failed"
+      0,
+      { exit: 1, report: report({ testResults: [unloadable] }) },
+      "11 passed, 1 failed"
     ],
-    ["something failed beside the tests", { checkExit: 0, testExit: 1, report: report() }, "6 passed, 1 failed"],
-    ["vitest died", { checkExit: 1, testExit: 1, report: undefined }, "0 passed, 2 failed"],
-    ["vitest said nothing and was content", { checkExit: 0, testExit: 0, report: undefined }, "1 passed, 1 failed"]
+    ["something failed beside the tests", 0, { exit: 1, report: report() }, "11 passed, 1 failed"],
+    ["vitest died", 1, { exit: 1, report: undefined }, "5 passed, 2 failed"],
+    ["vitest said nothing and was content", 0, { exit: 0, report: undefined }, "6 passed, 1 failed"]
   ]
-  for (const [name, run, want] of rows) {
+  for (const [name, checkExit, run, want] of rows) {
     it(name, () => {
-      const { failed, passed } = count(run)
+      const { failed, passed } = count(checkExit, [good, run])
       assert.strictEqual(`${passed} passed, ${failed} failed`, want)
     })
   }
+})
+
+describe("the end of a test run", () => {
+  const all = projects.map(({ name }) => name)
+
+  it("says nothing if everything ran", () => assert.deepStrictEqual(notRun(all, []), []))
+
+  it("names each project that `npm test` leaves out, with its command", () => {
+    const text = notRun(["quick"], []).join("\n")
+    for (const name of Object.keys(slowProjects)) assert.include(text, `npx vitest run --project ${name}`)
+  })
+
+  it("names a skipped suite, what it lacks, and its command", () =>
+    assert.deepStrictEqual(notRun(all, [{ file: "a.test.ts", suite: "on Redis", lacking: "there is no Redis" }]), [
+      "Skipped, because there is no Redis:",
+      "  npx vitest run a.test.ts   # on Redis"
+    ]))
 })

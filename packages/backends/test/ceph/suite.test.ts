@@ -2,16 +2,17 @@
  * The Ceph store against the contract, with small limits, so that it forgets. `WEFT_SCALE=full`: also with the usual
  * limits.
  */
-import { afterAll, beforeAll, describe } from "@effect/vitest"
+import { afterAll, beforeAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import * as CephBackend from "../../src/CephBackend.ts"
 import { type CephCluster, startCeph, withoutCeph } from "../services/ceph.ts"
+import { describeUnless } from "../services/describeUnless.ts"
 
 const without = withoutCeph()
 const isFull = process.env["WEFT_SCALE"] === "full"
 
-describe.skipIf(without !== undefined)("on Ceph", () => {
+describeUnless(without, "on Ceph", () => {
   let cluster: CephCluster
   let names = 0
   beforeAll(async () => void (cluster = await startCeph()))

@@ -2,7 +2,7 @@
  * Three nodes in their own processes, while processes, the network and disks fail: one round of faults for each kind of node
  * fault. `weft chaos` is the full size.
  */
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { Prng } from "@weft/domain/testing/Prng"
 import { chaos } from "../../testing/raftChaos/chaos.ts"
@@ -10,6 +10,7 @@ import { Cluster } from "../../testing/raftChaos/Cluster.ts"
 import { nodeFaults } from "../../testing/raftChaos/faults.ts"
 import { Load } from "../../testing/raftChaos/load.ts"
 import { memoryDirectory } from "../file/support.ts"
+import { describeUnless } from "../services/describeUnless.ts"
 
 const seed = Number(process.env["WEFT_SEED"] ?? 1)
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/backends/test/raftChaos`
@@ -33,7 +34,7 @@ const readBehind = async (directory: string): Promise<ReadonlyArray<string>> => 
   }
 }
 
-describe.skipIf(process.platform !== "linux")("a store on failing nodes", () => {
+describeUnless(process.platform === "linux" ? undefined : "this is not Linux", "a store on failing nodes", () => {
   it.live(
     "loses nothing, repeats nothing, and reads what is current",
     () =>

@@ -1,7 +1,7 @@
 /** A Redis Cluster whose slots move and whose primaries are replaced, under load. */
 import { setTimeout as sleep } from "node:timers/promises"
 import { createCluster } from "redis"
-import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
+import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { until } from "../services/kit.ts"
@@ -9,13 +9,14 @@ import { type RedisCluster, type RedisServer, startCluster, withoutRedis } from 
 import { value } from "../file/support.ts"
 import { losesNoTrust, nextChange, open } from "./support.ts"
 import { underTrouble, workers } from "./transfers.ts"
+import { describeUnless } from "../services/describeUnless.ts"
 
 const without = withoutRedis()
 const isFull = process.env["WEFT_SCALE"] === "full"
 
 const idOf = (node: RedisServer) => node.ask("CLUSTER", "MYID")
 
-describe.skipIf(without !== undefined)("a Redis Cluster", () => {
+describeUnless(without, "a Redis Cluster", () => {
   let cluster: RedisCluster
   beforeAll(async () => void (cluster = await startCluster(3, 3)))
   afterAll(() => cluster?.remove())

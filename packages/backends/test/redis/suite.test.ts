@@ -2,11 +2,12 @@
  * The Redis store against the contract: on a cluster with small limits, so that it forgets. `WEFT_SCALE=full`: also with the
  * usual limits, there and on one server.
  */
-import { afterAll, beforeAll, describe } from "@effect/vitest"
+import { afterAll, beforeAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { type RedisCluster, type RedisServer, startCluster, startRedis, withoutRedis } from "../services/redis.ts"
+import { describeUnless } from "../services/describeUnless.ts"
 
 const without = withoutRedis()
 const isFull = process.env["WEFT_SCALE"] === "full"
@@ -19,18 +20,19 @@ const place = (url: string, changeHistory: () => Promise<unknown>, limits?: Redi
   return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(Effect.promise(changeHistory), layer())) }
 }
 
-describe.skipIf(without !== undefined || !isFull)("on one server", () => {
-  let server: RedisServer
-  beforeAll(async () => void (server = await startRedis()))
-  afterAll(async () => {
-    await server?.stop()
-    server?.remove()
+if (isFull)
+  describeUnless(without, "on one server", () => {
+    let server: RedisServer
+    beforeAll(async () => void (server = await startRedis()))
+    afterAll(async () => {
+      await server?.stop()
+      server?.remove()
+    })
+    const changeHistory = () => server.ask("DEBUG", "CHANGE-REPL-ID")
+    BackendSuite.suite("redis", { methods: ["effect"], layer: () => place(server.url, changeHistory) })
   })
-  const changeHistory = () => server.ask("DEBUG", "CHANGE-REPL-ID")
-  BackendSuite.suite("redis", { methods: ["effect"], layer: () => place(server.url, changeHistory) })
-})
 
-describe.skipIf(without !== undefined)("on a cluster", () => {
+describeUnless(without, "the contract on a Redis Cluster", () => {
   let cluster: RedisCluster
   beforeAll(async () => void (cluster = await startCluster()))
   afterAll(() => cluster?.remove())

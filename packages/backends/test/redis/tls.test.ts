@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as path from "node:path"
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import { builtIn } from "../../src/BackendRegistry.ts"
@@ -10,6 +10,7 @@ import type * as RedisBackend from "../../src/RedisBackend.ts"
 import { freePort, missing, temporaryDirectory } from "../services/kit.ts"
 import { withoutRedis } from "../services/redis.ts"
 import { Client, open, serverOf } from "./support.ts"
+import { describeUnless } from "../services/describeUnless.ts"
 
 const without = withoutRedis() ?? missing({ program: "openssl", packages: ["openssl"] })
 
@@ -28,7 +29,7 @@ const certificate = Effect.map(
   }
 )
 
-describe.skipIf(without !== undefined)("Redis over TLS", () => {
+describeUnless(without, "Redis over TLS", () => {
   it.live("the server's certificate, the client's, the user and the password are checked", () =>
     Effect.scoped(
       Effect.gen(function* () {

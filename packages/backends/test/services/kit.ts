@@ -1,9 +1,4 @@
-/**
- * Servers of other programs for tests: installed where that is allowed, started on free ports of loopback in temporary
- * directories, ended by their process id.
- *
- * `WEFT_REQUIRE_SERVICES=1` turns a skipped suite into a failure. `WEFT_NO_INSTALL=1` forbids installing.
- */
+/** Servers of other programs for tests: started on free ports of loopback in temporary directories, ended by process id. */
 import { type ChildProcess, execFileSync, spawn, spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as net from "node:net"
@@ -17,45 +12,14 @@ export interface Needed {
   readonly packages: ReadonlyArray<string>
 }
 
-/** Tries of an installation: package servers fail now and then. */
-const installTries = 3
+/** Says that a program is not installed, and which packages bring it. Returns `undefined` if it is there. */
+export const missing = ({ packages, program }: Needed): string | undefined =>
+  spawnSync("sh", ["-c", `command -v ${program}`]).status === 0
+    ? undefined
+    : `${program} is not installed (on Debian: ${packages.join(", ")})`
 
-const isThere = (program: string): boolean => spawnSync("sh", ["-c", `command -v ${program}`]).status === 0
-
-const say = (text: string): void => void process.stderr.write(`${text}\n`)
-
-/**
- * Why tests that need a program are skipped; `undefined` when it is there or could be installed. Throws instead where
- * `WEFT_REQUIRE_SERVICES` is set. Processes that ask at the same time install one after the other.
- */
-export const missing = ({ packages, program }: Needed): string | undefined => {
-  if (isThere(program)) return undefined
-  const reason = install(packages) ?? (isThere(program) ? undefined : `the packages have no ${program}`)
-  if (reason === undefined) return undefined
-  const text = `${program} is not installed: ${reason}`
-  if (process.env["WEFT_REQUIRE_SERVICES"] === "1") throw new Error(`${text}, and WEFT_REQUIRE_SERVICES is set`)
-  say(`skipped: ${text}`)
-  return text
-}
-
-/** Installs Debian packages; why not, where it may not or did not. Services that they bring are not started. */
-const install = (packages: ReadonlyArray<string>): string | undefined => {
-  const command = `apt-get install ${packages.join(" ")}`
-  if (process.env["WEFT_NO_INSTALL"] === "1") return `WEFT_NO_INSTALL forbids "${command}"`
-  if (process.getuid?.() !== 0 || !isThere("apt-get")) return `run "${command}" as root`
-  say(`installing ${packages.join(" ")} for tests (WEFT_NO_INSTALL=1 forbids it)`)
-  const quietly = "RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300"
-  const lock = path.join(os.tmpdir(), "weft-install.lock")
-  const script = `${quietly} update && ${quietly} install -y --no-install-recommends ${packages.join(" ")}`
-  let said = ""
-  for (let i = 0; i < installTries; i++) {
-    // Two that update the lists of packages at the same time would fail: apt-get does not wait for that.
-    const { status, stderr } = spawnSync("flock", [lock, "sh", "-c", script], { encoding: "utf8" })
-    if (status === 0) return undefined
-    said = stderr.trim().split("\n").at(-1) ?? ""
-  }
-  return `"${command}" failed ${installTries} times: ${said}`
-}
+/** Why suites that trace or fail system calls are skipped. */
+export const withoutStrace = (): string | undefined => missing({ program: "strace", packages: ["strace"] })
 
 /**
  * A port of loopback that nothing uses now. For a minute, Linux gives it only to a server that asks for it by number: one side of a

@@ -1,6 +1,7 @@
 /** Registers tests that run on a Ceph cluster of their own, or says why they are skipped. */
-import { afterAll, beforeAll, describe } from "@effect/vitest"
+import { afterAll, beforeAll } from "@effect/vitest"
 import { type CephCluster, type Settings, startCeph, withoutCeph } from "./ceph.ts"
+import { describeUnless } from "./describeUnless.ts"
 
 export interface OnCeph {
   /** The cluster, while tests run. */
@@ -12,8 +13,7 @@ export interface OnCeph {
 }
 
 export const onCeph = (name: string, register: (on: OnCeph) => void, settings: Settings = {}): void => {
-  const without = withoutCeph()
-  describe.skipIf(without !== undefined)(without === undefined ? name : `${name} (${without})`, () => {
+  describeUnless(withoutCeph(), name, () => {
     let cluster: CephCluster | undefined
     let names = 0
     beforeAll(async () => void (cluster = await startCeph(settings)))

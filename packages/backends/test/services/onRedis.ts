@@ -1,6 +1,7 @@
 /** Registers tests that run on a Redis server of their own, or says why they are skipped. */
-import { afterAll, beforeAll, describe, type TestOptions } from "@effect/vitest"
+import { afterAll, beforeAll, type TestOptions } from "@effect/vitest"
 import { type RedisServer, startRedis, withoutRedis } from "./redis.ts"
+import { describeUnless } from "./describeUnless.ts"
 
 export interface OnRedis {
   /** The server, while tests run. */
@@ -28,7 +29,5 @@ export const onRedis = (name: string, register: (on: OnRedis) => void): void =>
   })
 
 /** Registers tests that start servers of their own, or says why they are skipped. */
-export const withRedis = (name: string, register: () => void, options: TestOptions = {}): void => {
-  const without = withoutRedis()
-  describe.skipIf(without !== undefined)(without === undefined ? name : `${name} (${without})`, options, register)
-}
+export const withRedis = (name: string, register: () => void, options: TestOptions = {}): void =>
+  describeUnless(withoutRedis(), name, register, options)

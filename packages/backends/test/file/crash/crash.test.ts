@@ -12,7 +12,7 @@ import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect, Exit } from "effect"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Prng } from "@weft/domain/testing/Prng"
@@ -20,10 +20,11 @@ import * as FileBackend from "../../../src/FileBackend.ts"
 import { client, contents } from "../support.ts"
 import { imageAt, losses, parse, straceArguments } from "./Recording.ts"
 import { isRelaxed, writesOf } from "./scenario.ts"
+import { describeUnless } from "../../services/describeUnless.ts"
+import { withoutStrace } from "../../services/kit.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const commits = isFull ? 120 : 40
-const hasStrace = spawnSync("strace", ["-V"]).status === 0
 
 /** The content after 0, 1, 2, ... commits of the scenario, from the store in memory. */
 const states = Effect.gen(function* () {
@@ -55,7 +56,7 @@ const record = (journal: "wal" | "rollback") => {
   }
 }
 
-describe.skipIf(!hasStrace)(`power cuts${hasStrace ? "" : " (skipped: strace is not installed)"}`, () => {
+describeUnless(withoutStrace(), "power cuts", () => {
   for (const journal of ["wal", "rollback"] as const) {
     it.live(
       `every image has the acknowledged commits: ${journal}`,

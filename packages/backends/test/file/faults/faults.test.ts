@@ -4,20 +4,20 @@
  *
  * The short form injects each kind of fault once, at random calls. The full size tests many calls of each kind.
  */
-import { spawnSync } from "node:child_process"
 import * as path from "node:path"
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { client, memoryDirectory } from "../support.ts"
 import { calls, countCalls, judge, runUnderFault, type Fault, type Journal, type Verdict } from "./faults.ts"
+import { describeUnless } from "../../services/describeUnless.ts"
+import { withoutStrace } from "../../services/kit.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 5)
 const commits = isFull ? 40 : 14
 const placesPerKind = isFull ? 25 : 1
-const hasStrace = spawnSync("strace", ["-V"]).status === 0
 const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/faults`
 
 /** The calls to fail: `placesPerKind` of each kind, spread over a run. */
@@ -57,7 +57,7 @@ const tryFault = (journal: Journal, fault: Fault) =>
 const sum = (verdicts: ReadonlyArray<Verdict>, of: (verdict: Verdict) => number): number =>
   verdicts.reduce((total, verdict) => total + of(verdict), 0)
 
-describe.skipIf(!hasStrace)(`a failing disk${hasStrace ? "" : " (skipped: strace is not installed)"}`, () => {
+describeUnless(withoutStrace(), "a failing disk", () => {
   for (const journal of ["wal", "rollback"] as const) {
     it.live(
       `errors of writes, syncs and truncations: ${journal}`,

@@ -6,20 +6,20 @@ import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { directory } from "../support.ts"
 import { judge, runTold, workerArguments } from "./faults.ts"
+import { describeUnless } from "../../services/describeUnless.ts"
 
 const unshare = ["--mount", "--map-root-user"]
 const mount = "mount -t tmpfs -o size=1m none"
 const canMount =
   os.platform() === "linux" && spawnSync("unshare", [...unshare, "sh", "-c", `${mount} /tmp`]).status === 0
-const why = canMount ? "" : " (skipped: no right to mount a file system)"
 
 const commits = 120
 
-describe.skipIf(!canMount)(`a full disk${why}`, () => {
+describeUnless(canMount ? undefined : "this user may not mount a file system", "a full disk", () => {
   for (const journal of ["wal", "rollback"] as const) {
     it.live(`rejects whole commits, and works again when there is space: ${journal}`, () =>
       Effect.scoped(

@@ -3,18 +3,18 @@
  * not be used again. Every process that has the file open must stop, and no checkpoint may run before the log is
  * recovered.
  */
-import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as path from "node:path"
-import { assert, describe, it } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Version from "@weft/domain/core/commits/Version"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { Database } from "../../../src/internal/file/Database.ts"
 import { client, memoryDirectory, opened, value } from "../support.ts"
 import { runTold } from "./faults.ts"
+import { describeUnless } from "../../services/describeUnless.ts"
+import { withoutStrace } from "../../services/kit.ts"
 
-const hasStrace = spawnSync("strace", ["-V"]).status === 0
 const worker = path.join(import.meta.dirname, "syncWorker.ts")
 
 const trace = (file: string, end: "die" | "close", inject: ReadonlyArray<string>) =>
@@ -65,7 +65,7 @@ const law = (name: string, body: (directory: string, file: string) => Effect.Eff
     300_000
   )
 
-describe.skipIf(!hasStrace)(`a failed sync${hasStrace ? "" : " (skipped: strace is not installed)"}`, () => {
+describeUnless(withoutStrace(), "a failed sync", () => {
   law("may lose relaxed commits, but never reuses their versions", (directory) =>
     Effect.gen(function* () {
       const last = yield* countSyncs(path.join(directory, "quiet.weft"))

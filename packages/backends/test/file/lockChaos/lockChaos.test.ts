@@ -8,6 +8,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { memoryDirectory } from "../support.ts"
 import { chaos, hasFaketime } from "./chaos.ts"
+import { describeUnless } from "../../services/describeUnless.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 5)
@@ -16,28 +17,31 @@ const size = isFull ? { histories: 50_000, kills: 60, pauses: 60 } : { histories
 describe(`tree locks of 4 processes on a file, ${size.kills} killed and ${size.pauses} paused beyond their lease`, () => {
   for (const skewed of [false, true]) {
     const title = `${size.histories} histories${skewed ? " with wall clocks shifted by faketime" : ""}`
-    it.live.skipIf(skewed && !hasFaketime)(
-      title,
-      () =>
-        Effect.scoped(
-          Effect.gen(function* () {
-            const file = path.join(yield* memoryDirectory, "desk.weft")
-            const report = yield* Effect.promise(() =>
-              chaos({ ...size, file, seed: seed + Number(skewed), processes: 4, fibers: 6, leaseMillis: 600, skewed })
-            )
-            const replay = `npm run chaos -- locks --seed ${seed + Number(skewed)} --histories ${size.histories} --kills ${size.kills} --pauses ${size.pauses} --fibers 6${skewed ? " --skewed" : ""}`
-            console.log(`${JSON.stringify(report)}\nreplay: ${replay}`)
-            assert.deepStrictEqual(report.wrong, [], replay)
-            assert.isAtLeast(report.histories, size.histories)
-            assert.deepStrictEqual([report.kills, report.pauses], [size.kills, size.pauses])
-            // The faults hit processes that were in the middle of something.
-            assert.isAtLeast(report.deadGone, size.kills)
-            assert.isAtLeast(report.tally.lostWaiting + report.tally.lostHolding, size.pauses)
-            assert.isAbove(report.handovers, size.histories / 2)
-            if (skewed) assert.isAtLeast(report.skewed, 1)
-          })
-        ),
-      3_600_000
+    const lacking = skewed && !hasFaketime ? "libfaketime is not installed" : undefined
+    describeUnless(lacking, title, () =>
+      it.live(
+        "break no rule",
+        () =>
+          Effect.scoped(
+            Effect.gen(function* () {
+              const file = path.join(yield* memoryDirectory, "desk.weft")
+              const report = yield* Effect.promise(() =>
+                chaos({ ...size, file, seed: seed + Number(skewed), processes: 4, fibers: 6, leaseMillis: 600, skewed })
+              )
+              const replay = `npm run chaos -- locks --seed ${seed + Number(skewed)} --histories ${size.histories} --kills ${size.kills} --pauses ${size.pauses} --fibers 6${skewed ? " --skewed" : ""}`
+              console.log(`${JSON.stringify(report)}\nreplay: ${replay}`)
+              assert.deepStrictEqual(report.wrong, [], replay)
+              assert.isAtLeast(report.histories, size.histories)
+              assert.deepStrictEqual([report.kills, report.pauses], [size.kills, size.pauses])
+              // The faults hit processes that were in the middle of something.
+              assert.isAtLeast(report.deadGone, size.kills)
+              assert.isAtLeast(report.tally.lostWaiting + report.tally.lostHolding, size.pauses)
+              assert.isAbove(report.handovers, size.histories / 2)
+              if (skewed) assert.isAtLeast(report.skewed, 1)
+            })
+          ),
+        3_600_000
+      )
     )
   }
 })
