@@ -5,7 +5,8 @@
  * these, so they can disturb each other's locks.
  *
  * Cleanup actions are an exception. When a session ends, another program runs them, perhaps with more rights. So users
- * may store a cleanup action only if they may write all keys that it names.
+ * may store a cleanup action only if they may write all keys that it names. No action may name the cell of another
+ * action: it could move a value there that the server has never checked.
  */
 import type { CommitRequest, ReadRequest, Write } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
@@ -29,6 +30,9 @@ interface KeyRange {
 export const reserved = "weft."
 
 const keysBelow = (prefix: Key): KeyRange => ({ start: prefix, end: prefixEnd(prefix) })
+
+/** No user has a right to this range. It stands for a write whose effect the server can't tell. */
+const allKeys = keysBelow("")
 
 /** The prefix of all strings that begin with `text`. */
 const beginningWith = (text: string): Key => encodePart(text).slice(0, -1)
@@ -105,12 +109,14 @@ const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {
     case "Append":
       return [keysBelow(write.prefix), ...changedByCleanup(write.prefix, write.value)]
     case "Delete":
-    case "Add":
       return [keysBelow(write.key)]
+    case "Add":
+      // A counter is no action. It would stop the cleanup of its session.
+      return [write.key.startsWith(prefixes.cleanup) ? allKeys : keysBelow(write.key)]
     case "DeleteRange":
       return [write]
     default:
-      return [keysBelow("")]
+      return [allKeys]
   }
 }
 
@@ -118,18 +124,27 @@ const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {
 const changedByCleanup = (key: Key, value: Value): ReadonlyArray<KeyRange> => {
   if (!key.startsWith(prefixes.cleanup)) return []
   try {
-    return keysOf(cleanupOf(value)).map(keysBelow)
+    const action = cleanupOf(value)
+    return [...keysOf(action), ...keysOfOtherKinds(action)].map((named) =>
+      typeof named === "string" && !mayReachCleanup(named) ? keysBelow(named) : allKeys
+    )
   } catch {
-    return [keysBelow("")]
+    return [allKeys]
   }
 }
 
-const keysOf = (action: CleanupAction): ReadonlyArray<Key> => {
+/** Actions use some keys as prefixes. */
+const mayReachCleanup = (key: Key): boolean => key.startsWith(prefixes.cleanup) || prefixes.cleanup.startsWith(key)
+
+/** A user wrote the action, so its fields may have any type. */
+const keysOf = (action: CleanupAction): ReadonlyArray<unknown> => {
   switch (action.kind) {
-    case "giveBack":
-      return [action.inFlight, action.ready, action.dead, action.size, action.pause?.delayed ?? action.size]
+    case "giveBack": {
+      const { dead, inFlight, pause, ready, size } = action
+      return [inFlight, ready, dead, size, ...(pause === undefined ? [] : [pause.delayed])]
+    }
     case "remove":
-      return action.keys
+      return [...action.keys]
     case "unlock":
       return [action.tree]
     case "ticket":
@@ -137,8 +152,14 @@ const keysOf = (action: CleanupAction): ReadonlyArray<Key> => {
     case "restore":
       return [action.inFlight, action.ready, action.dead, action.registry, ...action.index]
     case "jobs":
-      return [encodePart(action.name)]
+      return [typeof action.name === "string" ? encodePart(action.name) : undefined]
     default:
-      return [""]
+      return [undefined]
   }
 }
+
+/** A process that releases its own lock uses these fields of the stored action, whatever kind it claims to be. */
+const keysOfOtherKinds = (action: CleanupAction): ReadonlyArray<unknown> => [
+  ...("tree" in action ? [action.tree] : []),
+  ...("prefix" in action ? [action.prefix] : [])
+]

@@ -9,7 +9,7 @@ import { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
-import { type CleanupAction, cleanupPrefix, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
+import { type CleanupAction, cleanupPrefix, cleanupValue, prefixes } from "@weft/domain/core/sessions/SessionCells"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Access, mayUse } from "../../src/auth/Access.ts"
@@ -167,7 +167,22 @@ describe("a user who may write to one collection", () => {
       { kind: "ticket", prefix: secret, nonce: "" },
       { kind: "unlock", tree: secret, nodes: [], holding: [], owner: "", nonce: "" },
       { kind: "jobs", name: "secret" },
-      { kind: "of a newer program" } as never
+      { kind: "of a newer program" } as never,
+      // These would put a value where other programs take it for an action.
+      ...[key, prefixes.cleanup, prefixes.cleanup.slice(0, -1)].flatMap((target) => [
+        { ...giveBack, ready: target },
+        { ...giveBack, dead: target },
+        { ...giveBack, size: target },
+        { ...giveBack, pause: { delayed: target, tail: "", millis: 0 } },
+        { ...restore, ready: target },
+        { ...restore, dead: target },
+        { ...restore, registry: target },
+        { ...restore, index: [target] }
+      ]),
+      // The holder of a lock would take these for the record of its request.
+      { kind: "remove", keys: [], tree: secret, nodes: [] } as never,
+      { kind: "unlock", tree: own, nodes: [], prefix: secret } as never,
+      { ...giveBack, pause: { delayed: null, tail: "", millis: 0 } } as never
     ]
     const store = (stored: Value): ReadonlyArray<Write> => [
       { _tag: "Set", key, value: stored },
@@ -179,6 +194,7 @@ describe("a user who may write to one collection", () => {
       expect(areForbidden(cleanupValue(action)), JSON.stringify(action)).toEqual([true, true])
     }
     expect(areForbidden(value), "an action that the server cannot read").toEqual([true, true])
+    expect(isForbidden({ writes: [{ _tag: "Add", key, delta: 1 }] }), "a counter as an action").toBe(true)
   })
 
   it("can't use the server's own collections, whatever its rights say", () => {
