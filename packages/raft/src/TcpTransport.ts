@@ -67,6 +67,8 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
     return "use either a password or certificates"
   }
   if (options.password !== undefined && Redacted.value(options.password) === "") return "the password is empty"
+  // Node would then trust all public authorities.
+  if (options.certificates?.authority === "") return "`certificates.authority` is empty"
   if (isUnspecified(host) && options.advertise === undefined) {
     return "other nodes cannot connect to this address. Set `advertise` to one that they can reach"
   }

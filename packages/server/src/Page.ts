@@ -28,7 +28,7 @@ import { AdminRpcs } from "./protocol/AdminRpcs.ts"
 import { audited } from "./auth/withAuditLog.ts"
 
 export interface Options {
-  /** What people must know to use the page. */
+  /** What people must know to use the page. An empty token lets nobody in. */
   readonly token?: Redacted.Redacted | undefined
   /** Names under which browsers reach the server. Its IP addresses and `localhost` always work. */
   readonly names?: ReadonlyArray<string> | undefined
@@ -36,7 +36,9 @@ export interface Options {
   readonly audit?: boolean | undefined
 }
 
-const cookie = "weft-page"
+/** Browsers share cookies between the ports of a host. Without the port, a login would end that at another server. */
+const cookieName = ({ headers }: HttpServerRequest.HttpServerRequest): string =>
+  `weft-page-${new URL(`http://${headers["host"]}`).port}`
 
 /** Longest form that is read from somebody who has not sent the token yet. */
 const maxFormBytes = ByteSize.kibibytes(4)
@@ -45,7 +47,8 @@ const headers = {
   "content-security-policy":
     "default-src 'self'; img-src data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'; form-action 'self'",
   "cache-control": "no-cache",
-  "referrer-policy": "no-referrer",
+  // With "no-referrer", browsers post the login form with `Origin: null`, as sandboxed frames of other sites do.
+  "referrer-policy": "same-origin",
   "x-content-type-options": "nosniff"
 }
 
@@ -60,7 +63,8 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
     Effect.flatMap(HttpServerRequest.HttpServerRequest, (request) => {
       if (!isFromThisPage(request, options.names))
         return Effect.succeed(HttpServerResponse.text(crossSiteMessage, { status: 403 }))
-      const isKnown = options.token === undefined || isEqualText(request.cookies[cookie] ?? "", cookieValue)
+      const isKnown =
+        options.token === undefined || isEqualText(request.cookies[cookieName(request)] ?? "", cookieValue)
       return isKnown || request.url === "/login" ? answer : Effect.succeed(loginPage(request.url === "/" ? 200 : 401))
     })
   )
@@ -99,13 +103,18 @@ const loginRoute = ({ token }: Options, cookieValue: string) =>
           Effect.orElseSucceed(() => UrlParams.empty)
         )
         const [given = ""] = UrlParams.getAll(form, "token")
-        if (token === undefined || !isEqualText(given, Redacted.value(token)))
+        if (token === undefined || given === "" || !isEqualText(given, Redacted.value(token)))
           return loginPage(401, "This is not the token.")
         return yield* Effect.orDie(
-          HttpServerResponse.setCookie(HttpServerResponse.redirect("/", { status: 303 }), cookie, cookieValue, {
-            httpOnly: true,
-            sameSite: "strict"
-          })
+          HttpServerResponse.setCookie(
+            HttpServerResponse.redirect("/", { status: 303 }),
+            cookieName(request),
+            cookieValue,
+            {
+              httpOnly: true,
+              sameSite: "strict"
+            }
+          )
         )
       })
     )

@@ -183,6 +183,8 @@ describe("nodes on TCP", () => {
       const error = yield* Effect.flip(TcpTransport.make({ listen, advertise }))
       assert.include(error.message, "`password`")
       assert.include((yield* Effect.flip(TcpTransport.make({ listen, password }))).message, "`advertise`")
+      const certificates = { certificate: "", key: password, authority: "" }
+      assert.include((yield* Effect.flip(TcpTransport.make({ listen, advertise, certificates }))).message, "authority")
       yield* TcpTransport.make({ listen, advertise, allowUnauthenticated: true })
     })
   )

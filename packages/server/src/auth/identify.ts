@@ -16,19 +16,18 @@ export interface Identities {
 export type Identity = string | undefined
 
 /**
- * Tells who the client is. If the server has tokens, the client must know one. If not, its certificate counts, which
- * TLS has checked.
+ * Tells who the client is. If the server has `token` or `users`, the client must know a token, even if the list of
+ * users is empty. If not, its certificate counts, which TLS has checked.
  */
 export const identify = (
-  { admin, token, users = {} }: Identities,
+  { admin, token, users }: Identities,
   socket: Socket,
   knowsToken: TokenCheck | undefined
 ): Effect.Effect<Identity, StoreError.Reason> => {
-  const names = Object.keys(users)
-  if (token !== undefined || names.length > 0) {
+  if (token !== undefined || users !== undefined) {
     if (knowsToken === undefined) return Effect.fail(denied("needs a token. Set one that it knows"))
     if (token !== undefined && knowsToken(token)) return Effect.succeed(undefined)
-    const user = names.find((name) => knowsToken(users[name]!))
+    const user = Object.entries(users ?? {}).find(([, known]) => knowsToken(known))?.[0]
     return user === undefined ? Effect.fail(denied("expects another token")) : Effect.succeed(user)
   }
   if (admin === undefined) return Effect.succeed(undefined)

@@ -129,12 +129,13 @@ const untilStopped = Effect.flatMap(Backend, ({ read }) =>
 const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const { allowAnyone, audit, httpHost, httpPort, json, store } = given
   const [tls, users] = yield* Effect.all([tlsOf(given), usersOf(given)])
-  const token = Option.getOrUndefined(given.token)
+  // `Config` takes an empty variable for a missing one. But here a secret that failed to load must not open the server.
+  const token = Option.getOrElse(given.token, () => (process.env["WEFT_TOKEN"] === "" ? Redacted.make("") : undefined))
   const admin = Option.getOrUndefined(given.admin)
   const server = StoreServer.layer({ ...given, token, admin, users, tls })
   if (Option.isSome(httpPort)) yield* StoreServer.checkSafety({ host: httpHost, token, allowAnyone })
   // Whoever can use the page can do everything. So it needs the token, unless that is true of the server, too.
-  const hasPage = token !== undefined || (users === undefined && tls?.ca === undefined)
+  const hasPage = token !== undefined || (users === undefined && admin === undefined && tls?.ca === undefined)
   const monitoring = Option.match(httpPort, {
     onNone: () => Layer.empty,
     onSome: (port) => Monitoring.layer({ host: httpHost, port }, hasPage ? Page.routes({ token, audit }) : Layer.empty)

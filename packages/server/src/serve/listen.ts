@@ -16,7 +16,7 @@ export interface ListenOptions {
   readonly host?: string | undefined
   /** Clients with this token may do everything. */
   readonly token?: Redacted.Redacted | undefined
-  /** The token of each user. Users may do what `Rights.rights` says, at first nothing. */
+  /** The token of each user. Users may do what `Rights.rights` says, at first nothing. An empty list needs `token`. */
   readonly users?: Readonly<Record<string, Redacted.Redacted>> | undefined
   /** PEM texts. With `ca`, clients need a certificate that this authority has signed. */
   readonly tls?:
@@ -40,8 +40,15 @@ const isLoopback = (host: string): boolean =>
 
 /** Fails with `Denied` if anyone could use a server with these options, or one user as another. */
 export const checkSafety = (options: Pick<ListenOptions, "allowAnyone" | "host" | "tls" | "token" | "users">) => {
-  const { allowAnyone, host = "127.0.0.1", tls, token, users = {} } = options
-  const tokens = [token, ...Object.values(users)].flatMap((each) => (each === undefined ? [] : [Redacted.value(each)]))
+  const { allowAnyone, host = "127.0.0.1", tls, token, users } = options
+  const tokens = [token, ...Object.values(users ?? {})].flatMap((each) =>
+    each === undefined ? [] : [Redacted.value(each)]
+  )
+  if (users !== undefined && tokens.length === 0)
+    return refuse(
+      "The list of users is empty and there is no administrator's token, so no client could connect",
+      "Add a user, or set a token (WEFT_TOKEN for `weft serve`)"
+    )
   if (new Set(tokens).size < tokens.length)
     return refuse("Two users have the same token, so one would get the rights of the other", "Give each one its own")
   const isSafe = isLoopback(host) || allowAnyone === true || tokens.length > 0 || tls?.ca !== undefined
@@ -109,6 +116,8 @@ const certificatesOf = ({ ca, cert, key }: NonNullable<ListenOptions["tls"]>) =>
     try: () => {
       const given = { cert, key: Redacted.value(key), ...(ca === undefined ? {} : { ca }) }
       createSecureContext(given)
+      // Node takes an empty text for no authority, and then trusts all public ones.
+      if (ca !== undefined && !ca.includes("CERTIFICATE-----")) throw new Error("`ca` (--tls-ca) has no certificate")
       return { ...given, requestCert: ca !== undefined, rejectUnauthorized: ca !== undefined }
     },
     catch: (cause) =>

@@ -197,4 +197,10 @@ describe("the page", () => {
       assert.strictEqual((yield* ask("/page.js", { headers: { cookie } })).status, 200)
     }).pipe(Effect.scoped, Effect.provide(served({ token: Redacted.make("right") })))
   )
+
+  it.live("lets nobody in if its token is empty", () =>
+    Effect.gen(function* () {
+      assert.strictEqual((yield* ask("/login", { method: "POST", body: new URLSearchParams() })).status, 401)
+    }).pipe(Effect.scoped, Effect.provide(served({ token: Redacted.make("") })))
+  )
 })

@@ -107,6 +107,22 @@ describe("who may use a served store", () => {
         yield* serve({ host: "0.0.0.0", allowAnyone: true })
       })
     ))
+
+  it("an empty list of users or of authorities opens the server to nobody", () =>
+    run(
+      Effect.gen(function* () {
+        for (const options of [{}, { allowAnyone: true }, { tls: server }]) {
+          const { reason } = yield* Effect.flip(serve({ ...options, users: {} }))
+          expect(reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining("list of users is empty") })
+        }
+        const url = `weft://127.0.0.1:${yield* serve({ token, users: {} })}`
+        expect((yield* Effect.flip(version({ url }))).reason._tag).toBe("Denied")
+        yield* version({ url, token })
+        for (const ca of ["", "\n"]) {
+          expect((yield* Effect.flip(serve({ tls: { ...server, ca } }))).reason._tag).toBe("InvalidInput")
+        }
+      })
+    ))
 })
 
 describe("limits", () => {
