@@ -89,10 +89,25 @@ const layer = (name: string, files: ReadonlyArray<string>, ban: Ban): OxlintOver
     [...inSource(`packages/${name}`), ban]
   )
 
+const clientOnly = "The client loads nothing of the server: import only client/ and protocol/."
+const stores = ["file", "redis", "ceph", "raft"]
+
 const layers = [
   layer("domain", ["transaction/**"], {
     regex: "^(\\.\\./)+(sessions|collections|locks|coordination|effect)/",
     message: "transaction/ must not import what is built on it."
+  }),
+  // These three allow only each other, so the client can't load the server through a third module either.
+  layer("server", ["protocol/**"], { regex: "^\\.\\./", message: "protocol/ must import neither client nor server." }),
+  layer("server", ["client/**"], { regex: `^\\.\\./${noneOf(["protocol/"])}`, message: clientOnly }),
+  layer("server", ["RemoteStore.ts"], { regex: `^\\./${noneOf(["client/", "protocol/"])}`, message: clientOnly }),
+  ...[...stores, "shared"].map((store) => {
+    const others = stores.filter((other) => other !== store)
+    const modules = others.map((other) => `${other[0]!.toUpperCase()}${other.slice(1)}Backend`)
+    return layer("backends", [`internal/${store}/**`], {
+      regex: `^(\\.\\./)+((internal/)?(${others.join("|")})/|(${modules.join("|")}|Backends|index)\\.ts)`,
+      message: "No store imports another. Move what they share to shared/."
+    })
   })
 ]
 

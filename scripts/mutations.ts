@@ -30,7 +30,7 @@ const copyTree = (): string => {
     Fs.copyFileSync(Path.join(root, name), Path.join(copy, name))
   }
   const isCode = (path: string) => !/[\\/](node_modules|dist)$/.test(path)
-  for (const name of ["packages", "scripts"]) {
+  for (const name of ["packages", "scripts", "test"]) {
     Fs.cpSync(Path.join(root, name), Path.join(copy, name), { recursive: true, filter: isCode })
   }
   const modules = Path.join(root, "node_modules")

@@ -39,7 +39,14 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("raft/src/core/*.ts", "../Driver.ts", "node:path"),
     ...imports("tuplespace/src/core/*.ts", "@weft/domain/Store"),
     ...texts(core, `import { Option, Ref } from "effect"`, `import * as E from "effect"`, `import("../../Store.ts")`),
-    ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs")
+    ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs"),
+    ...imports("server/src/protocol/*.ts", "../client/retry.ts", "../serve/listen.ts", "../StoreServer.ts"),
+    ...imports("server/src/client/*.ts", "../serve/listen.ts", "../auth/Rights.ts", "../admin/load.ts", "../Tcp.ts"),
+    ...imports("server/src/client/*.ts", "../collections/tuples.ts", "@weft/server/StoreServer"),
+    ["server/src/RemoteStore.ts", `import { x } from "./StoreServer.ts"`],
+    ...imports("backends/src/internal/redis/*.ts", "../file/Database.ts", "../../FileBackend.ts"),
+    ...imports("backends/src/internal/file/maintenance/*.ts", "../../ceph/Head.ts"),
+    ...imports("backends/src/internal/shared/*.ts", "../raft/commit.ts")
   ],
   "no-restricted-globals": texts(core, "Date.now()", "new Date()", "setTimeout(f)", "process.env.A", "new Promise(f)"),
   "no-restricted-properties": [
@@ -59,6 +66,8 @@ const accepted: ReadonlyArray<Example> = [
   ...imports("tuplespace/src/core/*.ts", "@weft/domain/core/keys/Key"),
   ...imports("backends/src/*.ts", "@weft/domain/Backend", "node:fs/promises", "./internal/file/FileStore.ts"),
   ...imports("domain/testing/*.ts", "@effect/vitest", "../src/Key.ts"),
+  ...imports("server/src/client/*.ts", "./retry.ts", "../protocol/Wire.ts"),
+  ...imports("backends/src/internal/raft/*.ts", "../shared/logCodec.ts", "@weft/raft/RaftNode"),
   ...imports(test, "@weft/backends"),
   [test, "it.skipIf(a)(b)"],
   [test, "// A comment.\nf()\n".repeat(600)]

@@ -28,7 +28,7 @@ export interface Mutant {
 type Entry = Omit<Mutant, "edits" | "table"> & (Edit | { readonly edits: ReadonlyArray<Edit> })
 
 const sources = Fs.globSync("packages/*/src/**/*.ts", { cwd: root })
-const tests = Fs.globSync("packages/*/test/**/*.test.ts", { cwd: root })
+const tests = Fs.globSync("{packages/*/test,test}/**/*.test.ts", { cwd: root })
 const named = (paths: ReadonlyArray<string>, name: string) => paths.filter((path) => path.endsWith(`/${name}`))
 
 export const load = (): ReadonlyArray<Mutant> =>

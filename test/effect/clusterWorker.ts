@@ -20,7 +20,7 @@ import * as DSet from "@weft/domain/DSet"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as WeftCluster from "@weft/domain/effect/WeftCluster"
-import { outsideTransactions } from "../../packages/server/src/serve/outsideTransactions.ts"
+import { outsideTransactions } from "@weft/domain/internal"
 import { existingSessions } from "../../packages/domain/src/effect/internal/RunnerSessions.ts"
 import { Registered } from "../../packages/domain/src/effect/internal/ShardLocks.ts"
 

@@ -13,3 +13,4 @@ export {
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
 export { attemptOf } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
+export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"

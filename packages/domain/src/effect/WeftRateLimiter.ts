@@ -21,7 +21,7 @@ import * as DMap from "../collections/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as Tx from "../transaction/Tx.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
-import { outsideTransactions } from "../../../server/src/serve/outsideTransactions.ts"
+import { outsideTransactions } from "../transaction/run/outsideTransactions.ts"
 import { shortKey } from "./internal/shortKey.ts"
 
 export interface Options {

@@ -9,7 +9,7 @@ import { Store } from "@weft/domain/Store"
 import { Denied, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { mayUse } from "./Access.ts"
-import { outsideTransactions } from "../serve/outsideTransactions.ts"
+import { outsideTransactions } from "@weft/domain/internal"
 import { rights } from "./Rights.ts"
 
 export interface Target {

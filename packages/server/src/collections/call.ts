@@ -8,16 +8,7 @@ import type * as Stream from "effect/Stream"
 import type { StoreError } from "@weft/domain/StoreError"
 import { wire } from "../protocol/Wire.ts"
 import type { CallId } from "../protocol/callId.ts"
-
-/**
- * - `read`: may be repeated.
- * - `write`: must take effect once.
- * - `take`: like `write`, and what it took is put back if its caller was interrupted.
- * - `await`: like `take`, but may wait for a long time.
- * - `wait`: may be repeated, and answers when there is a result. It runs in a transaction that changes nothing.
- * - `feed`: a stream.
- */
-export type Mode = "read" | "write" | "take" | "await" | "wait" | "feed"
+import type { Mode } from "../protocol/Mode.ts"
 
 /** Checks the right of the user, then runs a call. */
 export type Permit = (run: Effect.Effect<any, StoreError, any>) => Effect.Effect<any, StoreError, any>

@@ -15,7 +15,7 @@ import { Store } from "../../transaction/Store.ts"
 import * as DMap from "../../collections/DMap.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Tx from "../../transaction/Tx.ts"
-import { outsideTransactions } from "../../../../server/src/serve/outsideTransactions.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { existingSessions, type RunnerSessions } from "./RunnerSessions.ts"
 
 /** Different numbers that a snowflake id can have for its machine. */

@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { envelopeOf, Messages } from "./Messages.ts"
-import { outsideTransactions } from "../../../../server/src/serve/outsideTransactions.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
 import { shortKey } from "./shortKey.ts"
 

@@ -1,7 +1,7 @@
 /** Runs an effect in transactions of its own, even if the caller is inside one. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { Transaction } from "@weft/domain/Transaction"
+import { Transaction } from "../Transaction.ts"
 
 export const outsideTransactions = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.updateContext(self, (context: Context.Context<R>) => Context.omit(Transaction)(context) as typeof context)
