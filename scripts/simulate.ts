@@ -4,15 +4,12 @@
  * Each seed runs twice and must give the same digest. A failure prints the rule, the seed, and the command that replays
  * it with a trace. The last line has the totals. The exit code is 1 if any seed failed.
  */
-import { readdirSync } from "node:fs"
-import { join } from "node:path"
 import { parseArgs } from "node:util"
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads"
-import { type Branch, BranchCoverage } from "./branchCoverage.ts"
-import { coverageProfile } from "../packages/raft/testing/sim/coverageProfiles.ts"
-import type * as RunTotalsModule from "../packages/raft/testing/sim/RunTotals.ts"
-import type { Overrides } from "../packages/raft/testing/sim/Options.ts"
-import type * as SimulationModule from "../packages/raft/testing/sim/Simulation.ts"
+import { drawOptions, type Overrides } from "../packages/raft/testing/sim/Options.ts"
+import { rareProfile } from "../packages/raft/testing/sim/rareStates.ts"
+import { type RunSummary, RunTotals, summarize } from "../packages/raft/testing/sim/RunTotals.ts"
+import { simulate } from "../packages/raft/testing/sim/Simulation.ts"
 
 const usage = `node scripts/simulate.ts [options]
   --seeds N      how many seeds (default 300)
@@ -26,7 +23,7 @@ const usage = `node scripts/simulate.ts [options]
   --once         run each seed once (no comparison of digests)
   --nodes N      voters at the start
   --set JSON     overrides of the drawn options, see testing/sim/Options.ts (Overrides)
-  --coverage     count the branches of src/core that were reached (one worker, slower)
+  --rare         aim most seeds at states that random options rarely reach
   --keep-going   do not stop at the first failure
   --quiet        the last line alone
   --json         print the sums as JSON`
@@ -44,7 +41,7 @@ const { values: args } = parseArgs({
     once: { type: "boolean" },
     nodes: { type: "string" },
     set: { type: "string" },
-    coverage: { type: "boolean" },
+    rare: { type: "boolean" },
     "keep-going": { type: "boolean" },
     quiet: { type: "boolean" },
     json: { type: "boolean" },
@@ -58,29 +55,12 @@ const overrides: Overrides = {
   ...(args.nodes === undefined ? {} : { nodes: Number(args.nodes) })
 }
 
-const coreFolder = new URL("../packages/raft/src/core/", import.meta.url).pathname
-
-/** Load the modules late, so that coverage counts from their first line. */
-const load = async (): Promise<typeof SimulationModule & typeof RunTotalsModule> => ({
-  ...(await import("../packages/raft/testing/sim/Simulation.ts")),
-  ...(await import("../packages/raft/testing/sim/RunTotals.ts"))
-})
-
-/** The options of a seed. With coverage, most seeds are aimed at rarely reached states. */
 const overridesOf = (seed: number): Overrides =>
-  args.coverage === true ? { ...coverageProfile(seed), ...overrides } : overrides
+  args.rare === true ? { ...rareProfile(seed), ...overrides } : overrides
 
-const runSeed = (
-  { simulate, summarize }: Awaited<ReturnType<typeof load>>,
-  seed: number
-): RunTotalsModule.RunSummary => {
+const runSeed = (seed: number): RunSummary => {
   const before = process.threadCpuUsage()
-  // With coverage, trace some runs, so that the code for traces counts as well.
-  const trace =
-    args.coverage === true && seed % 10 === 0
-      ? (_at: number, _who: string, text: () => string) => void text()
-      : undefined
-  const report = simulate(seed, overridesOf(seed), trace)
+  const report = simulate(seed, overridesOf(seed))
   const { system, user } = process.threadCpuUsage(before)
   const summary = summarize(report, (system + user) / 1000)
   if (args.once === true || report.failure !== undefined) return summary
@@ -100,8 +80,7 @@ const replayCommand = (seed: number): string => {
   return `npm run simulate -- --seed ${seed} --trace${set}`
 }
 
-const printTrace = async (seed: number, last: number): Promise<void> => {
-  const { simulate } = await load()
+const printTrace = (seed: number, last: number): void => {
   const lines: Array<string> = []
   simulate(seed, overridesOf(seed), (micros, who, text) => {
     const line = `${(micros / 1_000_000).toFixed(6).padStart(11)} ${who.padEnd(8)} ${text()}`
@@ -111,12 +90,10 @@ const printTrace = async (seed: number, last: number): Promise<void> => {
   console.log(lines.slice(-last).join("\n"))
 }
 
-const runOne = async (seed: number): Promise<void> => {
-  const modules = await load()
-  const { drawOptions } = await import("../packages/raft/testing/sim/Options.ts")
+const runOne = (seed: number): void => {
   print(`options of seed ${seed}: ${JSON.stringify(drawOptions(seed, overridesOf(seed)))}`)
-  if (args.trace === true) await printTrace(seed, Number(args.last ?? 10_000_000))
-  const summary = runSeed(modules, seed)
+  if (args.trace === true) printTrace(seed, Number(args.last ?? 10_000_000))
+  const summary = runSeed(seed)
   print(JSON.stringify(summary, null, 1))
   if (summary.failure === undefined) console.log(`seed ${seed}: no failure, digest ${summary.digest}`)
   else {
@@ -126,13 +103,12 @@ const runOne = async (seed: number): Promise<void> => {
 }
 
 interface Progress {
-  readonly done: (summary: RunTotalsModule.RunSummary) => void
+  readonly done: (summary: RunSummary) => void
   readonly next: () => number | undefined
 }
 
-const runHere = async (progress: Progress): Promise<void> => {
-  const modules = await load()
-  for (let seed = progress.next(); seed !== undefined; seed = progress.next()) progress.done(runSeed(modules, seed))
+const runHere = (progress: Progress): void => {
+  for (let seed = progress.next(); seed !== undefined; seed = progress.next()) progress.done(runSeed(seed))
 }
 
 const runInWorkers = (workers: number, progress: Progress): Promise<void> =>
@@ -144,7 +120,7 @@ const runInWorkers = (workers: number, progress: Progress): Promise<void> =>
         const seed = progress.next()
         worker.postMessage(seed ?? "stop")
       }
-      worker.on("message", (summary: RunTotalsModule.RunSummary | "ready") => {
+      worker.on("message", (summary: RunSummary | "ready") => {
         if (summary !== "ready") progress.done(summary)
         feed()
       })
@@ -155,11 +131,10 @@ const runInWorkers = (workers: number, progress: Progress): Promise<void> =>
     }
   })
 
-const serve = async (): Promise<void> => {
-  const modules = await load()
+const serve = (): void => {
   parentPort?.on("message", (seed: number | "stop") => {
     if (seed === "stop") parentPort?.close()
-    else parentPort?.postMessage(runSeed(modules, seed))
+    else parentPort?.postMessage(runSeed(seed))
   })
   parentPort?.postMessage("ready")
 }
@@ -171,38 +146,9 @@ const table = (title: string, counts: ReadonlyMap<string, number>): void => {
   }
 }
 
-/** The reason why no run is expected to reach a branch, if there is one. */
-const reasonOf = async ({ arm, file, text }: Branch): Promise<string | undefined> => {
-  const { unreachedReasons } = await import("../packages/raft/testing/sim/unreachedBranches.ts")
-  const name = file.slice(coreFolder.length)
-  return unreachedReasons.find(
-    (one) => one.file === name && text.includes(one.text) && (one.arm === undefined || arm.startsWith(one.arm))
-  )?.reason
-}
-
-const printCoverage = async (branches: ReadonlyArray<Branch>): Promise<void> => {
-  const reached = branches.filter(({ count }) => count > 0).length
-  let explained = 0
-  for (const branch of branches) {
-    if (branch.count > 0) continue
-    const { arm, file, line, text } = branch
-    const reason = await reasonOf(branch)
-    if (reason !== undefined) explained++
-    console.log(
-      `  not reached: ${file.slice(coreFolder.length)}:${line} ${arm}: ${text}\n      ${reason ?? "NO REASON IS GIVEN"}`
-    )
-  }
-  const percent = ((100 * reached) / branches.length).toFixed(2)
-  const rest = branches.length - reached
-  console.log(
-    `branches of src/core reached: ${reached} of ${branches.length} (${percent} %); of the other ${rest}, ${explained} have a reason`
-  )
-}
-
 const main = async (): Promise<void> => {
   if (args.help === true) return console.log(usage)
   if (args.seed !== undefined) return runOne(Number(args.seed))
-  const { RunTotals } = await import("../packages/raft/testing/sim/RunTotals.ts")
   const campaign = new RunTotals()
   const total = Number(args.seeds ?? 300)
   const from = Number(args.from ?? 1)
@@ -233,14 +179,9 @@ const main = async (): Promise<void> => {
       }
     }
   }
-  const coverage = args.coverage === true ? new BranchCoverage((file) => file.startsWith(coreFolder)) : undefined
-  const coreFiles = readdirSync(coreFolder)
-    .filter((name) => name.endsWith(".ts"))
-    .map((name) => join(coreFolder, name))
-  await coverage?.start(coreFiles)
-  const workers = coverage === undefined ? Number(args.workers ?? 1) : 1
+  const workers = Number(args.workers ?? 1)
   if (workers > 1) await runInWorkers(workers, progress)
-  else await runHere(progress)
+  else runHere(progress)
   table("faults", campaign.faults.counts)
   table("messages", campaign.messages.counts)
   table("occurrences", campaign.occurrences.counts)
@@ -254,7 +195,7 @@ const main = async (): Promise<void> => {
       `${campaign.worstElection.seed}), all equal after ${(campaign.worstConvergence.micros / 1e6).toFixed(1)} s (seed ${campaign.worstConvergence.seed})`
   )
   print(
-    `${campaign.checks} invariant checks, ${campaign.committed} entries, ${campaign.operations} client operations judged, ` +
+    `${campaign.checks} invariant checks, ${campaign.committed} entries, ${campaign.operations} client operations validated, ` +
       `${campaign.undecided} keys undecided`
   )
   print(
@@ -262,9 +203,6 @@ const main = async (): Promise<void> => {
       `${campaign.speedFactor.toFixed(0)} times faster than real time by processor time, ` +
       `${(campaign.simulatedMicros / 60e6 / minutes()).toFixed(0)} by the clock on the wall`
   )
-  if (coverage !== undefined) {
-    await printCoverage(await coverage.stop())
-  }
   if (args.json === true) {
     const { checks, faults, messages, occurrences, seeds, simulatedMicros, steps, speedFactor } = campaign
     console.log(
@@ -281,11 +219,12 @@ const main = async (): Promise<void> => {
     )
   }
   const [first] = campaign.failures
-  if (first !== undefined && args.trace === true) await printTrace(first.seed, Number(args.last ?? 400))
+  if (first !== undefined && args.trace === true) printTrace(first.seed, Number(args.last ?? 400))
   console.log(
     `${campaign.seeds} seeds, ${campaign.steps} steps, ${campaign.faults.total()} faults, ${campaign.failures.length} failures`
   )
   if (campaign.failures.length > 0) process.exitCode = 1
 }
 
-await (isMainThread ? main() : serve())
+if (isMainThread) await main()
+else serve()

@@ -1,7 +1,6 @@
 /**
- * Options for simulated runs that measure how much of the protocol's code they reach. Most seeds aim at states that
- * random options rarely reach. A profile is a set of overrides, so a seed replays with `--set` and the profile that is
- * printed with it.
+ * Options for simulated runs that aim at states which random options rarely reach (`npm run simulate -- --rare`). A profile
+ * is a set of overrides, so a seed replays with `--set` and the profile that is printed with it.
  */
 import type { Overrides } from "./Options.ts"
 
@@ -48,4 +47,4 @@ const profiles: ReadonlyArray<Overrides> = [
 ]
 
 /** Returns the profile of a seed, in turn. */
-export const coverageProfile = (seed: number): Overrides => profiles[seed % profiles.length] as Overrides
+export const rareProfile = (seed: number): Overrides => profiles[seed % profiles.length] as Overrides
