@@ -1,11 +1,6 @@
 /**
- * Tests an implementation of the coordination service: locks with modes that the user defines, semaphores, latches,
- * barriers and elections. It includes the 16 tests of the Python library fifolock. The implementation within one
- * process and the one in a store both run it:
- *
- * ```ts
- * CoordinationSuite.suite("mine", { coordination: () => Effect.succeed(MyCoordination.make()) })
- * ```
+ * Tests the coordination tools on a store: locks with modes that the user defines, semaphores, latches,
+ * barriers and elections. It includes the 16 tests of the Python library fifolock.
  */
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"

@@ -1,6 +1,7 @@
 /**
  * Mutexes, read-write locks, semaphores, latches, barriers and leader elections between the processes of a store:
- * `Coordination.mutex("nightly").withLock(work)`. Use `LocalCoordination.make` within one process.
+ * `Coordination.mutex("nightly").withLock(work)`. Within one process, use `Store.layerMemory`, or Effect's own
+ * `Semaphore` and `Latch`.
  *
  * Work under a lock is safe even if its process pauses and loses the lock. Each transaction of the work checks that the
  * lock is still held, or it can't commit.
@@ -8,14 +9,7 @@
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Coordination, NamedStatus } from "./CoordinationTypes.ts"
-import {
-  mutexOf,
-  permitModes,
-  permitModesOf,
-  permitsSuffix,
-  readWriteLockOf,
-  semaphoreOf
-} from "./internal/lockRecipes.ts"
+import { makeSemaphore } from "./internal/semaphore.ts"
 import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
 import { StoreBarrier, StoreElection, StoreLatch } from "./internal/StoreSynchronizers.ts"
 import { requests as requestsIn, StoreModeLock } from "./internal/StoreModeLock.ts"
@@ -43,12 +37,13 @@ export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> =>
   const tree = StoreLock.make("coordination", { store, maxWaiters })
   const elections = StoreLock.make("elections", { store, maxWaiters })
   return {
-    mutex: (name, requestOptions) => mutexOf(tree, name, requestOptions),
-    readWriteLock: (name, requestOptions) => readWriteLockOf(tree, name, requestOptions),
-    semaphore: (name, { permits }) => {
-      const options = { store, maxWaiters, definition: `${permits}${permitsSuffix}`, modesOf: permitModesOf }
-      return semaphoreOf(new StoreModeLock(name, "semaphore", permitModes(permits), options), permits)
-    },
+    mutex: (name, requestOptions) => tree.request({ write: [[name]] }, requestOptions),
+    readWriteLock: (name, requestOptions) => ({
+      name,
+      read: tree.request({ read: [[name]] }, requestOptions),
+      write: tree.request({ write: [[name]] }, requestOptions)
+    }),
+    semaphore: (name, { permits }) => makeSemaphore(name, permits, { store, maxWaiters }),
     modes: (name, modes) => new StoreModeLock(name, "lock with modes", modes, { store, maxWaiters }),
     latch: (name, { count }) => new StoreLatch(name, count, store),
     barrier: (name, { parties }) => new StoreBarrier(name, parties, store),

@@ -1,10 +1,9 @@
 /**
  * The types of the coordination tools: mutex, read-write lock, weighted semaphore, locks with custom modes, countdown
- * latch, cyclic barrier and leader election. `Coordination` makes them for the processes of a store, and
- * `LocalCoordination` for the fibers of one process. Both pass the same tests.
+ * latch, cyclic barrier and leader election. `Coordination` makes them for the processes of a store.
  *
  * Each tool has a name. Two handles with the same name refer to the same tool. Waiters are served in order of arrival,
- * and an interrupted waiter leaves nothing behind. In a store, whatever a process holds or waits for is released when
+ * and an interrupted waiter leaves nothing behind. Whatever a process holds or waits for is released when
  * its session ends.
  */
 import type * as Effect from "effect/Effect"
@@ -78,13 +77,13 @@ export interface ModeLock<in out M extends string, out R = never> {
 export interface Latch<out R = never> {
   readonly name: string
   /**
-   * Counts down, by 1 by default. Counting below zero has no effect. In a store it takes part in the current
+   * Counts down, by 1 by default. Counting below zero has no effect. It takes part in the current
    * transaction and doesn't conflict with other counts.
    */
   readonly countDown: (by?: number) => Effect.Effect<void, StoreError, R>
   /** Returns what is left to count. */
   readonly count: Effect.Effect<number, StoreError, R>
-  /** Waits until the latch is open. In a store, each count wakes the waiters. */
+  /** Waits until the latch is open. Each count wakes the waiters. */
   readonly await: Effect.Effect<void, StoreError, R>
   /** Closes the latch again, with its full count. Waiters keep waiting. */
   readonly reset: Effect.Effect<void, StoreError, R>

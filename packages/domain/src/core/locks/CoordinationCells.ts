@@ -48,8 +48,8 @@ export const barrierRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + en
 export interface ArrivalValue {
   readonly sid: string
   readonly parties: number
-  /** That of the cleanup action. Older programs don't write it. */
-  readonly nonce?: string | undefined
+  /** That of the cleanup action. */
+  readonly nonce: string
 }
 
 export interface ReleaseValue {

@@ -36,7 +36,7 @@ export interface QueuedRequest<Id> {
 }
 
 /** Counts what is held. */
-export class Tally implements Holds {
+class Tally implements Holds {
   private readonly counts = new Map<string, number>()
   private readonly weights = new Map<string, number>()
   total = 0
@@ -49,16 +49,10 @@ export class Tally implements Holds {
     this.weights.set(mode, this.weight(mode) + weight)
     this.total++
   }
-
-  remove(mode: string, weight: number): void {
-    this.counts.set(mode, this.count(mode) - 1)
-    this.weights.set(mode, this.weight(mode) - weight)
-    this.total--
-  }
 }
 
 /** Counts what some requests hold. */
-export const tally = (holders: Iterable<{ readonly mode: string; readonly weight: number }>): Tally => {
+export const tally = (holders: Iterable<{ readonly mode: string; readonly weight: number }>): Holds => {
   const holds = new Tally()
   for (const { mode, weight } of holders) holds.add(mode, weight)
   return holds

@@ -1,0 +1,52 @@
+/** A semaphore is a lock with one mode, in which a request is compatible if its weight fits. */
+import * as Effect from "effect/Effect"
+import type { Semaphore } from "../CoordinationTypes.ts"
+import type { Modes } from "../../core/locks/ModeRules.ts"
+import type * as Lock from "../../locks/LockTree.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { StoreModeLock } from "./StoreModeLock.ts"
+
+const permitModes = (permits: number): Modes => ({
+  permit: (holds, weight) => holds.weight("permit") + weight <= permits
+})
+
+export const makeSemaphore = <Id>(
+  name: string,
+  permits: number,
+  options: { readonly store: StoreKey<Id>; readonly maxWaiters: number }
+): Semaphore<Id> => {
+  const lock = new StoreModeLock(name, "semaphore", permitModes(permits), {
+    ...options,
+    definition: `${permits} permits`,
+    // Another program may define the semaphore with another number of permits.
+    modesOf: (definition) => permitModes(Number.parseInt(definition, 10))
+  })
+  const invalidPermits = lockErrors.whyInvalidCount(`The permits of the semaphore "${name}"`, permits)
+  return {
+    name,
+    permits,
+    take: (weight = 1, options) => {
+      const what = `The weight taken from the semaphore "${name}"`
+      const invalidWeight = invalidPermits === "" ? lockErrors.whyInvalidCount(what, weight, permits) : invalidPermits
+      return invalidWeight === ""
+        ? lock.lock("permit", { ...options, weight })
+        : alwaysFailing(lockErrors.invalid(invalidWeight))
+    },
+    available: Effect.map(lock.status, (status) =>
+      // Programs with more permits may hold more than this one has.
+      Math.max(
+        0,
+        status.reduce((left, { state, weight }) => (state === "holds" ? left - weight : left), permits)
+      )
+    )
+  }
+}
+
+/** A lock whose requests all fail. */
+const alwaysFailing = (error: StoreError): Lock.AnyLock => ({
+  withLock: () => Effect.fail(error),
+  withLockIfFree: () => Effect.fail(error),
+  scoped: Effect.fail(error)
+})
