@@ -6,10 +6,11 @@ import type { AddressInfo } from "node:net"
 import * as path from "node:path"
 import { createInterface } from "node:readline"
 import { type Browser, chromium, type Page } from "playwright-core"
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest"
-import { missing } from "../../backends/test/services/kit.ts"
+import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
+import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
+import { missing } from "../packages/backends/test/services/kit.ts"
 
-const program = path.join(import.meta.dirname, "../src/weft.ts")
+const program = path.join(import.meta.dirname, "../packages/server/src/weft.ts")
 
 /** Starts a server until the test ends. */
 const serve = (token: string) => {
@@ -47,7 +48,7 @@ it("a server with an empty WEFT_TOKEN does not start", async () => {
   expect((await errors).join("")).toContain("A token is empty")
 })
 
-describe.skipIf(missing({ program: "chromium", packages: ["chromium"] }) !== undefined)("the page in Chromium", () => {
+describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the page in Chromium", () => {
   let browser: Browser
   beforeAll(async () => {
     const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
