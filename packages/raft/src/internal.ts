@@ -1,2 +1,2 @@
 /** What only Weft's own packages need. These names can change in any version. */
-export { formatAddress, isUnspecified, parseAddress } from "./tcp/address.ts"
+export { formatAddress, isLoopback, isUnspecified, parseAddress } from "./tcp/address.ts"

@@ -11,8 +11,8 @@
  * The header has its own checksum, so one damaged record does not affect the others. A record's checksum includes its
  * index, so a record in the wrong place counts as damaged.
  */
+import { crc32 } from "node:zlib"
 import type { Entry, EntryKind, Index } from "../core/Types.ts"
-import { crc32 } from "./crc32.ts"
 
 export const batchFormat = 1
 
@@ -56,7 +56,7 @@ export const encodeBatch = (entries: ReadonlyArray<Entry>, from = 0, to = entrie
     record += size
   }
   const headerEnd = fixedHeaderBytes + 4 * count
-  bytes.writeUInt32LE(crc32(bytes, 0, headerEnd), headerEnd)
+  bytes.writeUInt32LE(crc32(bytes.subarray(0, headerEnd)), headerEnd)
   return bytes
 }
 
@@ -71,7 +71,7 @@ const writeRecord = (bytes: Buffer, at: number, entry: Entry, size: number): voi
     bytes.writeDoubleLE(entry.resolved, at + 28)
   }
   bytes.set(entry.data, at + size - entry.data.length)
-  bytes.writeUInt32LE(crc32(bytes, at + 4, at + size, seedOf(entry.index)), at)
+  bytes.writeUInt32LE(crc32(bytes.subarray(at + 4, at + size), seedOf(entry.index)), at)
 }
 
 export interface DecodedBatch {
@@ -89,7 +89,7 @@ export const decodeBatch = (bytes: Uint8Array, first: Index): DecodedBatch | und
   const count = buffer.readUInt32LE(4)
   const headerEnd = fixedHeaderBytes + 4 * count
   if (buffer.readUInt32LE(0) !== batchFormat || headerEnd + 4 > bytes.length) return undefined
-  if (crc32(bytes, 0, headerEnd) !== buffer.readUInt32LE(headerEnd) || buffer.readDoubleLE(8) !== first)
+  if (crc32(bytes.subarray(0, headerEnd)) !== buffer.readUInt32LE(headerEnd) || buffer.readDoubleLE(8) !== first)
     return undefined
   const entries: Array<Entry | undefined> = []
   let record = headerEnd + 4
@@ -102,7 +102,7 @@ export const decodeBatch = (bytes: Uint8Array, first: Index): DecodedBatch | und
 }
 
 const readRecord = (bytes: Buffer, at: number, size: number, index: Index): Entry | undefined => {
-  if (at + size > bytes.length || crc32(bytes, at + 4, at + size, seedOf(index)) !== bytes.readUInt32LE(at))
+  if (at + size > bytes.length || crc32(bytes.subarray(at + 4, at + size), seedOf(index)) !== bytes.readUInt32LE(at))
     return undefined
   const kind = kinds[bytes[at + 4]!]
   if (kind === undefined) return undefined
@@ -118,3 +118,7 @@ const readRecord = (bytes: Buffer, at: number, size: number, index: Index): Entr
     data: new Uint8Array(bytes.buffer, bytes.byteOffset + data, at + size - data)
   }
 }
+
+/** Checksum of a chunk of a snapshot. It includes the position, so chunks in the wrong place count as corrupt. */
+export const pieceCrc32 = (bytes: Uint8Array, index: number, offset: number): number =>
+  crc32(bytes, (Math.imul(index, 0x9e3779b1) ^ offset) >>> 0)

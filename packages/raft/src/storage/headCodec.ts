@@ -5,8 +5,8 @@
  *
  * Format: JSON text, then its CRC-32 (u32, little endian). JSON, so that people can read it when something went wrong.
  */
+import { crc32 } from "node:zlib"
 import type { DamagedRange, HardState, Index, Term } from "../core/Types.ts"
-import { crc32 } from "./crc32.ts"
 
 /** Number of truncations in the head. Older ones are merged, which may report too much as lost, never too little. */
 const truncationsMax = 16
@@ -38,7 +38,7 @@ export const encodeChecked = (kind: ContentKind, value: unknown): Uint8Array => 
   const text = Buffer.from(JSON.stringify(value))
   const bytes = Buffer.alloc(text.length + 4)
   text.copy(bytes)
-  bytes.writeUInt32LE(crc32(text, 0, text.length, seeds[kind]), text.length)
+  bytes.writeUInt32LE(crc32(text, seeds[kind]), text.length)
   return bytes
 }
 
@@ -47,7 +47,7 @@ export const decodeChecked = <A>(kind: ContentKind, bytes: Uint8Array | undefine
   if (bytes === undefined || bytes.length < 4) return undefined
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   const length = bytes.length - 4
-  if (crc32(bytes, 0, length, seeds[kind]) !== buffer.readUInt32LE(length)) return undefined
+  if (crc32(bytes.subarray(0, length), seeds[kind]) !== buffer.readUInt32LE(length)) return undefined
   return JSON.parse(buffer.toString("utf8", 0, length))
 }
 

@@ -5,8 +5,7 @@
  */
 import type { IndexRange, Entry, HardState, Index, Install, PersistWork, SnapshotMeta, Term } from "../core/Types.ts"
 import type { EntriesRead, PieceRequest, Stage } from "../LogStorage.ts"
-import { encodeBatch } from "./batchCodec.ts"
-import { pieceCrc32 } from "./crc32.ts"
+import { encodeBatch, pieceCrc32 } from "./batchCodec.ts"
 import type { FailureReason } from "./FailureReason.ts"
 
 /** Longest batch in bytes; one larger entry is allowed. Small, because a truncation may have to rewrite a batch. */

@@ -17,8 +17,7 @@ import type {
   SnapshotMeta
 } from "../core/Types.ts"
 import type { EntriesRead, PieceRequest, Stage } from "../LogStorage.ts"
-import { decodeBatch } from "./batchCodec.ts"
-import { pieceCrc32 } from "./crc32.ts"
+import { decodeBatch, pieceCrc32 } from "./batchCodec.ts"
 import { encodeChecked, type Head, withTruncation } from "./headCodec.ts"
 import {
   LogExtent,

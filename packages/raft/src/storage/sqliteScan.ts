@@ -9,8 +9,7 @@
  * - Both are unreadable: `HardStateDamaged`.
  */
 import type { DamagedRange, Entry, Index, SnapshotMeta } from "../core/Types.ts"
-import { decodeBatch, type DecodedBatch } from "./batchCodec.ts"
-import { pieceCrc32 } from "./crc32.ts"
+import { decodeBatch, type DecodedBatch, pieceCrc32 } from "./batchCodec.ts"
 import { decodeChecked, decodeHead, type Head } from "./headCodec.ts"
 import { addRange } from "./logExtent.ts"
 import { currentStage, Failure, isCorrupt } from "./sqliteFile.ts"

@@ -1,5 +1,7 @@
 /** Parses and formats the addresses of Raft nodes: `host:port`, or `[host]:port` for IPv6. */
-import { BlockList, isIP, isIPv6 } from "node:net"
+import { isIPv6 } from "node:net"
+import * as NetAddress from "effect/net/NetAddress"
+import * as Result from "effect/Result"
 
 export interface HostPort {
   readonly host: string
@@ -16,13 +18,10 @@ export const parseAddress = (address: string): HostPort | undefined => {
 
 export const formatAddress = ({ host, port }: HostPort): string => `${isIPv6(host) ? `[${host}]` : host}:${port}`
 
-const loopback = new BlockList()
-loopback.addSubnet("127.0.0.0", 8, "ipv4")
-loopback.addAddress("::1", "ipv6")
-
 /** True if only programs on this machine can connect to the host. */
 export const isLoopback = (host: string): boolean =>
-  isIP(host) === 0 ? host === "localhost" : loopback.check(host, isIPv6(host) ? "ipv6" : "ipv4")
+  host === "localhost" ||
+  Result.match(NetAddress.ipFromString(host), { onFailure: () => false, onSuccess: NetAddress.isLoopback })
 
 /** True for the hosts that stand for all addresses of a machine. Others cannot connect to them. */
 export const isUnspecified = (host: string): boolean => host === "0.0.0.0" || host === "::"

@@ -3,7 +3,7 @@
  * payload (4 bytes), its CRC-32 (4 bytes), and the payload. Numbers are big endian. A frame without a payload is a
  * keep-alive.
  */
-import { crc32 } from "../storage/crc32.ts"
+import { crc32 } from "node:zlib"
 
 /** Length of the head of a frame. */
 export const headBytes = 8
@@ -32,7 +32,7 @@ export const closeFrame = (parts: ReadonlyArray<Uint8Array>): number => {
   let length = 0
   let checksum = 0
   for (const part of parts) {
-    checksum = crc32(part, length === 0 ? headBytes : 0, part.length, checksum)
+    checksum = crc32(length === 0 ? part.subarray(headBytes) : part, checksum)
     length += part.length
   }
   writeUint32(parts[0]!, length - headBytes, 0)

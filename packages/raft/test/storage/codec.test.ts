@@ -1,9 +1,7 @@
 /** Binary format of batches and checksums: fixed bytes, every single flipped bit, swapped records. */
-import { crc32 as nativeCrc32 } from "node:zlib"
 import { describe, expect, it } from "vitest"
 import type { Entry } from "../../src/core/Types.ts"
 import { decodeBatch, encodeBatch } from "../../src/storage/batchCodec.ts"
-import { crc32 } from "../../src/storage/crc32.ts"
 import { decodeChecked, encodeChecked, firstLostIndex, withTruncation, type Head } from "../../src/storage/headCodec.ts"
 import { removeRange, addRange } from "../../src/storage/logExtent.ts"
 import { entries, entry } from "../../testing/logStorage/support.ts"
@@ -74,14 +72,6 @@ const golden = {
 }
 
 describe("checksums", () => {
-  it("equal the native ones for every length and seed", () => {
-    const bytes = Uint8Array.from({ length: 300 }, (_, at) => (at * 37) & 0xff)
-    for (let to = 0; to <= 300; to++) {
-      expect(crc32(bytes, 3, Math.max(3, to), 99)).toBe(nativeCrc32(bytes.subarray(3, Math.max(3, to)), 99))
-    }
-    expect(crc32(Buffer.from("123456789"))).toBe(0xcbf43926)
-  })
-
   it("include the type of content: a head is not accepted as a snapshot", () => {
     expect(decodeChecked("head", encodeChecked("head", { a: 1 }))).toEqual({ a: 1 })
     expect(decodeChecked("headCopy", encodeChecked("head", { a: 1 }))).toBe(undefined)

@@ -1,5 +1,4 @@
 /** Listens for clients, finds out who each one is, and lets in those that may use the server. */
-import { isIP } from "node:net"
 import { createSecureContext } from "node:tls"
 import * as NodeSocketServer from "@effect/platform-node/NodeSocketServer"
 import type * as Context from "effect/Context"
@@ -8,6 +7,7 @@ import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
 import type * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
+import { isLoopback } from "@weft/raft/internal"
 import { admitClients } from "./admission.ts"
 import { type Identity, identify } from "../auth/identify.ts"
 
@@ -34,9 +34,6 @@ export interface ListenOptions {
   /** Time that a client has to say who it is, in milliseconds. Default 10,000. */
   readonly handshakeMillis?: number | undefined
 }
-
-const isLoopback = (host: string): boolean =>
-  host === "localhost" || host === "::1" || (isIP(host) === 4 && host.startsWith("127."))
 
 /** Fails with `Denied` if anyone could use a server with these options, or one user as another. */
 export const checkSafety = (options: Pick<ListenOptions, "allowAnyone" | "host" | "tls" | "token" | "users">) => {
