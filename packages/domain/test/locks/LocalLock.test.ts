@@ -10,6 +10,17 @@ LockSuite.suite("LocalLock", { tree: (options) => Effect.sync(() => LocalLock.ma
 const waiters = process.env["WEFT_SCALE"] === "full" ? LocalLock.maxWaiters : 10_000
 
 describe("LocalLock", () => {
+  it.live("a caller that holds a path may wait for the same path in another tree", () =>
+    Effect.gen(function* () {
+      const [first, second] = [LocalLock.make("first").write("/a"), LocalLock.make("second").write("/a")]
+      const gate = yield* Deferred.make<void>()
+      yield* Effect.forkChild(second.withLock(Deferred.await(gate)), { startImmediately: true })
+      const both = yield* Effect.forkChild(first.withLock(second.withLock(Effect.void)), { startImmediately: true })
+      yield* Deferred.succeed(gate, undefined)
+      yield* Fiber.join(both)
+    })
+  )
+
   it.live(
     `${waiters + 1} waiters are one too many; the ${waiters} in line are unharmed, and handed over without nesting`,
     () =>
