@@ -1,6 +1,6 @@
 /**
- * A store with something of every kind, for `olderStore.test.ts`. Copied to an earlier version of Weft and run there, it
- * records a store for that test: `node packages/server/test/sampleStore.ts file recordedStores/file-2.txt`.
+ * Records a store with something of every kind: `node packages/server/test/sampleStore.ts file OUTPUT.txt`. Keep the
+ * recordings of each release, so that `sampleStore.processes.test.ts` can show that later versions still open them.
  */
 import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"

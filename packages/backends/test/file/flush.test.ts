@@ -1,12 +1,9 @@
-/** Cells that are in the log but not yet in their table, and the migration of format 1. */
-import * as fs from "node:fs"
+/** Cells that are in the log but not yet in their table. */
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
-import { gunzipSync } from "node:zlib"
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
-import { StoreError } from "@weft/domain/StoreError"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { Database } from "../../src/internal/file/Database.ts"
@@ -168,63 +165,5 @@ describe("unflushed cells", () => {
         })
       )
     })
-  )
-})
-
-/** A compressed file of format 1 with pages of 1 kB: k1 (set twice), k3, k4 and k6. k2 was deleted. */
-const format1 = [
-  "H4sIAAAAAAACAwsO9MksSVVIyy/KTSxRMGZgYWBkZHBQUGBgADIhGAaYkPggmhGGw1PTShiwAxYGvalneEGamZ4xMGcBiVEwCugOGhmZ2MWFhR",
-  "kbM0sSk3JSc/LTgYjFOcjVMcRVIcTRycdVASigoFGcWqjg6Rfi6u4apBAQ5OnrGBSp4O0aqaNQllpUnJmfB5f08w9R8Av18dFRSMpPqVRw8vF3",
-  "QhIrLs3FUKnZKMzILi4uztjECnZDcmpOTjGYYEZxB1hIQSM7FWoqkc4oS8wpTSXKHQrhniEe/qEhCkH+4Z4uoAwMzsWjYBSMghEHuJjvMrAwL2",
-  "JgXsR8knk787vREBkFo2AwARFWAUYZlmxDViA7MT0xM69sw5YGQaCgGEu2CagdXmYioF57XBgkwpptzAwSMWZgeDjr5jIgUxCoygjUci8z4p1X",
-  "B9VmxgYSMJP0XrcD1DZnZ3zMwPyGeR6zP9M/pvVMJkDuKBg+wJ+djYGxUYCVDdxZc5BAlWUrSS0u0TWECSNJMzIwZZuBkg4rOLVABN84zuytZA",
-  "MZmMLKCjFQBLuBUGEkaSaggYbM9h/gAmCDDYEEByxtA1UYMTowoKowgrDnFEwW9WUF+4WFBWK1AHarocJI0iC/mMD9YgISkrnX8dKfBRI0zBDj",
-  "OLAbBxVGkgYZZww3zhgi+NxX4aMvM8R9TBADGbAbCOUiSYMMNGJC8bCEldhpHyY2Bk6gcWDTkAIO2TSYMJI0yDRDJuQAZuC0Mu0UYmRl4JBjgb",
-  "f2S64/7QQAYr7fwQAQAAA="
-].join("")
-
-describe("a file of format 1", () => {
-  it.live("is migrated with all its cells when it is opened, and old programs can no longer use it", () =>
-    Effect.scoped(
-      Effect.gen(function* () {
-        const file = path.join(yield* directory, "desk.weft")
-        fs.writeFileSync(file, gunzipSync(Buffer.from(format1, "base64")))
-        const old = new DatabaseSync(file)
-        assert.strictEqual(Object.values(old.prepare("PRAGMA user_version").get()!)[0], 1)
-        const look = old.prepare("SELECT max(seq) FROM log")
-        assert.strictEqual(Object.values(look.get()!)[0], 7)
-        old.close()
-        const held = { k1: "again", k3: "v3", k4: "v4", k6: "v6" }
-        yield* Effect.scoped(
-          Effect.gen(function* () {
-            const backend = yield* FileBackend.make({ path: file })
-            assert.deepStrictEqual(yield* contents(backend), held)
-            yield* client(backend).set("k7", "v7")
-          })
-        )
-        const { cells, damages, logRows } = yield* FileBackend.integrity({ path: file })
-        assert.deepStrictEqual([cells, damages, logRows], [5, [], 9])
-        const again = new DatabaseSync(file)
-        assert.throws(() => again.prepare("SELECT max(seq) FROM log"), /no such table/)
-        again.close()
-        const found = yield* Effect.scoped(Effect.flatMap(FileBackend.make({ path: file }), contents))
-        assert.deepStrictEqual(found, { ...held, k7: "v7" })
-      })
-    )
-  )
-
-  it.live("a damaged row of its log is reported", () =>
-    Effect.scoped(
-      Effect.gen(function* () {
-        const file = path.join(yield* directory, "desk.weft")
-        fs.writeFileSync(file, gunzipSync(Buffer.from(format1, "base64")))
-        const db = new DatabaseSync(file)
-        db.exec("UPDATE log SET sum = sum + 1 WHERE seq = 3")
-        db.close()
-        const error = yield* Effect.flip(Effect.scoped(FileBackend.make({ path: file })))
-        assert.instanceOf(error, StoreError)
-        assert.match(error.message, /log row 3 .*is damaged/)
-      })
-    )
   )
 })

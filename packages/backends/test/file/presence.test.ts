@@ -54,14 +54,12 @@ describe("a process with the store open", () => {
     })
   )
 
-  it.effect("with a rollback journal, earlier versions of Weft can open the store beside it", () =>
+  it.effect("tells the journal with which a process has the store open", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const file = path.join(yield* memoryDirectory, "desk.weft")
         const presence = new Presence(file, "rollback")
         assert.deepEqual([isInUse(file), isInUse(file, "rollback"), isInUse(file, "wal")], [true, true, false])
-        // They refuse to open a store with a rollback journal if there is any process here.
-        assert.isFalse(fs.existsSync(`${file}-open`))
         presence.leave()
         assert.isFalse(isInUse(file))
       })

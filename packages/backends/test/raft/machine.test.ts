@@ -145,14 +145,11 @@ describe("replicas of a Raft store", () => {
     while (next.step() === undefined);
   })
 
-  it("judge as an earlier version of Weft did, until the cluster has switched to this one", () => {
+  it("refuse a late copy from a forgotten session, but no new session", () => {
     /** Commits one request after another. Each has a session, its sequence, its base, and whether it changes a cell. */
-    const lastReply = (
-      version: number,
-      requests: ReadonlyArray<readonly [string, number, number, boolean]>
-    ): string => {
+    const lastReply = (requests: ReadonlyArray<readonly [string, number, number, boolean]>): string => {
       const replica = new StoreMachine()
-      const apply = (command: Uint8Array) => replica.apply(command, { version })
+      const apply = (command: Uint8Array) => replica.apply(command)
       apply(encodeCreate({ limits: { sessions: 1 }, recentBytes: 1000 }))
       const replies = requests.map(([session, sequence, base, changes]) => {
         const write = changes ? ({ _tag: "Add", key: "n", delta: 1 } as const) : ({ _tag: "Delete", key: "k" } as const)
@@ -170,14 +167,14 @@ describe("replicas of a Raft store", () => {
       ["a", 2, 2, true],
       ["a", 1, 0, true]
     ] as const
-    assert.deepEqual([lastReply(0, copied), lastReply(1, copied)], ["Committed", "TooOld"])
+    assert.equal(lastReply(copied), "TooOld")
     // The forgotten session had changed nothing.
     const idle = [
       ["a", 1, 0, false],
       ["b", 1, 0, false],
       ["c", 1, 0, true]
     ] as const
-    assert.deepEqual([lastReply(0, idle), lastReply(1, idle)], ["TooOld", "Committed"])
+    assert.equal(lastReply(idle), "Committed")
   })
 
   it("a new epoch begins once, however many nodes ask for it", () => {

@@ -67,8 +67,8 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
     const { isFirst, isLast, collection } = sections[page.range]!
     const { base, layout } = collection
     const read = base.operation("export", (tx) => {
-      const { outlivesDeadline, read, readExpired } = layout
-      const isGone = ({ cell, key }: Entry) => outlivesDeadline?.(key) !== true && base.isExpired(tx, cell.value)
+      const { read, readExpired } = layout
+      const isGone = ({ cell }: Entry) => base.isExpired(tx, cell.value)
       const entries = readExpired === undefined ? page.entries.filter((entry) => !isGone(entry)) : page.entries
       return base.convertAll(entries, (entry) =>
         readExpired !== undefined && isGone(entry)

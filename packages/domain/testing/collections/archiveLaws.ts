@@ -202,16 +202,6 @@ export const archiveLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "import: a priority that an earlier version of Weft has exported means what it meant there",
-    run: Effect.gen(function* () {
-      const queue = DPriorityQueue.make("archived-older", { value: Schema.Int, first: "highest" })
-      yield* queue.offerAll([1, 2])
-      const text = yield* exportText([queue])
-      yield* importText([queue], text.replace('{"value":2}', '{"value":2,"priority":7}'), true)
-      assert.deepEqual(yield* queue.values(), [2, 1])
-    })
-  },
-  {
     name: "export: all lines are of one version while others write",
     run: Effect.gen(function* () {
       const random = Prng.make(Prng.chooseSeed())

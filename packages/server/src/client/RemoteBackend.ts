@@ -97,8 +97,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       })
     })
 
-  const open = ({ progress = false, ...request }: ChangesRequest) =>
-    client("Store.changes", { request: { ...request, progress } }, { headers })
+  const open = (request: ChangesRequest) => client("Store.changes", { request }, { headers })
   const changes = (request: ChangesRequest) => continuing(open, request, { retry, millis, leaveServer })
 
   const capabilities = { ...supported, reach: "network", limits } as const

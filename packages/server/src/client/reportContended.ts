@@ -17,7 +17,5 @@ export const reportContended = Effect.fnUntraced(function* <E>(
   contendedOn(store).onAdd = (each) =>
     void Queue.offerUnsafe(latest, { ...each, label: each.label.slice(0, maxLabelLength) })
   const report = Effect.flatMap(Queue.takeAll(latest), (transactions) => Effect.ignore(send(transactions)))
-  const reports = Effect.forever(Effect.andThen(report, Effect.sleep("1 second")))
-  // An older server does not know this call, and answers with a defect.
-  yield* Effect.forkScoped(Effect.ignoreCause(reports))
+  yield* Effect.forkScoped(Effect.forever(Effect.andThen(report, Effect.sleep("1 second"))))
 })

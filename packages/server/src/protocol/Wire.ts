@@ -102,10 +102,7 @@ export const followedOf = <K, V>(key: Schema.Constraint, value: Schema.Constrain
       Schema.TaggedStruct("Snapshot", {
         version: Schema.Int,
         entries: Schema.Array(Schema.Tuple([wire<K>(key), wire<V>(value)])),
-        // Older servers don't send it.
-        unreadable: Schema.Array(Schema.Struct(unreadableOf(key))).pipe(
-          Schema.withDecodingDefaultKey(Effect.succeed([]))
-        )
+        unreadable: Schema.Array(Schema.Struct(unreadableOf(key)))
       }),
       changeOf<K, V>(key, value)
     ])

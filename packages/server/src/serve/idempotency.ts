@@ -133,7 +133,7 @@ const TakenJson = Schema.fromJsonString(
   Schema.Struct({
     cells: Schema.Array(Schema.Struct({ key: Schema.String, bytes: Schema.Uint8ArrayFromBase64 })),
     counts: Schema.Array(Schema.Struct({ key: Schema.String, delta: Schema.Int })),
-    version: Schema.optional(Schema.Int)
+    version: Schema.Int
   })
 )
 

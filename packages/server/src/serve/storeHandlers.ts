@@ -62,14 +62,7 @@ export const layerHandlers: Layer.Layer<
         streamWithoutDefects(
           "Store.changes",
           inMessages(
-            partsWhenRead(
-              Stream.unwrap(
-                Effect.map(storeFor(call, isChanges(request)), (own) =>
-                  // Older clients don't say whether they wait for a version.
-                  own.changes({ ...request, progress: request.progress ?? true })
-                )
-              )
-            )
+            partsWhenRead(Stream.unwrap(Effect.map(storeFor(call, isChanges(request)), (own) => own.changes(request))))
           )
         ),
       "Store.contended": ({ transactions }) => Effect.sync(() => transactions.forEach((each) => contended.add(each)))

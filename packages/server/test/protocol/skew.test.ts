@@ -10,7 +10,6 @@ import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import * as Rpc from "effect/rpc/Rpc"
-import * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { describe, expect, it } from "vitest"
@@ -92,36 +91,10 @@ it("a store without one of the calls", () =>
     }).pipe(Effect.provide(MemoryBackend.layer()))
   ))
 
-it("an older client that waits for a version hears of each commit", () =>
-  run(
-    Effect.gen(function* () {
-      const { commit } = yield* Backend
-      const port = yield* listen(storeServer, "binary")
-      const connection = yield* Layer.build(protocol(port, "binary"))
-      const client = yield* Effect.provide(RpcClient.make(StoreRpcs, { flatten: true }), connection)
-      const write = (sequence: number) => {
-        const writes = [{ _tag: "Add", key: "other", delta: 1 }] as const
-        const id = { session: "s", sequence }
-        return commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes }])
-      }
-      let heard = 0
-      // It does not know the field `progress`.
-      const request = { from: 0, ranges: [{ start: "a", end: "b" }], values: false }
-      const changes = client("Store.changes", { request }).pipe(
-        // After another answer, the stream waits again.
-        Stream.tap(() => Effect.andThen(client("Store.read", { request: { keys: [], ranges: [] } }), write(++heard))),
-        Stream.take(5)
-      )
-      yield* write(0)
-      yield* Stream.runDrain(changes)
-      expect(heard).toBe(5)
-    }).pipe(Effect.provide(MemoryBackend.layer()))
-  ))
-
 /** What a client of each protocol sends to open a store, to set the cell "a", and to read it. */
 const recorded = path.join(import.meta.dirname, "recorded")
 
-describe("clients of earlier releases, as recorded", () => {
+describe("clients of each protocol, as recorded", () => {
   for (const name of fs.readdirSync(recorded)) {
     it(`${name}: the server does what they say`, () =>
       run(

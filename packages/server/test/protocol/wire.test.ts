@@ -28,11 +28,6 @@ it("clients hear of entries that the server's program cannot read", () => {
   }
 })
 
-it("clients read the snapshots of older servers", () => {
-  const text = '{ "_tag": "Snapshot", "version": 1, "entries": [["a", 1]] }'
-  expect(decode(text)).toEqual({ ...snapshot, unreadable: [] })
-})
-
 /** The Schemas of what a call sends and gets. */
 const schemasOf = (rpc: Rpc.AnyWithProps) => ({
   payload: rpc.payloadSchema,

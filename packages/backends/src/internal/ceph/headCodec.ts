@@ -54,7 +54,7 @@ export const randomTag = (): string => {
   return randomBytes.toString("latin1", usedBytes, (usedBytes += tagBytes))
 }
 
-/** Since format 2, writers compare the last tag in an attribute of the object. Programs of format 1 don't write it. */
+/** The first byte of a head. A program refuses formats that it does not know. */
 const formatByte = 2
 
 export const encodeHead = ({ first, flushedTo, seq, shards, tag, version }: Head): Uint8Array => {

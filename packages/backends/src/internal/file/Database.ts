@@ -161,8 +161,8 @@ export class Database {
 
   /** The batch that `cells` reflects. */
   flushedTo(): number {
-    const [seq = 0, folded = null] = this.firstRow("SELECT seq, folded FROM batches ORDER BY seq DESC LIMIT 1") ?? []
-    return Number(folded ?? seq)
+    const [folded = 0] = this.firstRow("SELECT folded FROM batches ORDER BY seq DESC LIMIT 1") ?? []
+    return Number(folded)
   }
 
   /**
@@ -383,11 +383,8 @@ export class Database {
 
   private verifiedLogRow([seq, version, folded, body, sum]: Row): LogRow {
     const isWhole =
-      typeof seq === "number" &&
-      typeof version === "number" &&
-      (typeof folded === "number" || folded === null) &&
-      body instanceof Uint8Array
-    if (isWhole && rowSum(seq, version, folded, body) === sum) return { seq, version, flushedTo: folded ?? seq, body }
+      typeof seq === "number" && typeof version === "number" && typeof folded === "number" && body instanceof Uint8Array
+    if (isWhole && rowSum(seq, version, folded, body) === sum) return { seq, version, flushedTo: folded, body }
     throw StoreError.make(
       new StoreError.Corrupt({
         message: `The log row ${String(seq)} in ${this.path} is damaged: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`

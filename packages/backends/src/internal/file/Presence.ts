@@ -8,8 +8,7 @@
  * deletes a write-ahead log only if SQLite's locks and this directory both show that it is alone.
  *
  * With a rollback journal, no process keeps a lock between two transactions. SQLite would let another process switch the
- * file to a write-ahead log then. So processes with such a journal are in a directory of their own, `-rollback`. Earlier
- * versions of Weft must not find them in `-open`, or they would not open the store beside them.
+ * file to a write-ahead log then. So processes with such a journal are in a directory of their own, `-rollback`.
  *
  * A crashed process leaves its file behind. `/proc` shows that the process is gone. Processes of another container are
  * not in `/proc`, so they update the time of their file every `touchMillis`.

@@ -1,6 +1,6 @@
 /**
  * Opens the SQLite file of a store. It first checks that the file belongs to Weft, then recovers a write-ahead log that
- * a crashed process left behind. It creates a missing file and migrates an older format.
+ * a crashed process left behind. It creates a missing file.
  *
  * Synchronous. Throws the errors of `node:sqlite`, or a `StoreError`.
  */
@@ -20,7 +20,7 @@ import * as SyncFailure from "./syncFailure.ts"
 /** "Weft" in the header of the file, where `file(1)` and SQLite find it. */
 export const applicationId = 0x57656674
 
-/** The file format of this program. A file with a higher one is rejected, and one with a lower one is migrated. */
+/** The file format of this program. A file with a higher one is rejected. */
 export const fileFormat = 2
 
 export interface OpenOptions {
@@ -161,7 +161,6 @@ const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   db.exec("BEGIN IMMEDIATE")
   try {
     if (Number(pragma(db, "application_id")) === 0) create(db, options.version)
-    else migrate(db)
     db.exec("COMMIT")
   } catch (error) {
     if (db.isTransaction) db.exec("ROLLBACK")
@@ -266,7 +265,7 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
 const create = (db: DatabaseSync, version: Version): void => {
   db.exec(`
     CREATE TABLE cells (key BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL, sum INTEGER NOT NULL) WITHOUT ROWID;
-    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, folded INTEGER);
+    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, folded INTEGER NOT NULL);
     PRAGMA application_id = ${applicationId};
     PRAGMA user_version = ${fileFormat};
   `)
@@ -276,17 +275,4 @@ const create = (db: DatabaseSync, version: Version): void => {
     empty,
     rowSum(1, version, 1, empty)
   )
-}
-
-/**
- * Migrates from format 1, whose `cells` always reflect the last log row. The log table gets a new name. So a program of
- * format 1 that has the file open gets an error, instead of reading outdated cells.
- */
-const migrate = (db: DatabaseSync): void => {
-  if (Number(pragma(db, "user_version")) !== 1) return
-  db.exec(`
-    ALTER TABLE log RENAME TO batches;
-    ALTER TABLE batches ADD COLUMN folded INTEGER;
-    PRAGMA user_version = ${fileFormat};
-  `)
 }

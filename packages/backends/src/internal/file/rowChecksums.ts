@@ -7,16 +7,13 @@ export const cellSum = (key: Buffer, version: Version, value: Uint8Array): numbe
   versionBytes.writeDoubleBE(version)
   return crc32(value, crc32(versionBytes, crc32(key)))
 }
-/**
- * `folded` is a column of the log: the row up to which the table of cells is up to date. Files of format 1 don't have
- * it.
- */
-export const rowSum = (seq: number, version: Version, folded: number | null, body: Uint8Array): number => {
+
+/** `folded` is a column of the log: the row up to which the table of cells is up to date. */
+export const rowSum = (seq: number, version: Version, folded: number, body: Uint8Array): number => {
   versionBytes.writeDoubleBE(version)
   let sum = crc32(versionBytes, crc32(body))
   versionBytes.writeDoubleBE(seq)
   sum = crc32(versionBytes, sum)
-  if (folded === null) return sum
   versionBytes.writeDoubleBE(folded)
   return crc32(versionBytes, sum)
 }

@@ -24,6 +24,7 @@ const Command = { commit: 0, create: 1, raiseEpoch: 2 } as const
 /**
  * The code version with which this program judges commits. Nodes that judge one command differently would have different
  * data. So a change that alters a reply gets the next number, and keeps the old rules for commands of lower ones.
+ * Raft passes the version of each command to `apply`. A new cluster begins at 0, which has the same rules as 1.
  */
 export const codeVersion = 1
 
@@ -110,8 +111,7 @@ export class StoreMachine implements StateMachine, Recent {
     this.pending.delete(number)
   }
 
-  apply(command: Uint8Array, { version }: { readonly version: number } = { version: codeVersion }): Uint8Array {
-    this.machine.outcomes.isLegacy = version < 1
+  apply(command: Uint8Array): Uint8Array {
     const from = new Reader(Buffer.from(command.buffer, command.byteOffset, command.byteLength))
     const kind = from.number()
     if (kind === Command.commit) this.commit(from)

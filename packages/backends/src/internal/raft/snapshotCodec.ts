@@ -17,7 +17,7 @@ import { Reader, Writer } from "../shared/msgpack.ts"
 
 /** The options of a machine that decide its replies. They are the same on all nodes, because the log has them. */
 export interface Settings extends Pick<Options, "limits" | "recentBytes"> {
-  /** Random, to recognise this store. Clusters that were created by older programs have none. */
+  /** Random, to recognise this store. The machine of a store that is not created yet has none. */
   readonly identity?: string
 }
 

@@ -23,8 +23,6 @@ export interface Layout {
   readonly schemaOf: (line: Line) => Schema.Constraint | undefined
   /** Makes the line of a cell. */
   readonly read: (tx: TxView, item: Item) => Line
-  /** Whether an item is still there after its deadline. */
-  readonly outlivesDeadline?: (key: Key) => boolean
   /** Called for items that have expired, if their absence matters to other lines. */
   readonly readExpired?: (key: Key) => Line
   /** The cell that `write` reads. An import fetches those of many lines at once. */

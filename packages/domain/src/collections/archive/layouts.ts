@@ -198,8 +198,6 @@ const queueLayout = (base: Collection<any>, cells: QueueCells, value: Schema.Con
     value,
     // Lower ones are taken first, also if the queue takes the highest priority first. Only its program knows that.
     order: Schema.optionalKey(Schema.Number),
-    // Earlier versions of Weft wrote this instead, as the program had given it.
-    priority: Schema.optionalKey(Schema.Number),
     dueMillis: Schema.optionalKey(Schema.Number),
     isDead: Schema.optionalKey(Schema.Literal(true)),
     deliveries: Schema.optionalKey(Schema.Int),
@@ -214,8 +212,6 @@ const queueLayout = (base: Collection<any>, cells: QueueCells, value: Schema.Con
   return {
     ranges: [keysWithin(cells.inFlight), keysWithin(cells.delayed), keysWithin(cells.dead), keysWithin(cells.items)],
     schemaOf: () => schema,
-    // Dead letters of earlier versions of Weft have kept their deadline.
-    outlivesDeadline: (key) => key.startsWith(cells.dead),
     read: (tx, { key, value }) => {
       const [order, deliveries, failure] = [cells.storedOrderOf(key), deliveriesOf(value), failureOf(value)]
       return {
@@ -228,7 +224,7 @@ const queueLayout = (base: Collection<any>, cells: QueueCells, value: Schema.Con
       }
     },
     write: (tx, line, index) => {
-      const { deliveries = 0, dueMillis, failure, isDead, priority = 0, order = cells.orderOf(priority), value } = line
+      const { deliveries = 0, dueMillis, failure, isDead, order = 0, value } = line
       const encoded = base.encode(tx, value, base.items)
       const delivered = deliveries === 0 ? encoded : withDeliveries(encoded, deliveries, failure)
       return () => {

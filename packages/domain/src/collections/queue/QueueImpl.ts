@@ -11,8 +11,7 @@ import {
   failureOf,
   withoutMetadata,
   withDeadline,
-  withDeliveries,
-  withoutDeadline
+  withDeliveries
 } from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -373,8 +372,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       const items = this.#selectDeadLetters(tx, which)
       for (const { key, value } of items) {
         tx.delete(key)
-        // Dead letters of earlier versions of Weft have kept their deadline.
-        tx.set(this.cells.availableKey(this.cells.keySuffix(key)), withoutDeadline(withDeliveries(value, 0)))
+        tx.set(this.cells.availableKey(this.cells.keySuffix(key)), withDeliveries(value, 0))
       }
       if (items.length > 0) tx.add(this.cells.size, items.length)
       return items.length

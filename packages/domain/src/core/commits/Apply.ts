@@ -62,8 +62,6 @@ export interface View {
   /** Whether a commit after `since` changed a key in [start, end), or `undefined` if some of them are forgotten. */
   readonly changed: (start: Key, end: Key, since: Version.Version) => boolean | undefined
   readonly session: (session: string) => SessionView | undefined
-  /** Whether to treat sessions that are back as earlier versions of Weft did (`Outcomes`). */
-  readonly isLegacy?: boolean
 }
 
 /** An outcome to record, in order. Raises the floor of its session to `resolvedBelow`. */
@@ -192,7 +190,7 @@ class BatchState {
     if (session?.name === name) return session
     session = this.sessions.get(name)
     if (session === undefined) {
-      session = new Session(name, this.view.session(name), this.view.isLegacy)
+      session = new Session(name, this.view.session(name))
       this.sessions.set(name, session)
     }
     this.session = session

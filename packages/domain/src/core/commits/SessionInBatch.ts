@@ -18,16 +18,14 @@ export class Session {
   /** Sequences below it are forgotten. */
   floor: number
   private readonly stored: SessionView | undefined
-  private readonly isLegacy: boolean
   private readonly recorded = new Map<number, Known>()
   /** Highest sequence in `recorded`. Most requests arrive in order, so they are above it. */
   private highestSequence = -1
 
-  /** `stored` is `undefined` if the store does not know the session. `isLegacy`: as in `View`. */
-  constructor(name: string, stored: SessionView | undefined, isLegacy = false) {
+  /** `stored` is `undefined` if the store does not know the session. */
+  constructor(name: string, stored: SessionView | undefined) {
     this.name = name
     this.stored = stored
-    this.isLegacy = isLegacy
     this.floor = stored?.floor ?? 0
   }
 
@@ -40,7 +38,7 @@ export class Session {
   mayBeForgotten(sequence: number): boolean {
     if (this.stored !== undefined) return this.stored.mayBeForgotten?.(sequence) === true
     const first = this.recorded.keys().next().value ?? Infinity
-    return this.isLegacy ? first === Infinity : sequence < first
+    return sequence < first
   }
 
   recordOutcome(sequence: number, floor: number, known: Known): void {

@@ -18,8 +18,8 @@ export interface TakenItems {
   readonly cells: ReadonlyArray<{ readonly key: Key; readonly value: Value }>
   /** What the transaction added to counters. */
   readonly counts: ReadonlyArray<{ readonly key: Key; readonly delta: number }>
-  /** What the transaction has read is of this version. Older servers have not stored it. */
-  readonly version?: Version | undefined
+  /** What the transaction has read is of this version. */
+  readonly version: Version
 }
 
 /**
@@ -97,7 +97,7 @@ const hasSuccessor = (tx: View, key: Key, version: Version): boolean => {
  * Puts the taken cells back under their old keys. Does nothing and returns false if one of them was set again in the
  * meantime, or another one has its unique key.
  */
-export const giveBack = (tx: View, { cells, counts, version = Infinity }: TakenItems): boolean => {
+export const giveBack = (tx: View, { cells, counts, version }: TakenItems): boolean => {
   if (cells.length > 1) {
     tx.prefetch(
       cells.map(({ key }) => key),

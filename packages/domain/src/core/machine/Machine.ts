@@ -82,10 +82,6 @@ export class Machine implements Apply.View {
     return this.outcomes.horizon
   }
 
-  get isLegacy(): boolean {
-    return this.outcomes.isLegacy
-  }
-
   /** Number of present keys. */
   get size(): number {
     return this.cells.size

@@ -129,11 +129,6 @@ export class Outcomes {
   private newest: Session | undefined
   /** Lowest base accepted from an unknown session. `none` until the first session is forgotten. */
   horizon: Version
-  /**
-   * Whether to work as earlier versions of Weft did. A session that is back was new to them, and the horizon could exceed
-   * the store's version. Only for the nodes of a Raft cluster, which must all decide alike.
-   */
-  isLegacy = false
 
   /** `since`: the version from which on outcomes will be recorded, if there were commits before. */
   constructor(limits: { readonly outcomesPerSession: number; readonly sessions: number }, since: Version = 0) {
@@ -175,7 +170,7 @@ export class Outcomes {
    * A session whose last request changed nothing stays until the next commit.
    */
   trim(version: Version): void {
-    while (this.sessions.size > this.maxSessions && (this.isLegacy || this.oldest!.horizon <= version)) {
+    while (this.sessions.size > this.maxSessions && this.oldest!.horizon <= version) {
       const session = this.oldest!
       this.forget(session)
       if (session.horizon > this.horizon) this.horizon = session.horizon
@@ -217,7 +212,7 @@ export class Outcomes {
     if (newest !== undefined && newest.name === name) return newest
     let session = this.sessions.get(name)
     if (session === undefined) {
-      session = new Session(name, this.horizon > none && !this.isLegacy)
+      session = new Session(name, this.horizon > none)
       this.sessions.set(name, session)
     } else {
       this.unlink(session)

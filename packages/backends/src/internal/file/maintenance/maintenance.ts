@@ -244,9 +244,7 @@ const versionOf = (file: string): Version.Version => {
     UnsyncedCommits.markLost(db)
     const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]
     if (mode !== "delete") throw inUse(file)
-    // Format 1 calls the log table `log`.
-    const log = db.prepare("SELECT name FROM sqlite_schema WHERE name IN ('batches', 'log')").get()?.["name"]
-    const row = db.prepare(`SELECT version FROM ${log} ORDER BY seq DESC LIMIT 1`).get()
+    const row = db.prepare("SELECT version FROM batches ORDER BY seq DESC LIMIT 1").get()
     return Number(row?.["version"] ?? 0)
   } catch (error) {
     if (error instanceof StoreError.StoreError || SqliteError.isFull(error)) throw error

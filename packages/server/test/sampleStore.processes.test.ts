@@ -1,4 +1,5 @@
-/** Opens stores that an earlier version of Weft has made (`sampleStore.ts`). The process that used them was killed. */
+/** Opens the stores that `sampleStore.ts` records. The process that used them was killed. */
+import { execFileSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
@@ -11,7 +12,7 @@ import { Archive, Sessions, Tx } from "@weft/domain"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Sample from "./sampleStore.ts"
 
-const recorded = path.join(import.meta.dirname, "recordedStores")
+const recorder = path.join(import.meta.dirname, "sampleStore.ts")
 
 const checkContent = Effect.gen(function* () {
   const ada = ["ada", { email: "ada@example.org", age: 36 }] as const
@@ -48,19 +49,21 @@ const checkReleased = Effect.gen(function* () {
   assert.equal(yield* Sample.tasks.process((n) => Effect.succeed(n)), 7)
 })
 
-describe("a store of an earlier version", () => {
-  for (const name of fs.readdirSync(recorded)) {
+describe("a recorded store", () => {
+  for (const [name, layer] of Object.entries(Sample.layers)) {
     it.live(`${name}: has all of its data, and releases what a dead process had`, () =>
       Effect.gen(function* () {
         const directory = yield* Effect.acquireRelease(
-          Effect.sync(() => fs.mkdtempSync(path.join(os.tmpdir(), "weft-older-"))),
+          Effect.sync(() => fs.mkdtempSync(path.join(os.tmpdir(), "weft-recorded-"))),
           (made) => Effect.sync(() => fs.rmSync(made, { recursive: true }))
         )
         const file = path.join(directory, "desk.weft")
-        const text = fs.readFileSync(path.join(recorded, name), "latin1")
+        const recorded = path.join(directory, "recorded.txt")
+        execFileSync(process.execPath, ["--no-warnings", recorder, name, recorded])
+        const text = fs.readFileSync(recorded, "latin1")
         fs.writeFileSync(file, zlib.gunzipSync(Buffer.from(text, "base64")))
         yield* Effect.all([checkContent, checkDeadLetter, checkReleased], { discard: true }).pipe(
-          Effect.provide(Sample.layers[name.split("-")[0] as Sample.Kind](file)),
+          Effect.provide(layer(file)),
           Effect.provideService(Sessions.Lease, Sample.lease)
         )
       }).pipe(Effect.scoped)
