@@ -2,20 +2,21 @@
  * Programs that share a served store, by the suites of the domain: locks, and with `WEFT_SCALE=full` also collections,
  * sessions and coordination.
  */
-import * as Effect from "effect/Effect"
 import { Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import { provideStore } from "@weft/domain/testing/internal/provideStore"
 import { storeSuites } from "../packages/backends/test/services/storeSuites.ts"
 import { openRemote } from "../packages/server/test/support/connection.ts"
+import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
 
+const calls = new StoreCalls()
 let stores = 0
 
 if (process.env["WEFT_SCALE"] === "full") storeSuites(() => `${++stores}`, openRemote)
 else
   LockSuite.suite("locks", {
-    settle: Effect.sleep(20),
+    settle: calls.settle,
     momentStep: 16,
-    tree: (options) => provideStore(Lock.make("tree", options), Store.layer(openRemote(`${++stores}`)))
+    tree: (options) => provideStore(Lock.make("tree", options), Store.layer(calls.counted(openRemote(`${++stores}`))))
   })

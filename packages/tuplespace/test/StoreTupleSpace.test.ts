@@ -17,12 +17,11 @@ const later = () =>
     return Backend.of(rest)
   })
 
-for (const [name, backend, settle] of [
-  ["the store in memory", MemoryBackend.layer, Effect.sleep(3)],
-  ["a store that answers later", later, Effect.sleep(6)]
+for (const [name, backend] of [
+  ["the store in memory", MemoryBackend.layer],
+  ["a store that answers later", later]
 ] as const) {
   TupleSpaceSuite.suite(`a tuple space in ${name}`, {
-    settle,
     seriesLength: 200,
     steps: 400,
     make: (definition) =>

@@ -1,4 +1,4 @@
-/** Tests the supervisor of workers. `test/tuples/workers.test.ts` has tests with threads and processes. */
+/** Tests the supervisor of workers. `test/tuples/workers.processes.test.ts` has tests with threads and processes. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import * as LocalTupleSpace from "../src/LocalTupleSpace.ts"

@@ -9,17 +9,19 @@ import { Store } from "@weft/domain/Store"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
 import { provideCoordinationStore } from "@weft/domain/testing/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
+import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-coordination-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
+const calls = new StoreCalls()
 let stores = 0
 CoordinationSuite.suite("coordination in a file", {
-  settle: Effect.sleep(30),
+  settle: calls.settle,
   coordination: () =>
     provideCoordinationStore(
       Coordination.make(),
-      Store.layer(FileBackend.layer({ path: path.join(directory, `${++stores}.weft`) }))
+      Store.layer(calls.counted(FileBackend.layer({ path: path.join(directory, `${++stores}.weft`) })))
     )
 })
 

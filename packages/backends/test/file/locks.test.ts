@@ -9,15 +9,17 @@ import * as StoreLock from "@weft/domain/StoreLock"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import { provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
+import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-locks-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
+const calls = new StoreCalls()
 let files = 0
-const layer = () => Store.layer(FileBackend.layer({ path: path.join(directory, `${files}.weft`) }))
+const layer = () => Store.layer(calls.counted(FileBackend.layer({ path: path.join(directory, `${files}.weft`) })))
 
 LockSuite.suite("locks in a file", {
-  settle: Effect.sleep(40),
+  settle: calls.settle,
   tree: (options) => {
     files++
     return provideStore(StoreLock.make(`tree ${files}`, options), layer())

@@ -14,7 +14,7 @@ import * as LockSuite from "@weft/domain/testing/LockSuite"
 import * as SessionSuite from "@weft/domain/testing/SessionSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as Backends from "../../src/Backends.ts"
-import { StoreCalls } from "./StoreCalls.ts"
+import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 

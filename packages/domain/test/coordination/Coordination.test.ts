@@ -8,7 +8,9 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as CoordinationSuite from "../../testing/CoordinationSuite.ts"
 import { provideCoordinationStore } from "../../testing/internal/provideStore.ts"
+import { StoreCalls } from "../../testing/internal/StoreCalls.ts"
 
+const calls = new StoreCalls()
 const asynchronous = () =>
   Layer.sync(Backend, () => {
     const { sync: _, ...rest } = MemoryBackend.make()
@@ -17,7 +19,7 @@ const asynchronous = () =>
 
 for (const [name, backend, settle] of [
   ["the store in memory", MemoryBackend.layer, undefined],
-  ["a store that answers later", asynchronous, Effect.sleep(5)]
+  ["a store that answers later", () => calls.counted(asynchronous()), calls.settle]
 ] as const) {
   CoordinationSuite.suite(`coordination in ${name}`, {
     settle,

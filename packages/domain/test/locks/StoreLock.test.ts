@@ -10,7 +10,9 @@ import * as Sessions from "../../src/sessions/Sessions.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
 import * as LockSuite from "../../testing/LockSuite.ts"
 import { provideStore } from "../../testing/internal/provideStore.ts"
+import { StoreCalls } from "../../testing/internal/StoreCalls.ts"
 
+const calls = new StoreCalls()
 let trees = 0
 const asynchronous = Layer.sync(Backend, () => {
   const { sync: _, ...rest } = MemoryBackend.make()
@@ -19,7 +21,7 @@ const asynchronous = Layer.sync(Backend, () => {
 
 for (const [name, backend, settle] of [
   ["the store in memory", MemoryBackend.layer(), undefined],
-  ["a store that answers later", asynchronous, Effect.sleep(10)]
+  ["a store that answers later", calls.counted(asynchronous), calls.settle]
 ] as const) {
   LockSuite.suite(`locks in ${name}`, {
     settle,

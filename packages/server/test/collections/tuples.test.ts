@@ -74,7 +74,6 @@ const suiteSpace = (
 }
 
 TupleSpaceSuite.suite("a tuple space of a server", {
-  settle: Effect.sleep(6),
   seriesLength: full ? 10_000 : 50,
   steps: full ? 3_000 : 60,
   make: (definition) =>

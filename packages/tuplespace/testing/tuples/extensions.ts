@@ -10,7 +10,7 @@ import { waitUntilWaiting, type Helpers, withClockAhead, reasonOf, waitUntil } f
 
 const { any, where } = TupleSpace
 
-export const extensionTests = ({ fork, test }: Helpers): void => {
+export const extensionTests = ({ test }: Helpers): void => {
   describe("leases, time to live, notifications", () => {
     test(
       "a leased tuple returns to its old place, and is a dead letter after too many returns",
@@ -51,7 +51,7 @@ export const extensionTests = ({ fork, test }: Helpers): void => {
 
     test("a tuple that expires at once reaches nobody who waits", (space) =>
       Effect.gen(function* () {
-        const waiting = yield* fork(
+        const waiting = yield* Effect.forkChild(
           Effect.all([space.read(["done", any]), space.take(["done", any])], { concurrency: 2 })
         )
         yield* waitUntilWaiting(space, 2)
@@ -69,11 +69,11 @@ export const extensionTests = ({ fork, test }: Helpers): void => {
         const listen = Stream.runForEach(space.notify(["done", any]), (notice) =>
           Effect.sync(() => notices.push(notice._tag === "Out" && notice.tuple[1]))
         )
-        yield* fork(listen)
+        yield* Effect.forkChild(listen)
         // It has started when it reports something.
         yield* waitUntil(Effect.map(space.out(["done", 0]), () => notices.length > 0))
         yield* space.takeAll(["done", any])
-        yield* fork(space.take(["done", any]))
+        yield* Effect.forkChild(space.take(["done", any]))
         yield* waitUntilWaiting(space, 1)
         for (const n of [1, 2, 3]) {
           yield* space.out(["sum", n])
@@ -92,9 +92,9 @@ export const extensionTests = ({ fork, test }: Helpers): void => {
         const listen = Stream.runForEach(space.notify([any, any]), (notice) =>
           Effect.sync(() => notices.push(notice._tag === "Out" && notice.tuple[0]))
         )
-        yield* fork(listen)
+        yield* Effect.forkChild(listen)
         yield* waitUntil(Effect.map(space.out(["done", 0]), () => notices.length > 0))
-        yield* fork(Effect.andThen(space.take(["sum", any]), space.out(["answer", 1])))
+        yield* Effect.forkChild(Effect.andThen(space.take(["sum", any]), space.out(["answer", 1])))
         yield* waitUntilWaiting(space, 1)
         yield* space.out(["sum", 1])
         yield* waitUntil(Effect.sync(() => notices.includes("sum") && notices.includes("answer")))
@@ -122,7 +122,9 @@ export const extensionTests = ({ fork, test }: Helpers): void => {
       Effect.gen(function* () {
         yield* space.out(["done", 1])
         yield* space.out(["done", 2])
-        const taker = yield* fork(Effect.andThen(other.take(["done", any]), space.takeIfPresent(["done", 2])))
+        const taker = yield* Effect.forkChild(
+          Effect.andThen(other.take(["done", any]), space.takeIfPresent(["done", 2]))
+        )
         yield* waitUntilWaiting(other, 1)
         assert.strictEqual(yield* space.collect(["done", any], other), 2)
         assert.isTrue(Option.isNone(yield* Fiber.join(taker)))
@@ -133,9 +135,9 @@ export const extensionTests = ({ fork, test }: Helpers): void => {
   describe("invalid input affects only its caller", () => {
     test("a predicate that throws, an unknown one, a tuple of another shape", (space) =>
       Effect.gen(function* () {
-        const good = yield* fork(space.take(["done", any]))
+        const good = yield* Effect.forkChild(space.take(["done", any]))
         yield* waitUntilWaiting(space, 1)
-        const waiting = yield* fork(Effect.flip(space.take(["done", where("throws")])))
+        const waiting = yield* Effect.forkChild(Effect.flip(space.take(["done", where("throws")])))
         yield* waitUntilWaiting(space, 2)
         yield* space.out(["done", 1])
         assert.deepStrictEqual(yield* Fiber.join(good), ["done", 1])

@@ -18,14 +18,14 @@ const limitOf = <A>(self: Effect.Effect<A, unknown>): Effect.Effect<string> =>
     return error?.reason?.limit ?? String(error)
   })
 
-export const limitTests = ({ fork, test }: Helpers): void => {
+export const limitTests = ({ test }: Helpers): void => {
   describe("limits", () => {
     test(
       "a take above maxWaiters is refused, earlier ones are served, and a cancelled one makes room",
       Effect.fnUntraced(function* (space: SuiteSpace) {
         const takers: Array<Fiber.Fiber<unknown, unknown>> = []
         for (let n = 0; n < 3; n++) {
-          takers.push(yield* fork(space.take(["done", any])))
+          takers.push(yield* Effect.forkChild(space.take(["done", any])))
           yield* waitUntilWaiting(space, n + 1)
         }
         assert.strictEqual(yield* limitOf(space.take(["done", any])), "maxWaiters")
@@ -33,7 +33,7 @@ export const limitTests = ({ fork, test }: Helpers): void => {
         assert.strictEqual((yield* space.interests).length, 3)
         yield* Fiber.interrupt(takers.pop()!)
         yield* waitUntilWaiting(space, 2)
-        takers.push(yield* fork(space.take(["done", any])))
+        takers.push(yield* Effect.forkChild(space.take(["done", any])))
         yield* waitUntilWaiting(space, 3)
         for (const n of [1, 2, 3]) yield* space.out(["done", n])
         for (const [i, taker] of takers.entries()) assert.deepStrictEqual(yield* Fiber.join(taker), ["done", i + 1])
@@ -46,7 +46,7 @@ export const limitTests = ({ fork, test }: Helpers): void => {
       Effect.fnUntraced(function* (space: SuiteSpace, other: SuiteSpace) {
         yield* space.out(["done", 1])
         yield* space.out(["done", 2])
-        const taker = yield* fork(space.take(["sum", any]))
+        const taker = yield* Effect.forkChild(space.take(["sum", any]))
         yield* waitUntilWaiting(space, 1)
         assert.strictEqual(yield* limitOf(space.out(["done", 3])), "maxTuples")
         assert.strictEqual(yield* limitOf(space.out(["sum", 3])), "maxTuples")

@@ -6,14 +6,11 @@ import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Schema } from "effect"
 import * as Prng from "@weft/domain/testing/Prng"
 import * as TupleSpace from "../../src/TupleSpace.ts"
-import { waitUntilWaiting, type Helpers, type Options } from "./testHelpers.ts"
+import { waitUntil, waitUntilWaiting, type Helpers, type Options } from "./testHelpers.ts"
 
 const { any, is, where } = TupleSpace
 
-export const lindaRuleTests = (
-  { fork, settle, test }: Helpers,
-  { seriesLength = 10_000, steps = 3_000 }: Options
-): void => {
+export const lindaRuleTests = ({ test }: Helpers, { seriesLength = 10_000, steps = 3_000 }: Options): void => {
   describe("stored tuples", () => {
     test("take removes the oldest match, and read leaves it", (space) =>
       Effect.gen(function* () {
@@ -63,13 +60,13 @@ export const lindaRuleTests = (
   describe("waiting", () => {
     test("one out serves every waiting reader and one taker", (space) =>
       Effect.gen(function* () {
-        const readers: Array<Fiber.Fiber<unknown, unknown>> = [yield* fork(space.read(["done", any]))]
+        const readers: Array<Fiber.Fiber<unknown, unknown>> = [yield* Effect.forkChild(space.read(["done", any]))]
         yield* waitUntilWaiting(space, 1)
-        readers.push(yield* fork(space.read([any, any])))
+        readers.push(yield* Effect.forkChild(space.read([any, any])))
         yield* waitUntilWaiting(space, 2)
-        const taker = yield* fork(space.take(["done", any]))
+        const taker = yield* Effect.forkChild(space.take(["done", any]))
         yield* waitUntilWaiting(space, 3)
-        const second = yield* fork(space.take(["done", any]))
+        const second = yield* Effect.forkChild(space.take(["done", any]))
         yield* waitUntilWaiting(space, 4)
         assert.deepStrictEqual(
           (yield* space.interests).map(({ takes, template }) => [takes, ...template]),
@@ -91,7 +88,7 @@ export const lindaRuleTests = (
 
     test("a program that reads a new tuple can take it", (space) =>
       Effect.gen(function* () {
-        const program = yield* fork(Effect.andThen(space.read(["done", any]), space.take(["done", any])))
+        const program = yield* Effect.forkChild(Effect.andThen(space.read(["done", any]), space.take(["done", any])))
         yield* waitUntilWaiting(space, 1)
         yield* space.out(["done", 1])
         assert.deepStrictEqual(yield* Fiber.join(program), ["done", 1])
@@ -107,7 +104,7 @@ export const lindaRuleTests = (
         ] as const
         const takers: Array<Fiber.Fiber<unknown, unknown>> = []
         for (const template of templates) {
-          takers.push(yield* fork(space.take(template)))
+          takers.push(yield* Effect.forkChild(space.take(template)))
           yield* waitUntilWaiting(space, takers.length)
         }
         for (const n of [1, 2, 3, 4]) yield* space.out(["done", n])
@@ -123,7 +120,8 @@ export const lindaRuleTests = (
     test("if a taker is cancelled during the delivery, the tuple is neither lost nor duplicated", (space) =>
       Effect.gen(function* () {
         for (let n = 0; n < 100; n++) {
-          const taker = yield* fork(Effect.exit(space.take(["done", n])))
+          const taker = yield* Effect.forkChild(Effect.exit(space.take(["done", n])))
+          yield* waitUntilWaiting(space, 1)
           const race = yield* Effect.forkChild(Fiber.interrupt(taker))
           yield* space.out(["done", n])
           yield* Fiber.join(race)
@@ -137,11 +135,11 @@ export const lindaRuleTests = (
       Effect.gen(function* () {
         let served = 0
         for (let i = 0; i < 64; i++) yield* Effect.forkChild(Effect.map(space.take(["done", any]), () => void served++))
-        while ((yield* space.interests).length < 64) yield* settle
+        yield* waitUntilWaiting(space, 64)
         const before = wakeUps === undefined ? 0 : yield* wakeUps
         for (let n = 1; n <= 64; n++) {
           yield* space.out(["done", n])
-          while (served < n) yield* settle
+          yield* waitUntil(Effect.sync(() => served >= n))
           assert.strictEqual(served, n)
         }
         if (wakeUps !== undefined) {
@@ -171,9 +169,9 @@ export const lindaRuleTests = (
             Effect.flatMap(space.take(["sum", is(Schema.Int)]), ([, n]) => space.out(["sum", n + 1]))
           )
         }
-        while ((yield* space.interests).length < seriesLength) yield* settle
+        yield* waitUntilWaiting(space, seriesLength)
         yield* space.out(["sum", 0])
-        while ((yield* space.interests).length > 0) yield* settle
+        yield* waitUntilWaiting(space, 0)
         assert.deepStrictEqual(yield* space.take(["sum", any]), ["sum", seriesLength])
       }))
   })

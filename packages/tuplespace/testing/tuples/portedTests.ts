@@ -20,7 +20,7 @@ export const makeSupervisor = ({ space, workerRuntime }: TestedSpace, maxWorkers
     : Workers.makeIn(workerRuntime, space, options)
 }
 
-export const portedTests = ({ fork, test }: Helpers): void => {
+export const portedTests = ({ test }: Helpers): void => {
   describe("lindypy's tests of the space", () => {
     test("add, get, and what is not there", (space) =>
       Effect.gen(function* () {
@@ -105,9 +105,9 @@ export const portedTests = ({ fork, test }: Helpers): void => {
 
     test("interests lists an exact and an open template", (space) =>
       Effect.gen(function* () {
-        const exact = yield* fork(space.take(["four", 1, 2, 3, 4]))
+        const exact = yield* Effect.forkChild(space.take(["four", 1, 2, 3, 4]))
         yield* waitUntilWaiting(space, 1)
-        const open = yield* fork(space.take(["four", any, any, any, any]))
+        const open = yield* Effect.forkChild(space.take(["four", any, any, any, any]))
         yield* waitUntilWaiting(space, 2)
         assert.deepStrictEqual(
           (yield* space.interests).map(({ takes, template }) => [takes, ...template]),
@@ -148,7 +148,8 @@ export const portedTests = ({ fork, test }: Helpers): void => {
 
     test("a take before the out is delivered", (space) =>
       Effect.gen(function* () {
-        const taker = yield* fork(space.take(["four", 1, 2, 3, 4]))
+        const taker = yield* Effect.forkChild(space.take(["four", 1, 2, 3, 4]))
+        yield* waitUntilWaiting(space, 1)
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(yield* Fiber.join(taker), ["four", 1, 2, 3, 4])
         assert.strictEqual(yield* space.count(["four", any, any, any, any]), 0)
@@ -156,7 +157,7 @@ export const portedTests = ({ fork, test }: Helpers): void => {
   })
 }
 
-export const workerTests = ({ fork, test }: Helpers): void => {
+export const workerTests = ({ test }: Helpers): void => {
   describe("lindypy's tests with workers", () => {
     test("out and take", (space) =>
       Effect.gen(function* () {
@@ -202,8 +203,9 @@ export const workerTests = ({ fork, test }: Helpers): void => {
 
     test("one out serves a waiting read and a waiting take", (space) =>
       Effect.gen(function* () {
-        const reader = yield* fork(space.read(["four", 1, 2, 3, 4]))
-        const taker = yield* fork(space.take(["four", 1, 2, 3, 4]))
+        const reader = yield* Effect.forkChild(space.read(["four", 1, 2, 3, 4]))
+        yield* waitUntilWaiting(space, 1)
+        const taker = yield* Effect.forkChild(space.take(["four", 1, 2, 3, 4]))
         yield* waitUntilWaiting(space, 2)
         yield* space.out(["four", 1, 2, 3, 4])
         assert.deepStrictEqual(yield* Fiber.join(reader), ["four", 1, 2, 3, 4])
@@ -232,7 +234,8 @@ export const workerTests = ({ fork, test }: Helpers): void => {
 
     test("an aborted take: a later one with another template does not get the old tuple", (space) =>
       Effect.gen(function* () {
-        const first = yield* fork(space.take(["four", 1, 2, 3, 4]))
+        const first = yield* Effect.forkChild(space.take(["four", 1, 2, 3, 4]))
+        yield* waitUntilWaiting(space, 1)
         yield* Effect.all([Fiber.interrupt(first), space.out(["four", 1, 2, 3, 4])], { concurrency: 2 })
         yield* space.out(["four", 5, 6, 7, 8])
         assert.deepStrictEqual(yield* space.take(["four", 5, any, any, any]), ["four", 5, 6, 7, 8])
@@ -240,7 +243,8 @@ export const workerTests = ({ fork, test }: Helpers): void => {
 
     test("an aborted take does not swallow the tuple", (space) =>
       Effect.gen(function* () {
-        const first = yield* fork(space.take(["four", 1, 2, 3, 4]))
+        const first = yield* Effect.forkChild(space.take(["four", 1, 2, 3, 4]))
+        yield* waitUntilWaiting(space, 1)
         yield* Effect.all([Fiber.interrupt(first), space.out(["four", 1, 2, 3, 4])], { concurrency: 2 })
         const exit = yield* Effect.exit(Fiber.join(first))
         if (Exit.isFailure(exit)) assert.deepStrictEqual(yield* space.take(["four", 1, 2, 3, 4]), ["four", 1, 2, 3, 4])

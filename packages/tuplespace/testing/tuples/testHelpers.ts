@@ -1,7 +1,7 @@
 /** Options and helpers for the tests of tuple spaces. Each test gets a new, empty space. */
 import { it } from "@effect/vitest"
 import { Clock, Effect } from "effect"
-import type { Fiber, Scope } from "effect"
+import type { Scope } from "effect"
 import { withUnboundMethods } from "@weft/domain/testing/internal/withUnboundMethods"
 import type { WorkerRuntime } from "../../src/Workers.ts"
 import { predicates, type SuiteSpace, tuple } from "./suiteSpace.ts"
@@ -30,8 +30,6 @@ export interface TestedSpace {
 
 export interface Options {
   readonly make: (definition: SuiteDefinition) => Effect.Effect<TestedSpace, unknown, Scope.Scope>
-  /** Waits until nothing changes any more. Spaces in one process need none. */
-  readonly settle?: Effect.Effect<void> | undefined
   /** Number of waiting takes in the test of long series, and number of steps of a random program. */
   readonly seriesLength?: number | undefined
   readonly steps?: number | undefined
@@ -42,29 +40,19 @@ type Body<E> = (space: SuiteSpace, other: SuiteSpace, tested: TestedSpace) => Ef
 
 /** Registers one test over new spaces. */
 export interface Helpers {
-  readonly settle: Effect.Effect<void>
-  readonly fork: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<Fiber.Fiber<A, E>, never, R>
   readonly test: <E>(title: string, body: Body<E>, limits?: Limits) => void
 }
 
-const yieldSomeTimes = Effect.gen(function* () {
-  for (let i = 0; i < 8; i++) yield* Effect.yieldNow
-})
-
-export const makeHelpers = ({ make, settle = yieldSomeTimes }: Options): Helpers => {
-  return {
-    settle,
-    fork: (self) => Effect.tap(Effect.forkChild(self), () => settle),
-    test: (title, body, limits) =>
-      it.live(title, () =>
-        Effect.scoped(
-          Effect.flatMap(make({ tuple, predicates, ...limits }), (tested) =>
-            body(withUnboundMethods(tested.space), withUnboundMethods(tested.other), tested)
-          )
+export const makeHelpers = ({ make }: Options): Helpers => ({
+  test: (title, body, limits) =>
+    it.live(title, () =>
+      Effect.scoped(
+        Effect.flatMap(make({ tuple, predicates, ...limits }), (tested) =>
+          body(withUnboundMethods(tested.space), withUnboundMethods(tested.other), tested)
         )
       )
-  }
-}
+    )
+})
 
 /** The tag of a store error's reason. */
 export const reasonOf = (error: unknown): string | undefined =>

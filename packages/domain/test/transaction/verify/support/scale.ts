@@ -1,6 +1,6 @@
 /** How large a check runs and from which seed: `WEFT_SCALE=full` for the full size, `WEFT_SEED=n` to replay. */
 
-/** True for the full size of issue 3's "done when". */
+/** True for the full size. */
 export const full: boolean = process.env["WEFT_SCALE"] === "full"
 
 /** The short size, or the full one by `WEFT_SCALE=full`. */
@@ -11,4 +11,4 @@ export const seedOf = (own: number): number => Number(process.env["WEFT_SEED"] ?
 
 /** How to run this check again. */
 export const replay = (file: string, seed: number): string =>
-  `replay: WEFT_SEED=${seed}${full ? " WEFT_SCALE=full" : ""} npx vitest run packages/domain/test/verify/${file}`
+  `replay: WEFT_SEED=${seed}${full ? " WEFT_SCALE=full" : ""} npx vitest run packages/domain/test/transaction/verify/${file}`

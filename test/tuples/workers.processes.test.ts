@@ -1,29 +1,32 @@
-/** Workers that fail, crash or are stopped, in threads and in processes. Each failure becomes a tuple. */
-import * as fs from "node:fs"
-import * as os from "node:os"
-import * as path from "node:path"
-import { afterAll, assert, describe, it } from "@effect/vitest"
+/** Workers in threads and in processes: their suite, and those that fail, crash or are stopped. Each failure becomes a tuple. */
+import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
 import * as Sessions from "@weft/domain/Sessions"
 import { Store } from "@weft/domain/Store"
+import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Worker from "@weft/tuplespace/Worker"
 import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
 import * as Workers from "@weft/tuplespace/Workers"
 import { dies, DiskFull, space } from "./failingWorker.ts"
+import { newFiles } from "./files.ts"
+import { isFull, suiteOptions } from "./suiteOptions.ts"
 
-const directory = fs.mkdtempSync(path.join(fs.existsSync("/dev/shm") ? "/dev/shm" : os.tmpdir(), "weft-workers-"))
-afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
+const newFile = newFiles()
 
-let files = 0
+for (const workers of isFull ? (["processes", "threads"] as const) : (["processes"] as const)) {
+  const options = suiteOptions({ address: () => `file:${newFile()}`, workers })
+  TupleSpaceSuite.workers(`a tuple space in a file, its workers in ${workers}`, options)
+}
+
 const test = <E>(
   title: string,
   kind: "threads" | "processes",
   body: (workers: Workers.Workers<typeof dies>) => Effect.Effect<void, E, Store>
 ) =>
   it.live(title, () => {
-    const file = path.join(directory, `${++files}.weft`)
+    const file = newFile()
     const place = WorkerPlaces[kind](new URL("./failingWorker.ts", import.meta.url), {
       argv: [file],
       grace: "20 seconds"
@@ -110,7 +113,7 @@ describe("workers in processes", () => {
 
   it.live("the end of the supervisor's scope ends them", () =>
     Effect.gen(function* () {
-      const file = path.join(directory, `${++files}.weft`)
+      const file = newFile()
       const place = WorkerPlaces.processes(new URL("./failingWorker.ts", import.meta.url), { argv: [file] })
       const pid = yield* Effect.scoped(
         Effect.gen(function* () {

@@ -18,7 +18,7 @@ const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 5)
 const commits = isFull ? 40 : 14
 const placesPerKind = isFull ? 25 : 1
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/faults`
+const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
 /** The calls to fail: `placesPerKind` of each kind, spread over a run. */
 const faultsFor = (counts: Readonly<Record<(typeof calls)[number], number>>, prng: Prng) => {

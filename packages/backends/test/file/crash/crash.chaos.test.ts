@@ -5,7 +5,7 @@
  * Every image must open, and must contain all acknowledged durable commits and everything before them. Later relaxed
  * commits and the one in progress may be there. No version may be used twice.
  *
- * `WEFT_SCALE=full npx vitest run packages/backends/test/crash` cuts after every operation, the short form after every
+ * `WEFT_SCALE=full npx vitest run packages/backends/test/file/crash` cuts after every operation, the short form after every
  * few.
  */
 import { spawnSync } from "node:child_process"

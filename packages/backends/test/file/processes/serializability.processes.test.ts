@@ -15,7 +15,7 @@ import type { Job, Name } from "./historyWorker.ts"
 const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 21)
 const processes = 4
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/processes/serializability`
+const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
 /** Shares of all transactions; lists cost the checker most. */
 const shares: Readonly<Record<Name, number>> = { register: 0.4, "list-cell": 0.2, "list-log": 0.2, skew: 0.2 }

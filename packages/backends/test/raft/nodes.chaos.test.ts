@@ -13,7 +13,7 @@ import { memoryDirectory } from "../file/support.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 
 const seed = Number(process.env["WEFT_SEED"] ?? 1)
-const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/backends/test/raftChaos`
+const replay = `replay: WEFT_SEED=${seed} npx vitest run ${import.meta.filename}`
 
 /** Returns what is wrong with the operations of clients, of whom some read at a node that is behind. */
 const readBehind = async (directory: string): Promise<ReadonlyArray<string>> => {

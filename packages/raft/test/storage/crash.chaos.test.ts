@@ -11,7 +11,7 @@
  * Not tested here: disks that lose synced bytes (damage, see corruption.test.ts), and directories that lose
  * synced names.
  *
- * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/storage/crash.test.ts
+ * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/storage/crash.chaos.test.ts
  */
 import { spawn } from "node:child_process"
 import * as fs from "node:fs"
@@ -28,7 +28,7 @@ import { copyLog, hookedPorts, removeDirectory, temporaryDirectory } from "../su
 
 const full = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 20261121)
-const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/storage/crash.test.ts`
+const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/storage/crash.chaos.test.ts`
 
 let directory = ""
 beforeEach(() => (directory = temporaryDirectory()))

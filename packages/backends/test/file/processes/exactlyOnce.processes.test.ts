@@ -17,7 +17,7 @@ const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 31)
 const items = isFull ? 50_000 : 2_000
 const callers = 2
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/processes/exactlyOnce`
+const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run ${import.meta.filename}`
 
 const workerFile = path.join(import.meta.dirname, "onceWorker.ts")
 

@@ -18,7 +18,7 @@ const isFull = process.env["WEFT_SCALE"] === "full"
 const seed = chooseSeed()
 const [count, kills, outage] = isFull ? ([100_000, 40, "10 seconds"] as const) : ([400, 4, "1 second"] as const)
 const workers = 4
-const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/file/processes/jobs.test.ts`
+const replay = `replay: WEFT_SEED=${seed}${isFull ? " WEFT_SCALE=full" : ""} npx vitest run packages/backends/test/file/processes/jobs.processes.test.ts`
 
 const start = (file: string, version: "older" | "newer"): ChildProcess =>
   fork(path.join(import.meta.dirname, "jobWorker.ts"), [file, version], {

@@ -1,0 +1,4 @@
+import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
+import { suite } from "./suite.ts"
+
+onCeph("the engine", ({ address }) => suite("on Ceph", address))

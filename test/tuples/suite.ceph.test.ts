@@ -1,0 +1,8 @@
+/** The suite of tuple spaces on Ceph. `WEFT_SCALE=full`: with workers in processes. */
+import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
+import { isFull, suiteOptions } from "./suiteOptions.ts"
+
+onCeph("on Ceph", ({ address }) =>
+  TupleSpaceSuite.suite("a tuple space", suiteOptions({ address, workers: isFull ? "processes" : undefined }))
+)

@@ -1,0 +1,42 @@
+/** How the suite of tuple spaces runs on any store. */
+import { Effect, Layer } from "effect"
+import * as Backends from "@weft/backends/Backends"
+import { Store } from "@weft/domain/Store"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { provideStore, countRangeReads, countWakeUps } from "@weft/tuplespace/testing/provideStore"
+import type * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import * as WorkerPlaces from "@weft/tuplespace/WorkerPlaces"
+import type { OnRaft } from "../../packages/backends/test/services/onRaft.ts"
+
+export const isFull = process.env["WEFT_SCALE"] === "full"
+
+const worker = new URL("./suiteWorker.ts", import.meta.url)
+
+interface Place {
+  /** Names an empty store at each call. */
+  readonly address: () => string
+  readonly open?: OnRaft["open"]
+  /** Where workers run. Default: in fibers. */
+  readonly workers?: "threads" | "processes" | undefined
+  readonly steps?: number
+}
+
+export const suiteOptions = ({
+  address,
+  open = Backends.layer,
+  steps = 60,
+  workers
+}: Place): TupleSpaceSuite.Options => ({
+  seriesLength: 40,
+  steps,
+  make: (definition) => {
+    const store = address()
+    return Effect.map(Layer.build(Layer.fresh(Store.layer(open(store)))), (context) => ({
+      space: provideStore(StoreTupleSpace.make("jobs", definition), context),
+      other: provideStore(StoreTupleSpace.make("other", definition), context),
+      wakeUps: countWakeUps(context),
+      rangeReads: countRangeReads(context),
+      workerRuntime: workers === undefined ? undefined : WorkerPlaces[workers](worker, { argv: [store] })
+    }))
+  }
+})
