@@ -10,9 +10,10 @@
  */
 import type { CommitRequest, ReadRequest, Write } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
-import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import type { Value } from "@weft/domain/core/values/Value"
 import { type CleanupAction, cleanupOf, prefixes } from "@weft/domain/core/sessions/SessionCells"
+import * as SystemKeys from "@weft/domain/core/SystemKeys"
 
 /** Names of collections. `shop*` stands for all names that begin with `shop`, and `*` for all. */
 export interface Rights {
@@ -37,10 +38,10 @@ const allKeys = keysBelow("")
 /** The prefix of all strings that begin with `text`. */
 const beginningWith = (text: string): Key => encodePart(text).slice(0, -1)
 
-const schemas = encode([null, "schema"])
-const sharedRanges = ["session", "lock", "waiters", "turn", "modes", "latch", "barrier", "election"].map((kind) =>
-  keysBelow(encode([null, kind]))
-)
+const sharedRanges = Object.values(SystemKeys.shared).map(keysBelow)
+
+/** What comes before the name of a collection in its keys. */
+const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
 
 const reservedPrefix = beginningWith(reserved)
 
@@ -57,7 +58,7 @@ const allowed = (root: Key, prefix: Key): ReadonlyArray<KeyRange> => {
 const rangesOf = (names: ReadonlyArray<string>): ReadonlyArray<KeyRange> =>
   names.flatMap((name) => {
     const prefix = name.endsWith("*") ? beginningWith(name.slice(0, -1)) : encodePart(name)
-    return [...allowed("", prefix), ...allowed(schemas, prefix)]
+    return collectionRoots.flatMap((root) => allowed(root, prefix))
   })
 
 const isCovered = (ranges: ReadonlyArray<KeyRange>, start: Key, end: Key): boolean =>

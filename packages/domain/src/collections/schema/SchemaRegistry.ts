@@ -15,7 +15,8 @@ import * as EffectModule from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import { Codec, undecodable } from "./Codec.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { encode } from "../../core/keys/KeyCodec.ts"
+import { checkLength, encode } from "../../core/keys/KeyCodec.ts"
+import * as SystemKeys from "../../core/SystemKeys.ts"
 import { decode as decodeKey, format } from "../../core/keys/KeyDecode.ts"
 import type * as Shape from "../../core/values/Shape.ts"
 import { differences } from "../../core/values/ShapeDifference.ts"
@@ -81,7 +82,7 @@ export interface SchemaRecord {
 }
 
 /** The schemas of all collections are below this key. */
-export const schemasPrefix = encode([null, "schema"])
+export const schemasPrefix = SystemKeys.perCollection.schemas
 
 /**
  * Reads all schemas below a key. Leaves out cells whose keys no program of ours can have written. The text of a damaged
@@ -148,7 +149,7 @@ export class Registration {
     this.name = name
     this.description = { format: 1, kind, key, value }
     this.#text = JSON.stringify(this.description)
-    this.#prefix = encode([null, "schema", name])
+    this.#prefix = checkLength(schemasPrefix + encode([name]))
     this.migrations = (options.migrations ?? []).map(({ from, up }) => {
       const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false)
       const reader = (value: Value, key: Key) => {

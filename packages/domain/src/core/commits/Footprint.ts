@@ -6,9 +6,9 @@
  */
 import type { Write } from "./Commit.ts"
 import { prefixEnd, type Key } from "../keys/Key.ts"
-import { encode } from "../keys/KeyCodec.ts"
 import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
+import * as SystemKeys from "../SystemKeys.ts"
 
 /** Most keys and ranges that are listed. A larger footprint covers all keys. */
 export const maxFootprintKeys = 4_096
@@ -17,7 +17,7 @@ export const maxFootprintKeys = 4_096
 const maxStoredKeys = 512
 
 /** Prefix of the cells that hold footprints. */
-export const priorityPrefix: Key = encode([null, "turn"])
+export const priorityPrefix: Key = SystemKeys.shared.priority
 export const priorityPrefixEnd: Key = prefixEnd(priorityPrefix)
 
 /** A set of keys and ranges. */

@@ -14,16 +14,18 @@
  * | term of an election | `(null, "election", name)` | number, leader, token, the record of the leader's lock |
  */
 import type { Key } from "../keys/Key.ts"
-import { encode, encodePart } from "../keys/KeyCodec.ts"
+import { checkLength, encodePart } from "../keys/KeyCodec.ts"
 import { cleanupPrefix } from "../sessions/SessionCells.ts"
 import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
+import * as SystemKeys from "../SystemKeys.ts"
 
 /** What the keys of all requests for locks with modes begin with. */
-export const modesRoot: Key = encode([null, "modes"])
+export const modesRoot: Key = SystemKeys.shared.modeLocks
 
 /** Key of a request for a lock with modes, without its stamp. */
-export const modesPrefix = (kind: string, name: string): Key => encode([null, "modes", kind, name])
+export const modesPrefix = (kind: string, name: string): Key =>
+  checkLength(modesRoot + encodePart(kind) + encodePart(name))
 export const modesRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + encodePart("modes")
 
 export interface StoredModeRequest {
@@ -37,9 +39,9 @@ export interface StoredModeRequest {
   readonly definition: string
 }
 
-export const latchKey = (name: string): Key => encode([null, "latch", name])
+export const latchKey = (name: string): Key => checkLength(SystemKeys.shared.latches + encodePart(name))
 
-export const barrierPrefix = (name: string): Key => encode([null, "barrier", name])
+export const barrierPrefix = (name: string): Key => checkLength(SystemKeys.shared.barriers + encodePart(name))
 export const arrivalPrefix = (barrier: Key): Key => barrier + encodePart(0)
 export const releasePrefix = (barrier: Key): Key => barrier + encodePart(1)
 export const generationKey = (barrier: Key): Key => barrier + encodePart(2)
@@ -57,7 +59,7 @@ export interface ReleaseValue {
   readonly index: number
 }
 
-export const termKey = (name: string): Key => encode([null, "election", name])
+export const termKey = (name: string): Key => checkLength(SystemKeys.shared.elections + encodePart(name))
 
 export interface TermValue {
   readonly number: number

@@ -12,13 +12,14 @@
  * The record is also a cleanup action (`SessionCells.ts`): the lock is released when its session ends.
  */
 import type { Key } from "../keys/Key.ts"
-import { encode, encodePart, stampLength } from "../keys/KeyCodec.ts"
+import { encodePart, stampLength } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import { type Mode, modes, type NodeMode } from "./LockRules.ts"
 import { cleanupPrefix, type Unlock } from "../sessions/SessionCells.ts"
+import * as SystemKeys from "../SystemKeys.ts"
 
 /** The tickets of all trees are below this key. */
-export const root = encode([null, "lock"])
+export const root = SystemKeys.shared.locks
 
 /** Prefix of all tickets of a tree. */
 export const treePrefix = (tree: string): Key => root + encodePart(tree)

@@ -10,7 +10,8 @@
  * waits.
  */
 import type { Key } from "../keys/Key.ts"
-import { encode, encodePart } from "../keys/KeyCodec.ts"
+import { encodePart } from "../keys/KeyCodec.ts"
+import * as SystemKeys from "../SystemKeys.ts"
 
 /** Number of blocks in a limit. As many processes can wait in a queue, whatever each of them needs. */
 export const maxBlocks = 256
@@ -19,7 +20,7 @@ export const maxBlocks = 256
 export const blockSize = (max: number): number => Math.max(1, Math.floor(max / maxBlocks))
 
 /** Prefix of all quotas in a store. */
-export const root = encode([null, "waiters"])
+export const root = SystemKeys.shared.waiterQuotas
 
 /** Prefix of the quotas of a queue. `queue` identifies the queue, whatever kind of lock it belongs to. */
 export const queuePrefix = (queue: Key): Key => root + encodePart(queue)

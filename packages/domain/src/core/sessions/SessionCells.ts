@@ -12,17 +12,18 @@
  * session.
  */
 import type { Key } from "../keys/Key.ts"
-import { encode, encodePart } from "../keys/KeyCodec.ts"
+import { encodePart } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import type { NodeMode } from "../locks/LockRules.ts"
 import { jsonOf, jsonValue } from "../values/JsonValue.ts"
 import { fromCounter, toCounter, type Value } from "../values/Value.ts"
+import * as SystemKeys from "../SystemKeys.ts"
 
 /** Prefixes of the three kinds of cells. */
 export const prefixes = {
-  exists: encode([null, "session", false]),
-  heartbeat: encode([null, "session", true]),
-  cleanup: encode([null, "session", null])
+  exists: SystemKeys.shared.sessions + encodePart(false),
+  heartbeat: SystemKeys.shared.sessions + encodePart(true),
+  cleanup: SystemKeys.shared.sessions + encodePart(null)
 } as const
 
 export const existsKey = (sid: string): Key => prefixes.exists + encodePart(sid)

@@ -1,0 +1,26 @@
+/**
+ * Lists the prefixes of all keys that belong to Weft itself. They begin with `null`, and the keys of collections begin
+ * with a string. A server derives the rights of its users from these lists, so users can't reach a prefix that is missing
+ * here.
+ */
+import type { Key } from "./keys/Key.ts"
+import { encode } from "./keys/KeyCodec.ts"
+
+const prefix = (name: string): Key => encode([null, name])
+
+/** The next part of these keys is the name of a collection. A user has the same right to them as to that collection. */
+export const perCollection = {
+  schemas: prefix("schema")
+} as const
+
+/** These keys belong to no collection. Every user who has any right may read and write them. */
+export const shared = {
+  sessions: prefix("session"),
+  locks: prefix("lock"),
+  waiterQuotas: prefix("waiters"),
+  priority: prefix("turn"),
+  modeLocks: prefix("modes"),
+  latches: prefix("latch"),
+  barriers: prefix("barrier"),
+  elections: prefix("election")
+} as const
