@@ -31,8 +31,6 @@ import {
   type Reply,
   type SnapshotMeta
 } from "./core/Types.ts"
-import { adminOutcome } from "./driver/adminOutcome.ts"
-import { describeSnapshot } from "./driver/describeSnapshot.ts"
 import { Disk, restoreSnapshot } from "./driver/Disk.ts"
 import { checkCluster, checkOptions } from "./driver/checkOptions.ts"
 import { type OpenRequest, OpenRequests } from "./driver/OpenRequests.ts"
@@ -397,4 +395,31 @@ export class Driver {
     this.end()
     this.options.probe?.fatal?.(error)
   }
+}
+
+/** Turns the core's reply to a change of members or a transfer of leadership into the result for its caller. */
+const adminOutcome = (reply: Reply): AdminOutcome => {
+  switch (reply._tag) {
+    case "Committed":
+      return { _tag: "Done", leader: undefined }
+    case "Transferred":
+      return { _tag: "Done", leader: reply.leader }
+    case "Refused":
+      return { _tag: "Refused", reason: reply.reason, leader: reply.leader }
+    case "TransferTimedOut":
+      return { _tag: "TimedOut" }
+    default:
+      return { _tag: "Unknown" }
+  }
+}
+
+/**
+ * Describes the snapshot that the node is about to make. Its length is not known yet. Returns `undefined` if a newer
+ * snapshot has replaced that part of the log.
+ */
+const describeSnapshot = (raft: Raft, index: Index): SnapshotMeta | undefined => {
+  const term = raft.termOf(index)
+  const at = raft.snapshot().configurations.findLast((known) => known.index <= index)
+  if (term === undefined || at === undefined || index <= raft.snapshotIndex) return undefined
+  return { index, term, configuration: at.configuration, configurationIndex: at.index, bytes: Number.MAX_SAFE_INTEGER }
 }

@@ -15,7 +15,6 @@ import type { Cluster } from "./Cluster.ts"
 import type { Follower } from "./Follower.ts"
 import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"
-import { canFollowOthers, withOffset, withoutOffset } from "./joinBatches.ts"
 import { toStoreError, outcomeOf } from "./radosError.ts"
 import { RangeMissing, type Replica } from "./Replica.ts"
 import type { Shards } from "./Shards.ts"
@@ -323,3 +322,23 @@ const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreE
   const advice = "Send it again under the same id, or ask Store.outcome."
   return StoreError.make(new StoreError.CommitUnknown({ message: `${message} ${advice}`, session, sequence, cause }))
 }
+
+/**
+ * Whether a batch may follow others in one write. A range that was read on top of earlier requests of its batch names
+ * only the last of them, and means all up to it. Behind another batch, these would include foreign requests.
+ */
+const canFollowOthers = (batch: ReadonlyArray<CommitRequest>): boolean =>
+  batch.every(({ ranges }) => ranges.every(({ after }) => after === undefined))
+
+/** A request names earlier ones of its batch by position. Shifts these by `offset`, the number of requests before it. */
+const withOffset = (batch: ReadonlyArray<CommitRequest>, offset: number): ReadonlyArray<CommitRequest> => {
+  if (offset === 0 || batch.every(({ reads }) => reads.every(({ after }) => after === undefined))) return batch
+  return batch.map((request) => ({
+    ...request,
+    reads: request.reads.map((read) => (read.after === undefined ? read : { ...read, after: read.after + offset }))
+  }))
+}
+
+/** Undoes `withOffset` in a reply. */
+const withoutOffset = (reply: Reply, offset: number): Reply =>
+  reply._tag === "Conflict" && reply.dependsOn !== undefined ? { ...reply, dependsOn: reply.dependsOn - offset } : reply

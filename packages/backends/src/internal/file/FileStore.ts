@@ -9,14 +9,22 @@
  */
 import type { Mirror } from "@weft/domain/Backend"
 import * as Apply from "@weft/domain/core/commits/Apply"
-import type { Cell, CommitRequest, Entry, Range, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
+import type {
+  Cell,
+  CommitRecord,
+  CommitRequest,
+  Entry,
+  Range,
+  ReadReply,
+  ReadRequest,
+  Reply
+} from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import type * as Limits from "@weft/domain/core/commits/Limits"
 import { Outcomes } from "@weft/domain/core/machine/Outcomes"
 import { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Database, LogRow } from "./Database.ts"
-import { commitsAfter } from "./commitsAfter.ts"
 import { decodeBatch, LogWriter, type DecodeDetail } from "../shared/logCodec.ts"
 import { LogIndex } from "../shared/LogIndex.ts"
 import { needsNoSync, versionAfterLoss } from "./unsyncedCommits.ts"
@@ -396,4 +404,36 @@ export class FileStore implements Apply.View {
     this.seq = seq
     this.index.push({ seq, version, bytes: body.length })
   }
+}
+
+/**
+ * A step of a stream ends after so many log rows, or after the commit with which its values exceed so many bytes. Each
+ * subscriber has a whole step in memory.
+ */
+const maxStepRows = 64
+const maxStepBytes = 8 * 1024 * 1024
+
+const bytesOf = ({ changes }: CommitRecord): number =>
+  changes.reduce((sum, { after, before }) => sum + (before?.value.size ?? 0) + (after?.value.size ?? 0), 0)
+
+/** Returns the next commits after `from` in these log rows, and the version they reach. */
+const commitsAfter = (
+  from: Version.Version,
+  rows: Iterable<LogRow>
+): { readonly records: ReadonlyArray<CommitRecord>; readonly to: Version.Version } => {
+  const records: Array<CommitRecord> = []
+  let to = from
+  let bytes = 0
+  let left = maxStepRows
+  for (const row of rows) {
+    for (const { resolvedBelow: _, ...record } of decodeBatch(row.body).commits) {
+      if (record.version <= from) continue
+      records.push(record)
+      bytes += bytesOf(record)
+      if (bytes > maxStepBytes) return { records, to: record.version }
+    }
+    to = Math.max(to, row.version)
+    if (--left === 0) break
+  }
+  return { records, to }
 }

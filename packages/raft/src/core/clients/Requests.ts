@@ -3,7 +3,7 @@
  * AND term, so another leader's entry at the same index does not answer it. A truncated entry is not lost yet, because
  * a later leader may still have it. So the answer waits until its index or an entry of a later term is committed.
  */
-import { encodeConfiguration } from "../membership/Configurations.ts"
+import { decodeNumber, encodeConfiguration } from "../membership/Configurations.ts"
 import { isWellFormed } from "../encoding/EntryCodec.ts"
 import { appendToLog } from "../replication/Persistence.ts"
 import { ENTRY_OVERHEAD_BYTES, noData, TERM_UNKNOWN } from "../replication/Log.ts"
@@ -20,7 +20,6 @@ import type {
   RefusedReason,
   Term
 } from "../Types.ts"
-import { versionRefusal } from "../membership/Versions.ts"
 
 export const refuse = (s: State, requestId: number, reason: RefusedReason): void => {
   s.replies.push({ _tag: "Refused", requestId, reason, leader: s.leader })
@@ -250,4 +249,13 @@ export const endAllRequests = (s: State): void => {
   for (const requestId of transfers) s.replies.push({ _tag: "TransferTimedOut", requestId })
   s.transfer = undefined
   s.unansweredTransfers = undefined
+}
+
+/** Refuses a new code version until every member has reported that it can apply it. A member that cannot would stop. */
+const versionRefusal = (s: State, data: Uint8Array): RefusedReason | undefined => {
+  const version = decodeNumber(data)
+  for (const peer of s.progress.values()) {
+    if (!peer.isLeaving && peer.supports < version) return "VersionUnsupported"
+  }
+  return undefined
 }
