@@ -31,7 +31,10 @@ const directory = Effect.acquireRelease(
 const audit = Effect.gen(function* () {
   const backend = yield* Backend
   const keys = new SpaceKeys(new Collection({ name: space.name, kind: "TupleSpace" }))
-  const ranges = [keys.tuples, keys.inFlight, keys.dead, keys.room].map((start) => ({ start, end: prefixEnd(start) }))
+  const ranges = [keys.tuples, keys.inFlight, keys.dead, keys.capacity].map((start) => ({
+    start,
+    end: prefixEnd(start)
+  }))
   const { version } = yield* backend.read({ keys: [], ranges: [] })
   let kept = 0
   let most = 0
@@ -44,7 +47,7 @@ const audit = Effect.gen(function* () {
         if (change._tag !== "Commit") return
         commits++
         for (const { after, before, key } of change.changes) {
-          if (key.startsWith(keys.room)) counters.set(key, after === undefined ? 0 : toCounter(after.value)!)
+          if (key.startsWith(keys.capacity)) counters.set(key, after === undefined ? 0 : toCounter(after.value)!)
           else kept += Number(after !== undefined) - Number(before !== undefined)
         }
         most = Math.max(most, kept)
@@ -53,7 +56,9 @@ const audit = Effect.gen(function* () {
     Stream.takeUntil((change) => change._tag !== "Gap" && change.version >= version),
     Stream.runDrain
   )
-  return { commits, most, kept, counted: [...counters.values()].reduce((a, b) => a + b, 0) }
+  // The total is the first counter. The others have the capacity that is free.
+  const [total, ...free] = [...counters.keys()].sort().map((key) => counters.get(key)!)
+  return { commits, most, kept, counted: free.reduce((a, b) => a - b, total!) }
 })
 
 describe("a bounded space in a file", () => {

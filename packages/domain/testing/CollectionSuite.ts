@@ -28,6 +28,7 @@ import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
 import { jobLaws } from "./collections/jobLaws.ts"
 import { jobRunLaws } from "./collections/jobRunLaws.ts"
+import { optionLaws } from "./collections/optionLaws.ts"
 import { timeLaws } from "./collections/timeLaws.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
@@ -92,6 +93,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     for (const law of [
       ...archiveLaws,
       ...atomicityLaws,
+      ...optionLaws,
       ...timeLaws,
       ...topicTimeLaws,
       ...deliveryLaws,

@@ -85,9 +85,8 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     this.arities = aritiesOf(definition.tuple)
     this.base = new Collection<T>({
       name,
-      // A process without the predicates couldn't match for others, and one that doesn't count tuples would break
-      // `maxTuples`.
-      kind: `TupleSpace(${Object.keys(this.predicates).sort().join(",")})${definition.maxTuples === undefined ? "" : " bounded"}`,
+      // A process without the predicates couldn't match for others.
+      kind: `TupleSpace(${Object.keys(this.predicates).sort().join(",")})`,
       store: definition.store ?? Store,
       // The constraint of `make` allows only tuples `T`.
       value: codecOf(definition.tuple) as Codec<T>

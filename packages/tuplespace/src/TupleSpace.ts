@@ -119,7 +119,8 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   /**
    * Tuples that fit into the space, including leased ones and dead letters. If it is full, `out` fails with
    * `LimitExceeded`, even if a taker waits for the tuple. A returned tuple is never refused. Default: 10,000,000 in a
-   * local space, unbounded in a store.
+   * local space, unbounded in a store. You can add, change or remove it while a space in a store is in use. Each process
+   * applies its own limit, and counts the tuples of all. A lower one removes no tuple.
    */
   readonly maxTuples?: number | undefined
   /** Notices to keep for a slow listener. Default 1,024. */

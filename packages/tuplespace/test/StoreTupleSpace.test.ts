@@ -69,6 +69,23 @@ it.live("large tuples are found and removed, also if the store gives short answe
   }).pipe(Effect.provide(smallStore()))
 )
 
+it.live("maxTuples can be added, changed and removed, and counts the tuples of all processes", () =>
+  Effect.gen(function* () {
+    const spaceOf = (maxTuples?: number) => StoreTupleSpace.make("changed", { tuple, maxTuples })
+    const fill = Effect.fnUntraced(function* (maxTuples: number) {
+      const space = spaceOf(maxTuples)
+      yield* Effect.ignore(Effect.forever(space.out([0, ""])))
+      return yield* space.count([any, any])
+    })
+    for (let i = 0; i < 5; i++) yield* spaceOf().out([i, ""])
+    assert.deepStrictEqual([yield* fill(8), yield* fill(100), yield* fill(3)], [8, 100, 100])
+    for (let i = 0; i < 99; i++) yield* spaceOf([undefined, 100, 3][i % 3]).take([any, any])
+    assert.strictEqual(yield* fill(3), 3)
+    yield* spaceOf().out([0, ""])
+    assert.strictEqual(yield* fill(6), 6)
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
 it.live("tuples whose Schema needs effects are read together, and counted and moved once", () =>
   Effect.gen(function* () {
     let running = 0

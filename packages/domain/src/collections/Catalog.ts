@@ -98,8 +98,7 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>): Entry
     const { description, value } = schemas.at(-1)!
     readable = value
     const key = description.key && restoreSchema(description.key)
-    const [kind, bounded] = description.kind.split(" ")
-    const opened = handleOf(name, kind!, { key: key?.schema, value: value?.schema, isBounded: bounded !== undefined })
+    const opened = handleOf(name, description.kind, { key: key?.schema, value: value?.schema })
     // Records and documents have a codec for each part, so they read all their schemas by the newest one.
     const hasParts = opened.kind === "DStruct" || opened.kind === "DDoc"
     const readers = schemas.map(({ number, value }) => [number, hasParts ? undefined : readerOf(value)] as const)
@@ -109,7 +108,7 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>): Entry
       name,
       key: key?.schema,
       value: value?.schema,
-      readOnly: readOnlyOf(description.kind, key, value)
+      readOnly: readOnlyOf(key, value)
     }
   } catch (error) {
     // Whatever is wrong with the schemas of one collection, the others must be listed.
@@ -132,14 +131,11 @@ export const ofExport = (line: string): ReadonlyArray<Entry | Unreadable> =>
 interface Schemas {
   readonly key: Schema.Codec<unknown, unknown> | undefined
   readonly value: Schema.Codec<unknown, unknown> | undefined
-  readonly isBounded: boolean
 }
 
-const handleOf = (name: string, kind: string, { isBounded, key, value = Schema.Unknown }: Schemas): Handle => {
+const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: Schemas): Handle => {
   // A stored key Schema encodes to parts, or it would not have been accepted.
   const parts = key as Schema.Codec<Part, Part>
-  // The capacity is not stored. With the smallest one, an offer never exceeds it.
-  const queue = { value, ...(isBounded ? { capacity: 1, strategy: "dropping" as const } : {}) }
   switch (kind) {
     case "DBytes":
       return { kind, handle: DBytes.make(name) }
@@ -154,9 +150,11 @@ const handleOf = (name: string, kind: string, { isBounded, key, value = Schema.U
     case "DMap":
       return { kind, handle: DMap.make(name, { key: parts, value }) }
     case "DPriorityQueue":
-      return { kind, handle: DPriorityQueue.make(name, queue) }
+      return { kind, handle: DPriorityQueue.make(name, { value }) }
+    case "DPriorityQueue (highest first)":
+      return { kind: "DPriorityQueue", handle: DPriorityQueue.make(name, { value, first: "highest" }) }
     case "DQueue":
-      return { kind, handle: DQueue.make(name, queue) }
+      return { kind, handle: DQueue.make(name, { value }) }
     case "DRef":
       return { kind, handle: DRef.make(name, { value, initial: undefined }) }
     case "DSet":
@@ -184,14 +182,7 @@ const readerOf = (value: RestoredSchema | undefined): Registry.ValueReader | und
   return (stored, key) => codec.decode(stored, key)
 }
 
-const readOnlyOf = (
-  kind: string,
-  key: RestoredSchema | undefined,
-  value: RestoredSchema | undefined
-): string | undefined => {
-  if (key?.isExact === false || value?.isExact === false) {
-    return "Its Schema has a check or a transformation that only its program knows"
-  }
-  if (kind.endsWith("bounded")) return "Only its program knows how many items it may hold"
-  return kind === "DPriorityQueue" ? "Only its program knows which priority comes first" : undefined
-}
+const readOnlyOf = (key: RestoredSchema | undefined, value: RestoredSchema | undefined): string | undefined =>
+  key?.isExact === false || value?.isExact === false
+    ? "Its Schema has a check or a transformation that only its program knows"
+    : undefined

@@ -32,7 +32,8 @@ export interface Options<Id> {
   readonly store?: StoreKey<Id> | undefined
   /**
    * How long a value lives after it was set, by the wall clocks of the writer and the reader. A single `set` can
-   * override it. Default: forever.
+   * override it. Default: forever. A change applies to values that are set from then on. The others keep their expiry
+   * time, or stay without one, also when they are updated.
    */
   readonly timeToLive?: Duration.Input | undefined
 }

@@ -77,7 +77,8 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id> {
 
 /**
  * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all programs that run
- * workers the same options: they are not stored.
+ * workers the same options: they are not stored. A change applies to all jobs, also to those that are there, once the
+ * workers have it. After a change of `rateLimit.max`, the rate is exact again one period later.
  */
 export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
   name: string,

@@ -44,6 +44,10 @@ export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Con
   readonly key: KS & Check<KS>
   readonly value: VS
   readonly store?: StoreKey<Id> | undefined
+  /**
+   * How long an entry lives after it was set. Default: forever. A change applies to entries that are set from then on.
+   * The others keep their expiry time, or stay without one, also when they are modified.
+   */
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, VS["Type"]>> | undefined
 }

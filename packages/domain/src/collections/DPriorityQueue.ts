@@ -20,7 +20,10 @@ export type { DPriorityQueue, PriorityOptions } from "./queue/QueueTypes.ts"
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
 
 export interface MakeOptions<S extends Schema.Constraint, Id> extends Omit<QueueOptions<S, Id>, "strategy"> {
-  /** Which priority is taken first. It must stay the same. Default: `lowest`. */
+  /**
+   * Which priority is taken first. Default: `lowest`. It can't change once the queue was written to: all operations then
+   * fail with `SchemaMismatch`. For another order, move the items to a queue with another name.
+   */
   readonly first?: "lowest" | "highest" | undefined
   /** What an offer does when the queue is full: `suspend` waits, `dropping` refuses the item. Default: `suspend`. */
   readonly strategy?: "suspend" | "dropping" | undefined

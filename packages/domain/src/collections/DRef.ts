@@ -73,7 +73,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly store?: StoreKey<Id> | undefined
   /**
    * How long a value lives after it was set. Then the ref has its initial value again. A `set` can override this.
-   * Updates do not extend it.
+   * Updates do not extend it. A change of this option applies from the next `set` on.
    */
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined

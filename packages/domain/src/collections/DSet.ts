@@ -69,6 +69,10 @@ export interface DSet<in out A, out R = Store> {
 export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly value: S & Check<S>
   readonly store?: StoreKey<Id> | undefined
+  /**
+   * How long an element lives after it was added. Default: forever. A change applies to those that are added from then on. The
+   * others keep their expiry time, or stay without one.
+   */
   readonly timeToLive?: Duration.Input | undefined
 }
 

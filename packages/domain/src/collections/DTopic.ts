@@ -14,7 +14,7 @@ import { InvalidInput, make as storeError, type StoreError } from "../backend/St
 import { type Key, prefixEnd, type Stamp, successor } from "../core/keys/Key.ts"
 import { encodePart, placeholderStamp } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
-import { deadlineOf, withDeadline } from "../core/values/ValueMetadata.ts"
+import { withDeadline } from "../core/values/ValueMetadata.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
 import { type Item, retry, type TxView } from "../transaction/run/TxView.ts"
@@ -27,6 +27,7 @@ import { inSmallSteps, nextPageLength } from "./scan.ts"
 import { encodeStamp, KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
 import { type Cursor, cursorOf, cursorValue } from "./topic/Cursor.ts"
+import { maxPageMessages, Retention } from "./topic/Retention.ts"
 
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
 
@@ -104,9 +105,9 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly value: S
   readonly store?: StoreKey<Id> | undefined
   /**
-   * How long a message stays after it was published. Default: 7 days. One that was published with `Duration.infinity`
-   * stays until `trim`, also if you change this later. Later messages then stay in the store behind it, but readers skip
-   * them when their time is over.
+   * How long a message stays after it was published. Default: 7 days. A change applies to messages that are published
+   * from then on. The others keep their expiry time. So one that was published with `Duration.infinity` stays until
+   * `trim`. Later messages still expire and are removed.
    */
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
@@ -122,9 +123,6 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   return withDescription(new Impl<S["Type"]>(base), { kind: "DTopic", base, store, value })
 }
 
-/** Messages that one transaction reads or removes at most. */
-const maxPageMessages = 256
-
 /** Most messages that a reader can go back by number. */
 const maxLastMessages = 10_000
 
@@ -136,8 +134,7 @@ class Impl<A> implements DTopic<A, any> {
   readonly #subscriptionPrefix: Key
   /** The end of the committed messages. Those published in the running transaction come after it. */
   readonly #committedEnd: Key
-  /** `(name, null, "expired")`: the cursor of the last message that was removed. */
-  readonly #expiredCursorKey: Key
+  readonly #retention: Retention
 
   constructor(base: Collection<A>) {
     this.name = base.name
@@ -145,28 +142,13 @@ class Impl<A> implements DTopic<A, any> {
     this.#names = new KeyOf(Schema.String, `the subscriptions of topic ${JSON.stringify(base.name)}`)
     this.#subscriptionPrefix = base.index + encodePart("subscription")
     this.#committedEnd = base.items + placeholderStamp(0)
-    this.#expiredCursorKey = base.meta + encodePart("expired")
+    this.#retention = new Retention(base)
+    // Handles with different times to live sweep past different messages.
     base.expiring = {
-      key: base.items,
+      key: base.items + encodePart(base.timeToLiveMillis),
       store: base.store,
-      evict: inSmallSteps(maxPageMessages, (limit) => base.operation("evict", (tx) => this.#evict(tx, limit())))
+      evict: this.#retention.evict
     }
-  }
-
-  /** Removes up to `limit` expired messages from the start on. Returns the deadline of the first that remains. */
-  #evict(tx: TxView, limit: number): number | undefined {
-    const { items } = this.#base
-    const found = tx.range({ start: items, end: prefixEnd(items), limit })
-    const first = found.findIndex(({ value }) => (deadlineOf(value) ?? Number.POSITIVE_INFINITY) > tx.nowMillis())
-    const expired = first < 0 ? found : found.slice(0, first)
-    this.#removeFirst(tx, expired)
-    const next = found[expired.length] ?? found.at(-1)
-    return next === undefined ? undefined : deadlineOf(next.value)
-  }
-
-  #removeFirst(tx: TxView, messages: ReadonlyArray<Item>): void {
-    for (const { key } of messages) tx.delete(key)
-    if (messages.length > 0) tx.set(this.#expiredCursorKey, cursorValue(this.#cursorOf(messages.at(-1)!.key)))
   }
 
   #cursorOf(key: Key): Cursor {
@@ -179,7 +161,7 @@ class Impl<A> implements DTopic<A, any> {
     // Begins with few, because they may be too large for one answer of the store.
     for (let left = count + 1, limit = 16; ;) {
       const found = tx.range({ start: this.#base.items, end, limit: Math.min(left, limit), reverse: true })
-      if (found.length < Math.min(left, limit)) return cursorOf(tx.get(this.#expiredCursorKey))
+      if (found.length < Math.min(left, limit)) return this.#retention.removedUpTo(tx)
       end = found.at(-1)!.key
       left -= found.length
       if (left === 0) return this.#cursorOf(end)
@@ -209,7 +191,7 @@ class Impl<A> implements DTopic<A, any> {
   #readAfter(tx: TxView, cursor: Cursor, max: number): ReadonlyArray<Message<A>> {
     const { items } = this.#base
     let start = cursor === "" ? items : successor(items + cursor)
-    let hasMissed = cursorOf(tx.get(this.#expiredCursorKey)) > cursor
+    let hasMissed = this.#retention.removedUpTo(tx) > cursor
     for (let limit = max; ;) {
       const found = tx.range({ start, end: this.#committedEnd, limit })
       if (found.length === 0) throw retry
@@ -245,7 +227,7 @@ class Impl<A> implements DTopic<A, any> {
   /** Converts the place to begin at. `undefined`: after all messages of now. */
   #startCursor(tx: TxView, from: From | undefined): Cursor {
     if (from === undefined) return this.#beforeLast(tx, 0)
-    if (from === "start") return this.#afterExpired(tx, cursorOf(tx.get(this.#expiredCursorKey)))
+    if (from === "start") return this.#afterExpired(tx, this.#retention.removedUpTo(tx))
     if ("last" in from) {
       return this.#afterExpired(tx, this.#beforeLast(tx, wholeNumber("last", from.last, 0, maxLastMessages)))
     }
@@ -362,7 +344,7 @@ class Impl<A> implements DTopic<A, any> {
         const step = inSmallSteps(maxPageMessages, (limit) =>
           this.#base.operation("trim", (tx) => {
             const found = tx.range({ start: items, end, limit: limit() })
-            this.#removeFirst(tx, found)
+            this.#retention.removeFirst(tx, found)
             // Expired messages behind them can go now.
             if (found.length < limit()) tx.scheduleEviction(expiring!, tx.nowMillis(), "ownWrite")
             return found.length < limit()

@@ -83,8 +83,8 @@ export const clearItems = 1024
 
 /** How `clearInSteps` removes the content of a collection. */
 interface ClearOptions {
-  /** The counter of its items. */
-  readonly size: Key
+  /** Returns the number of its items. */
+  readonly size: (tx: TxView) => number
   /** Removes everything in one step, without reading. */
   readonly clearAll: (tx: TxView) => void
   /** The ranges of its items. */
@@ -101,7 +101,7 @@ export const clearInSteps = (
   { clearAll, ranges, remove, size }: ClearOptions
 ): Effect.Effect<void, StoreError, any> => {
   const clearInOneStep = base.operation("clear", (tx) => clearAll(tx))
-  const isLarge = base.operation("clear", (tx) => tx.counter(size) > clearItems)
+  const isLarge = base.operation("clear", (tx) => size(tx) > clearItems)
   const clearRange = ({ end, start }: Range, limit: number): Effect.Effect<void, StoreError, any> =>
     Effect.matchEffect(
       base.operation("clear", (tx) => {
@@ -132,7 +132,7 @@ export const clear = (
   clearIndexes?: (tx: TxView) => void
 ): Effect.Effect<void, StoreError, any> =>
   clearInSteps(base, {
-    size: base.sizeKey,
+    size: (tx) => tx.counter(base.sizeKey),
     ranges: [{ start: base.items, end: prefixEnd(base.items) }],
     remove: (tx, { key, value }) => base.remove(tx, key, value),
     clearAll: (tx) => {

@@ -94,7 +94,7 @@ describe("Catalog", () => {
       assert.deepStrictEqual(yield* Effect.provide(again, Store.layer(MemoryBackend.layer())), lines)
       assert.deepStrictEqual(
         entries.flatMap((entry) => (entry.kind !== "unreadable" && entry.readOnly !== undefined ? [entry.name] : [])),
-        ["urgent"]
+        []
       )
     }).pipe(run)
   )
@@ -156,14 +156,13 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("offers nothing beyond a capacity that it does not know", () =>
+  it.effect("offers without a capacity, and the program counts the item", () =>
     Effect.gen(function* () {
       const bounded = DQueue.make("bounded", { value: Schema.String, capacity: 2 })
       yield* bounded.offer("a")
       const entry = yield* find("bounded")
-      assert.isDefined(entry.readOnly)
-      assert.isFalse(entry.kind === "DQueue" ? yield* entry.handle.offer("b") : true)
-      assert.deepStrictEqual(yield* bounded.values(), ["a"])
+      assert.isTrue(entry.kind === "DQueue" && (yield* entry.handle.offer("b")))
+      assert.isTrue(yield* bounded.isFull)
     }).pipe(run)
   )
 

@@ -155,15 +155,14 @@ describe("schemas of a collection", () => {
     expect(error.message).toContain('the migration returned "1"')
   })
 
-  it("reject another kind of collection, another key, and another kind of queue", async () => {
+  it("reject another kind of collection and another key", async () => {
     const { program } = world()
     await program(DMap.make("x", { key, value: V1 }).set("a", { name: "x" }))
-    await program(DQueue.make("q", { value: Schema.Number }).offer(1))
     const wrong: ReadonlyArray<readonly [Effect.Effect<unknown, StoreError, Store>, string]> = [
       [DRef.make("x", { value: V1, initial: { name: "" } }).get, "it is a DMap (format 1), not a DRef"],
       [DCounter.make("x").get, "it is a DMap (format 1), not a DCounter"],
       [DMap.make("x", { key: Schema.Number, value: V1 }).get(1), "key: was String, is Number"],
-      [DQueue.make("q", { value: Schema.Number, capacity: 3 }).poll, "it is a DQueue (format 1), not a DQueue bounded"]
+      [DQueue.make("x", { value: V1 }).poll, "No migration can change this"]
     ]
     for (const [operation, why] of wrong) expect((await program(reasonOf(operation))).message).toContain(why)
   })

@@ -196,7 +196,6 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
       yield* all.trim(second!.position)
       assert.deepEqual(yield* all.values(1), [2])
       yield* all.trim({ last: 1 })
-      // The one with a time to live was behind the others, so it was still there.
       const items = encode(["topic-kept", true])
       const count = Operation.make(Store, "count", (tx) => tx.range({ start: items, end: prefixEnd(items) }).length)
       for (let i = 0; i < 1_000 && (yield* count) > 0; i++) yield* passTime

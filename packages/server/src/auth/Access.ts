@@ -141,8 +141,8 @@ const mayReachCleanup = (key: Key): boolean => key.startsWith(prefixes.cleanup) 
 const keysOf = (action: CleanupAction): ReadonlyArray<unknown> => {
   switch (action.kind) {
     case "giveBack": {
-      const { dead, inFlight, pause, ready, size } = action
-      return [inFlight, ready, dead, size, ...(pause === undefined ? [] : [pause.delayed])]
+      const { dead, inFlight, pause, ready, taken } = action
+      return [inFlight, ready, dead, taken, ...(pause === undefined ? [] : [pause.delayed])]
     }
     case "remove":
       return [...action.keys]

@@ -25,9 +25,7 @@ const open = Effect.fnUntraced(function* (name: string) {
   }
   // The Schema of a space is one of tuples.
   const tuple = found.value as Schema.Codec<ReadonlyArray<unknown>, unknown>
-  // The limit is not stored. With the smallest one, no tuple is put beyond it.
-  const limit = found.storedKind.endsWith("bounded") ? { maxTuples: 1 } : {}
-  return { space: StoreTupleSpace.make(name, { tuple, ...limit }), tuple }
+  return { space: StoreTupleSpace.make(name, { tuple }), tuple }
 })
 
 const places = (description: string) =>

@@ -153,13 +153,13 @@ describe("a user who may write to one collection", () => {
 
   it("can't have other programs change others when its session ends", () => {
     const key = cleanupPrefix("session") + encode(["x"])
-    const queue = { inFlight: own, ready: own, dead: own, size: own, deliveriesMax: 1 }
+    const queue = { inFlight: own, ready: own, dead: own, taken: own, deliveriesMax: 1 }
     const giveBack = { kind: "giveBack", ...queue, pause: { delayed: own, tail: "", millis: 1 } } as const
     const tuple = { inFlight: own, ready: own, dead: own, registry: own, index: [own], masks: [], returnsMax: 1 }
     const restore = { kind: "restore", nonce: "", ...tuple } as const
     const allowed: ReadonlyArray<CleanupAction> = [giveBack, restore, { kind: "jobs", name: "orders" }]
     const forbidden: ReadonlyArray<CleanupAction> = [
-      ...(["inFlight", "ready", "dead", "size"] as const).map((name) => ({ ...giveBack, [name]: secret })),
+      ...(["inFlight", "ready", "dead", "taken"] as const).map((name) => ({ ...giveBack, [name]: secret })),
       { ...giveBack, pause: { ...giveBack.pause, delayed: secret } },
       ...(["inFlight", "ready", "dead", "registry"] as const).map((name) => ({ ...restore, [name]: secret })),
       { ...restore, index: [own, secret] },
@@ -172,7 +172,7 @@ describe("a user who may write to one collection", () => {
       ...[key, prefixes.cleanup, prefixes.cleanup.slice(0, -1)].flatMap((target) => [
         { ...giveBack, ready: target },
         { ...giveBack, dead: target },
-        { ...giveBack, size: target },
+        { ...giveBack, taken: target },
         { ...giveBack, pause: { delayed: target, tail: "", millis: 0 } },
         { ...restore, ready: target },
         { ...restore, dead: target },

@@ -4,7 +4,7 @@
  * docs/internals/TUPLES.md.
  */
 import * as Result from "effect/Result"
-import { type Collection, isExpiredNow, limitsOf, type TxView } from "@weft/domain/extension"
+import { type Collection, isExpiredNow, limitsOf, ShardedCapacity, type TxView } from "@weft/domain/extension"
 import { buildingValue, entryValue, putBack, readyValue } from "@weft/domain/internal"
 import { deliveriesOf, withDeadline } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
@@ -12,12 +12,12 @@ import { type Restore, type Ticket, cleanupOf, cleanupValue } from "@weft/domain
 import { settleTake, type Settlement, type TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import type { Range } from "@weft/domain/core/commits/Commit"
 import type * as Sessions from "@weft/domain/Sessions"
+import { LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as matchTakers from "../core/matchTakers.ts"
 import { type Compiled, doesMatch } from "../core/Template.ts"
 import { classesOf, classOf, maskPrefix, rangeOf, SpaceKeys, stampOf, takesPrefix, templateClass } from "./SpaceKeys.ts"
 import { firstTicketIn, type FoundTicket } from "./TakerQueue.ts"
 import { isReadyIn, isReadyValue, type IndexedMasks, MaskRegistry, maxMasks } from "./MaskRegistry.ts"
-import { SpaceCapacity } from "./SpaceCapacity.ts"
 import type { BuildProgress, Found, Taken } from "./SpaceTypes.ts"
 import {
   type StampedTicket,
@@ -42,7 +42,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   readonly maxReturns: number
   /** Called when a look-up can't use the index of its template, because that is being built (again). */
   onIncomplete: ((engine: object, template: Compiled) => void) | undefined
-  readonly #capacity: SpaceCapacity
+  readonly #capacity: ShardedCapacity
   readonly #registry: MaskRegistry
 
   constructor(base: Collection<T>, maxReturns: number, maxTuples?: number) {
@@ -50,7 +50,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     this.keys = new SpaceKeys(base)
     this.maxReturns = maxReturns
     this.#registry = new MaskRegistry(this.keys)
-    this.#capacity = new SpaceCapacity(base.name, this.keys.room, maxTuples)
+    this.#capacity = new ShardedCapacity(this.keys.capacity, maxTuples)
   }
 
   // Indexes [2]. A mask says by which places of the tuples an index finds them. --------------------------------------
@@ -120,7 +120,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const encoded = this.base.encode(tx, tuple, this.keys.tuples)
     const value = deadline === undefined ? encoded : withDeadline(encoded, deadline)
     return () => {
-      this.#capacity.countAdded(tx)
+      if (this.#capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.#capacity.max)
       const classes = this.#registry.classesOf(tx, tuple)
       const index = tx.nextIndex()
       tx.append(this.keys.tuples, index, "", value)
@@ -171,7 +171,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     if (!isExpiredNow(tx, value)) return { stamp, key, value, tuple }
     if (expired === "removeExpired") {
       this.#remove(tx, { stamp, key, value, tuple }, this.#registry.read(tx, tuple.length))
-      this.#capacity.countRemoved(tx, stamp)
+      this.#capacity.release(tx)
     }
     return undefined
   }
@@ -201,7 +201,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   #take(tx: TxView, found: Found<T>, indexed: IndexedMasks): Taken<T> {
-    this.#capacity.countRemoved(tx, found.stamp)
+    this.#capacity.release(tx)
     return this.#takeOut(tx, found, "", indexed)
   }
 
@@ -230,7 +230,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Puts back a tuple that did not reach its taker, even if the space is full. */
   putBack(tx: TxView, { restore, value }: Taken<T>): void {
-    this.#capacity.countReturned(tx, restore.inFlight)
+    this.#capacity.reserveBeyondLimit(tx)
     tx.set(restore.inFlight, value)
     putBack(tx, restore, false)
   }
@@ -245,7 +245,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
         const tuple = tuples[i]!
         if (tuple._tag === "Failure") return []
         tx.delete(key, value)
-        this.#capacity.countRemoved(tx, key)
+        this.#capacity.release(tx)
         return [tuple.success]
       })
       if (taken.length > 0 || items.length < max) return taken
@@ -353,7 +353,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       if (settlement === "deleteTuple") {
         if (tx.get(cleanup.inFlight) === undefined) return "nothing"
         tx.delete(cleanup.inFlight)
-        this.#capacity.countRemoved(tx, cleanup.inFlight)
+        this.#capacity.release(tx)
       } else putBack(tx, cleanup, settlement === "return")
     }
     tx.delete(cleanupKey)
@@ -386,6 +386,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   tickets(tx: TxView): ReadonlyArray<StampedTicket> {
     return ticketsBelow(tx, this.keys.tickets)
   }
+}
+
+const spaceIsFull = (name: string, max: number): StoreError => {
+  const message = `Space "${name}" is at its limit of ${max} tuples, including leased ones and dead letters (maxTuples). The tuple was not added. Take some, or raise maxTuples`
+  return storeError(new LimitExceeded({ message, limit: "maxTuples", max, actual: max + 1 }))
 }
 
 const noStamps: ReadonlySet<Key> = new Set()

@@ -9,7 +9,7 @@
  * | ticket | `(null, "wait", arity, mask, literals, stamp)` | session, nonce and template of a waiting take |
  * | in flight | `(null, "flight", stamp)` | a tuple that was handed over or leased |
  * | dead letter | `(null, "dead", stamp)` | a tuple that was returned too often |
- * | room | `(null, "room", shard)` | only with `maxTuples`: the number of tuples, over up to 16 counters |
+ * | capacity | `(null, "capacity", shard)` | the counters of `ShardedCapacity`, from which the number of tuples follows |
  *
  * The arity is the number of places of a tuple. A mask says at which places an index or template has plain values, the
  * literals.
@@ -31,7 +31,7 @@ export class SpaceKeys {
   readonly tickets: Key
   readonly inFlight: Key
   readonly dead: Key
-  readonly room: Key
+  readonly capacity: Key
 
   constructor(base: Pick<Collection<any>, "index" | "items" | "meta">) {
     this.tuples = base.items
@@ -40,7 +40,7 @@ export class SpaceKeys {
     this.tickets = base.meta + encodePart("wait")
     this.inFlight = base.meta + encodePart("flight")
     this.dead = base.meta + encodePart("dead")
-    this.room = base.meta + encodePart("room")
+    this.capacity = base.meta + encodePart("capacity")
   }
 }
 

@@ -2,7 +2,8 @@
  * Reads and writes the items of a queue in the store. The functions are synchronous and run inside a transaction.
  *
  * An offer appends without reading, so offers don't conflict. A take reads up to the last item that it returns, so it
- * conflicts only with other takes. A bounded queue reserves capacity before each offer.
+ * conflicts only with other takes. A bounded queue reserves capacity before each offer. The keys are the same with and
+ * without a capacity.
  *
  * A queue has four sections: items that are available, delayed, in flight (taken, but not acknowledged), or dead
  * letters. In a priority queue, the keys of available items begin with the priority. All keys also end with it, so that
@@ -27,7 +28,7 @@ import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import { checkRoomToGrow, limitsOf } from "../../transaction/run/refusals.ts"
 import { nextPageLength } from "../scan.ts"
-import { maxShards, ShardedCapacity } from "../ShardedCapacity.ts"
+import { ShardedCapacity } from "../ShardedCapacity.ts"
 
 /** Bytes of a number in a key. */
 const numberLength = 9
@@ -59,16 +60,16 @@ export class QueueCells {
   readonly inFlight: Key
   /** Prefix of the keys of dead letters. */
   readonly dead: Key
-  /** Key of the counter of available and delayed items. */
-  readonly size: Key
-  readonly capacity: number | undefined
+  /** Key of the counter of items in flight and dead letters. */
+  readonly taken: Key
+  /** Counts the items of all sections. */
+  readonly capacity: ShardedCapacity
   readonly maxDeliveries: number
   /** Looks once for other processes that have died while they processed items. */
   observing: ExpiringCollection | undefined = undefined
   readonly #base: Collection<any>
   /** Pause in milliseconds after the given number of deliveries. */
   readonly #pauseMillis: (deliveries: number) => number
-  readonly #sharedCapacity: ShardedCapacity | undefined
   readonly #first: "lowest" | "highest" | undefined
   /** When the queue was last full and a search for expired items began, for each engine. */
   readonly #searchedMillis = new WeakMap<object, number>()
@@ -87,20 +88,23 @@ export class QueueCells {
     this.delayed = base.index + encodePart("delayed")
     this.inFlight = base.index + encodePart("inFlight")
     this.dead = base.index + encodePart("dead")
-    this.size = base.meta + encodePart("size")
-    this.capacity = capacity
+    this.taken = base.meta + encodePart("taken")
+    this.capacity = new ShardedCapacity(base.meta + encodePart("capacity"), capacity)
     this.maxDeliveries = maxDeliveries
     this.#pauseMillis = pauseMillis
     this.#first = first
-    this.#sharedCapacity =
-      capacity === undefined ? undefined : new ShardedCapacity(base.meta + encodePart("room"), capacity)
   }
 
-  /** Reserves capacity for up to `count` items of a bounded queue. Returns the counter used for each. */
-  reserve(tx: TxView, count: number): ReadonlyArray<number> {
-    const shards = this.#sharedCapacity!.reserve(tx, count)
-    if (shards.length < count) this.#evictFromFullQueue(tx)
-    return shards
+  /** Returns the number of available and delayed items. */
+  size(tx: TxView): number {
+    return this.capacity.count(tx) - tx.counter(this.taken)
+  }
+
+  /** Reserves capacity for up to `count` items. Returns for how many. */
+  reserve(tx: TxView, count: number): number {
+    const reserved = this.capacity.reserve(tx, count)
+    if (reserved < count) this.#evictFromFullQueue(tx)
+    return reserved
   }
 
   /**
@@ -119,52 +123,30 @@ export class QueueCells {
   }
 
   /**
-   * Drops the oldest items to make room for `count` new ones. Returns the capacity counter used for each, which can be
-   * fewer, because items being processed are never dropped.
+   * Drops the oldest items and reserves their capacity for `count` new ones. Returns for how many, which can be fewer,
+   * because items being processed are never dropped.
    */
-  reserveByDropping(tx: TxView, count: number): ReadonlyArray<number> {
+  reserveByDropping(tx: TxView, count: number): number {
     const drop = (max: number) => {
       const items = this.droppableItems(tx, max)
       for (const item of items) this.remove(tx, item)
       return items.length
     }
     const dropped = drop(count)
-    const shards = this.reserve(tx, count)
+    const reserved = this.reserve(tx, count)
     // If the capacity was lowered, too many items are left to free any. Then two go for each that comes.
-    const extra = Math.max(0, dropped - shards.length)
+    const extra = Math.max(0, dropped - reserved)
     if (extra > 0) drop(extra)
-    return [...shards, ...Array.from({ length: extra }, () => this.#sharedCapacity!.reserveBeyondLimit(tx))]
+    this.capacity.reserveBeyondLimit(tx, extra)
+    return reserved + extra
   }
 
-  /** Returns the free capacity of a bounded queue. Reads all its counters. */
-  freeCapacity(tx: TxView): number {
-    return this.#sharedCapacity!.freeCapacity(tx)
-  }
-
-  /** Releases the capacity of an item. */
-  release(tx: TxView, key: Key): void {
-    if (this.#sharedCapacity !== undefined) this.#sharedCapacity.release(tx, this.#shardOf(key))
-  }
-
-  /** The number of the capacity counter that was used for an item. */
-  #shardOf(key: Key): number {
-    const end = this.#first === undefined ? key.length : key.length - numberLength
-    return decodePart(key, end - numberLength).part as number
-  }
-
-  /** Appends an item, now or delayed. `shard`: the capacity counter that was used for it. */
-  append(
-    tx: TxView,
-    value: Value,
-    shard: number | undefined,
-    dueMillis: number | undefined,
-    priority: number = 0
-  ): void {
+  /** Appends an item, now or delayed. The caller has reserved its capacity. */
+  append(tx: TxView, value: Value, dueMillis: number | undefined, priority: number): void {
     checkRoomToGrow(tx, this.items, value, deliveredBytes)
     const order = this.#orderPart(this.orderOf(priority))
     const prefix = dueMillis === undefined ? this.items + order : this.delayed + encodePart(dueMillis)
-    tx.append(prefix, tx.nextIndex(), (shard === undefined ? "" : encodePart(shard)) + order, value)
-    tx.add(this.size, 1)
+    tx.append(prefix, tx.nextIndex(), order, value)
   }
 
   /** The place of a priority: items with a lower one are taken first. */
@@ -181,13 +163,13 @@ export class QueueCells {
    * `order`: as `orderOf` returns it.
    */
   restore(tx: TxView, stamp: Stamp, value: Value, dueOrDead: number | "dead" | undefined, order: number): void {
-    // Items one after another use the counters in turn. So they fit the parts of any capacity that is large enough.
-    const shard = this.#sharedCapacity === undefined ? undefined : stamp.index % maxShards
-    if (shard !== undefined) this.#sharedCapacity!.reserveBeyondLimitAt(tx, shard)
-    const suffix = encodePart(stamp) + (shard === undefined ? "" : encodePart(shard)) + this.#orderPart(order)
-    if (dueOrDead === "dead") return tx.set(this.dead + suffix, value)
+    this.capacity.reserveBeyondLimit(tx)
+    const suffix = encodePart(stamp) + this.#orderPart(order)
+    if (dueOrDead === "dead") {
+      tx.add(this.taken, 1)
+      return tx.set(this.dead + suffix, value)
+    }
     tx.set(dueOrDead === undefined ? this.availableKey(suffix) : this.delayed + encodePart(dueOrDead) + suffix, value)
-    tx.add(this.size, 1)
   }
 
   /** The `orderOf` an item, whichever section its key is in. 0 if the queue has no priorities. */
@@ -207,9 +189,7 @@ export class QueueCells {
 
   /** The end of an item's key, from the stamp on. It is the same in all sections. */
   keySuffix(key: Key): Key {
-    const numbers = (this.capacity === undefined ? 0 : 1) + (this.#first === undefined ? 0 : 1)
-    const length = stampLength + numbers * numberLength
-    return key.slice(key.length - length)
+    return key.slice(-stampLength - (this.#first === undefined ? 0 : numberLength))
   }
 
   /**
@@ -251,7 +231,7 @@ export class QueueCells {
       return items.length < limit ? [] : [{ start: successor(items.at(-1)!.key), end }]
     }
     const behindFront = [this.delayed, this.items].flatMap((start) => lookAt({ start, end: prefixEnd(start) }))
-    if (this.capacity === undefined) return { keys, next, unseen: [] }
+    if (!this.capacity.isBounded) return { keys, next, unseen: [] }
     const rest = unseen === undefined ? behindFront : [...unseen.slice(0, 1).flatMap(lookAt), ...unseen.slice(1)]
     return { keys, next, unseen: rest }
   }
@@ -321,15 +301,20 @@ export class QueueCells {
   /** Removes an item for good. */
   remove(tx: TxView, { key, value }: Item): void {
     tx.delete(key, value)
-    tx.add(this.size, -1)
-    this.release(tx, key)
+    this.capacity.release(tx)
+  }
+
+  /** Removes an item in flight or a dead letter permanently. */
+  removeTaken(tx: TxView, key: Key): void {
+    tx.delete(key)
+    tx.add(this.taken, -1)
+    this.capacity.release(tx)
   }
 
   /** Puts back an item that `remove` took, even if the queue is full now. */
   putBack(tx: TxView, { key, value }: Item): void {
     tx.set(key, value)
-    tx.add(this.size, 1)
-    this.#sharedCapacity?.reserveBeyondLimitAt(tx, this.#shardOf(key))
+    this.capacity.reserveBeyondLimit(tx)
   }
 
   /**
@@ -344,7 +329,7 @@ export class QueueCells {
       ready: this.availableKey(tail),
       dead: this.dead + tail,
       deliveriesMax: this.maxDeliveries,
-      size: this.size,
+      taken: this.taken,
       // JSON has no infinity.
       ...(pauseMillis > 0
         ? { pause: { delayed: this.delayed, tail, millis: Math.min(pauseMillis, Number.MAX_VALUE) } }
@@ -360,7 +345,7 @@ export class QueueCells {
     const deliveries = deliveriesOf(value) + 1
     const cleanup = this.cleanupFor(key, deliveries, Math.max(unreadableMillis, this.#pauseMillis(deliveries)))
     tx.delete(key)
-    tx.add(this.size, -1)
+    tx.add(this.taken, 1)
     requeueOrMakeDead(tx, cleanup, withFailure(tx, withDeliveries(value, deliveries), failure))
   }
 }
@@ -389,11 +374,11 @@ const withFailure = (tx: TxView, value: Value, failure: string): Value => {
  * In a bounded queue a dead letter occupies capacity until it is deleted. It has no deadline any more. Otherwise it would
  * expire as soon as it is revived.
  */
-const requeueOrMakeDead = (tx: TxView, { dead, deliveriesMax, pause, ready, size }: GiveBack, value: Value): void => {
+const requeueOrMakeDead = (tx: TxView, { dead, deliveriesMax, pause, ready, taken }: GiveBack, value: Value): void => {
   if (deliveriesOf(value) >= deliveriesMax) {
     tx.set(dead, withoutDeadline(value))
     return
   }
   tx.set(pause === undefined ? ready : pause.delayed + encodePart(tx.nowMillis() + pause.millis) + pause.tail, value)
-  tx.add(size, 1)
+  tx.add(taken, -1)
 }

@@ -64,7 +64,7 @@ const startDelivery = <A>(
   const cleanup = cells.cleanupFor(item.key, deliveries)
   const cleanupKey = session.nextPlace()
   tx.delete(item.key)
-  tx.add(cells.size, -1)
+  tx.add(cells.taken, 1)
   tx.set(cleanup.inFlight, withDeliveries(item.value, deliveries))
   Sessions.addCleanup(tx, session, cleanupKey, cleanup)
   return {
@@ -95,9 +95,8 @@ export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effec
   queue.base.operation("process.acknowledge", (tx) => {
     const { inFlight } = held.cleanup
     if (!Sessions.exists(tx, held.session) || tx.get(inFlight) === undefined) return false
-    tx.delete(inFlight)
+    queue.cells.removeTaken(tx, inFlight)
     Sessions.dropCleanup(tx, held.session, held.cleanupKey)
-    queue.cells.release(tx, inFlight)
     return true
   })
 

@@ -52,7 +52,6 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly base: Collection<A>
   readonly cells: QueueCells
   readonly #strategy: "suspend" | "dropping" | "sliding"
-  readonly #capacity: number
   readonly take: Effect.Effect<A, StoreError, any>
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
 
@@ -61,7 +60,6 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.base = base
     this.cells = cells
     this.#strategy = strategy
-    this.#capacity = cells.capacity ?? Number.POSITIVE_INFINITY
     const takes = new GroupTakes<TakenItem<A>>(base, {
       take: (wanted, found) =>
         base.operation("take", (tx) => {
@@ -100,31 +98,27 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     }
     const delay = options?.delay === undefined ? 0 : millisOf("A delay", options.delay)
     const due = delay === 0 ? undefined : tx.nowMillis() + delay
-    if (cells.capacity === undefined) {
-      for (const value of encoded) cells.append(tx, value, undefined, due, priority)
-      return encoded.length
-    }
-    let shards = cells.reserve(tx, encoded.length)
-    if (shards.length < encoded.length && strategy === "suspend") {
-      if (encoded.length > this.#capacity) throw this.#neverFits(encoded.length)
+    let reserved = cells.reserve(tx, encoded.length)
+    if (reserved < encoded.length && strategy === "suspend") {
+      if (encoded.length > cells.capacity.max) throw this.#neverFits(encoded.length)
       if (encoded.length === 1) tx.waitInLine(this.offer)
       throw retry
     }
     let first = 0
-    if (shards.length < encoded.length && strategy === "sliding") {
-      const missing = Math.min(encoded.length, this.#capacity) - shards.length
-      if (missing > 0) shards = [...shards, ...cells.reserveByDropping(tx, missing)]
+    if (reserved < encoded.length && strategy === "sliding") {
+      const missing = Math.min(encoded.length, cells.capacity.max) - reserved
+      if (missing > 0) reserved += cells.reserveByDropping(tx, missing)
       // The newest stay. There may be room for none, because items being processed are not dropped.
-      if (shards.length > 0) first = encoded.length - shards.length
+      if (reserved > 0) first = encoded.length - reserved
     }
-    for (let i = 0; i < shards.length; i++) cells.append(tx, encoded[first + i]!, shards[i], due, priority)
-    return first + shards.length
+    for (let i = 0; i < reserved; i++) cells.append(tx, encoded[first + i]!, due, priority)
+    return first + reserved
   }
 
   #neverFits(count: number) {
     return storeError(
       new InvalidInput({
-        message: `${count} items do not fit into queue ${JSON.stringify(this.name)}. Its capacity is ${this.#capacity}. Nothing was offered`
+        message: `${count} items do not fit into queue ${JSON.stringify(this.name)}. Its capacity is ${this.cells.capacity.max}. Nothing was offered`
       })
     )
   }
@@ -246,7 +240,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   // Size and content --------------------------------------------------------------------------------------------------
 
   get size() {
-    return this.base.operation("size", (tx) => tx.counter(this.cells.size))
+    return this.base.operation("size", (tx) => this.cells.size(tx))
   }
 
   get isEmpty() {
@@ -254,7 +248,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   get isFull() {
-    return this.base.operation("isFull", (tx) => this.cells.capacity !== undefined && this.cells.freeCapacity(tx) === 0)
+    const { capacity } = this.cells
+    return this.base.operation("isFull", (tx) => capacity.isBounded && capacity.count(tx) >= capacity.max)
   }
 
   get clear() {
@@ -264,15 +259,12 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       { start: cells.delayed, end: prefixEnd(cells.delayed) }
     ]
     return Items.clearInSteps(this.base, {
-      size: cells.size,
+      size: (tx) => cells.size(tx),
       ranges,
       remove: (tx, item) => cells.remove(tx, item),
       clearAll: (tx) => {
-        for (const range of ranges) {
-          if (cells.capacity !== undefined) for (const { key } of tx.range(range)) cells.release(tx, key)
-          tx.deleteRange(range.start, range.end)
-        }
-        tx.delete(cells.size)
+        cells.capacity.reset(tx, tx.counter(cells.taken))
+        for (const { end, start } of ranges) tx.deleteRange(start, end)
       }
     })
   }
@@ -374,7 +366,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
         tx.delete(key)
         tx.set(this.cells.availableKey(this.cells.keySuffix(key)), withDeliveries(value, 0))
       }
-      if (items.length > 0) tx.add(this.cells.size, items.length)
+      if (items.length > 0) tx.add(this.cells.taken, -items.length)
       return items.length
     })
   }
@@ -382,10 +374,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly clearDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) => {
     return this.base.operation("clearDeadLetters", (tx) => {
       const items = this.#selectDeadLetters(tx, which)
-      for (const { key } of items) {
-        tx.delete(key)
-        this.cells.release(tx, key)
-      }
+      for (const { key } of items) this.cells.removeTaken(tx, key)
       return items.length
     })
   }

@@ -19,25 +19,31 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly value: S
   readonly store?: StoreKey<Id> | undefined
   /**
-   * Most items in the queue, including dead letters and items being processed. Default: unbounded. You may change the
-   * number while the queue is in use. It then holds at most the largest number that a running program declares.
+   * Most items in the queue, including dead letters and items being processed. Default: unbounded. You can add,
+   * change or remove it while the queue is in use. Each process applies its own capacity to its offers, and counts the
+   * items of all. A lower one removes no item: the queue is full until enough are gone.
    */
   readonly capacity?: number | undefined
   /**
    * What an offer does when the queue is full: `suspend` waits for room, `dropping` refuses the item, `sliding` drops
-   * the oldest. Default: `suspend`.
+   * the oldest. Default: `suspend`. Each process applies its own.
    */
   readonly strategy?: "suspend" | "dropping" | "sliding" | undefined
   /**
    * Deliveries after which an item becomes a dead letter. Default: 10, which takes about eight minutes with the default
-   * pauses.
+   * pauses. A change also applies to the items that are there, from their next delivery on.
    */
   readonly maxDeliveries?: number | undefined
   /**
    * Pause after a failed delivery, or a function from the number of deliveries to the pause. Default: one second,
-   * doubled each time, up to one hour. With 0 the item is delivered again at once, before newer ones.
+   * doubled each time, up to one hour. With 0 the item is delivered again at once, before newer ones. A change
+   * does not affect pauses that have begun.
    */
   readonly redeliverAfter?: Duration.Input | ((deliveries: number) => Duration.Input) | undefined
+  /**
+   * Drops an item if nobody has taken it after this time. Default: never. A change applies to items that are offered from
+   * then on. The others keep their expiry time, or stay without one.
+   */
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
@@ -138,7 +144,7 @@ export interface DQueue<in out A, out R = Store> {
   readonly isFull: Effect.Effect<boolean, StoreError, R>
   /**
    * Removes all waiting items, including delayed ones. More than 1,024 items take several transactions, oldest first,
-   * as in `DMap.clear`. Only a bounded queue reads the items for this.
+   * as in `DMap.clear`.
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /** Takes items as a stream, each in its own transaction. */

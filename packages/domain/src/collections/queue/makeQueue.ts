@@ -60,7 +60,8 @@ export const makeQueue = <S extends Schema.Constraint>(
   const base = new Collection<S["Type"]>({
     ...options,
     name,
-    kind: capacity === undefined ? kind : `${kind} bounded`,
+    // The order is part of the keys, so it can't change.
+    kind: first === "highest" ? `${kind} (highest first)` : kind,
     value: codecOf(options.value)
   })
   const pauseMillis = (deliveries: number) =>

@@ -266,7 +266,10 @@ export class Registration {
     const own = this.description
     const stored = JSON.parse(text) as Description
     if (stored.format !== 1 || stored.kind !== own.kind) {
-      throw this.#mismatch(number, [`it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}`])
+      const message =
+        `Collection ${JSON.stringify(this.name)} is stored as another kind: it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}. ` +
+        "Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name"
+      throw storeError(new SchemaMismatch({ collection: this.name, message }))
     }
     const keys = incompatibilities(stored.key, own.key, "key")
     const values = incompatibilities(stored.value, own.value, "value")

@@ -55,8 +55,8 @@ export interface GiveBack {
   readonly ready: Key
   readonly dead: Key
   readonly deliveriesMax: number
-  /** Key of the queue's counter. */
-  readonly size: Key
+  /** Key of the queue's counter of items in flight and dead letters. */
+  readonly taken: Key
   /**
    * Where and how long the item waits after a failed delivery. Without it, the item goes back to its old place at once.
    */

@@ -1,0 +1,123 @@
+/**
+ * Removes the expired messages of a topic.
+ *
+ * Messages usually expire in the order in which they were published, so they are removed from the front. After a change
+ * of the time to live, the front may outlive later messages. Then a sweep passes the long-lived messages and removes
+ * the expired ones behind them. It leaves the last of each run of expired messages, so that readers know what they missed.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { deadlineOf } from "../../core/values/ValueMetadata.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Collection } from "../Collection.ts"
+import { inSmallSteps } from "../scan.ts"
+import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
+
+/** Messages that one transaction reads or removes at most. */
+export const maxPageMessages = 256
+
+/** How long a sweep waits before it starts over, for each message that it has passed, in milliseconds. */
+const restartMillisPerMessage = 1
+
+/** How far a sweep has come. */
+interface Sweep {
+  readonly from: Key
+  readonly startedMillis: number
+  /** The number of long-lived messages that it has passed, and when the first of them expires. */
+  readonly passed: number
+  readonly passedExpiryMillis: number
+}
+
+/** What a step of an eviction returns. `nextMillis`: when the next step is due. */
+interface Step {
+  readonly nextMillis: number
+  readonly sweep?: Sweep | undefined
+}
+
+const never = Number.POSITIVE_INFINITY
+
+const expiryOf = ({ value }: Item): number => deadlineOf(value) ?? never
+
+const restartMillisOf = ({ passed, passedExpiryMillis, startedMillis }: Sweep): number =>
+  Math.max(passedExpiryMillis, startedMillis + passed * restartMillisPerMessage)
+
+export class Retention {
+  /** Removes some expired messages. Returns when to go on, in milliseconds since 1970. */
+  readonly evict: Effect.Effect<number | undefined, StoreError, any>
+  readonly #base: Collection<any>
+  /** `(name, null, "expired")`: the cursor of the last message that was removed from the front. */
+  readonly #removedKey: Key
+  /** The sweep of each engine. */
+  readonly #sweeps = new WeakMap<object, Sweep | undefined>()
+
+  constructor(base: Collection<any>) {
+    this.#base = base
+    this.#removedKey = base.meta + encodePart("expired")
+    const step = inSmallSteps(maxPageMessages, (limit) =>
+      base.operation("evict", (tx) => ({ store: tx.store, ...this.#evict(tx, limit()) }))
+    )
+    this.evict = Effect.map(step, ({ nextMillis, store, sweep }) => {
+      this.#sweeps.set(store, sweep)
+      return nextMillis === never ? undefined : nextMillis
+    })
+  }
+
+  /** Returns the cursor before the first message that is stored. */
+  removedUpTo(tx: TxView): Cursor {
+    return cursorOf(tx.get(this.#removedKey))
+  }
+
+  /** Removes the first messages of the topic. */
+  removeFirst(tx: TxView, messages: ReadonlyArray<Item>): void {
+    for (const { key } of messages) tx.delete(key)
+    if (messages.length > 0) tx.set(this.#removedKey, cursorValue(messages.at(-1)!.key.slice(this.#base.items.length)))
+  }
+
+  #page(tx: TxView, start: Key, limit: number): ReadonlyArray<Item> {
+    return tx.range({ start, end: prefixEnd(this.#base.items), limit })
+  }
+
+  /** Whether a message outlives one that this process would publish now. */
+  #isLongLived(tx: TxView, message: Item): boolean {
+    return expiryOf(message) === never || expiryOf(message) > tx.nowMillis() + this.#base.timeToLiveMillis
+  }
+
+  #evict(tx: TxView, limit: number): Step {
+    const now = tx.nowMillis()
+    const found = this.#page(tx, this.#base.items, limit)
+    const firstLive = found.findIndex((message) => expiryOf(message) > now)
+    this.removeFirst(tx, firstLive < 0 ? found : found.slice(0, firstLive))
+    const front = found[firstLive]
+    if (front === undefined) return { nextMillis: found.length === 0 ? never : now }
+    if (!this.#isLongLived(tx, front)) return { nextMillis: expiryOf(front) }
+    const last = this.#sweeps.get(tx.store)
+    const goesOn = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
+    const fresh: Sweep = { from: front.key, startedMillis: now, passed: 0, passedExpiryMillis: never }
+    return this.#sweep(tx, goesOn ? last : fresh, Math.max(2, limit))
+  }
+
+  /** Moves a sweep on by a page, up to the first message that is neither expired nor long-lived. */
+  #sweep(tx: TxView, before: Sweep, limit: number): Step {
+    const now = tx.nowMillis()
+    const found = this.#page(tx, before.from, limit)
+    let { from, passed, passedExpiryMillis } = before
+    let nextMillis = found.length < limit ? never : now
+    for (const [i, message] of found.entries()) {
+      if (expiryOf(message) <= now) {
+        if (i > 0 && expiryOf(found[i - 1]!) <= now) tx.delete(found[i - 1]!.key)
+        from = message.key
+      } else if (this.#isLongLived(tx, message)) {
+        from = successor(message.key)
+        passed++
+        passedExpiryMillis = Math.min(passedExpiryMillis, expiryOf(message))
+      } else {
+        nextMillis = expiryOf(message)
+        break
+      }
+    }
+    const sweep = { ...before, from, passed, passedExpiryMillis }
+    return { sweep, nextMillis: Math.min(nextMillis, restartMillisOf(sweep)) }
+  }
+}
