@@ -20,7 +20,7 @@ import * as Rpc from "effect/rpc/Rpc"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { wholeOption } from "@weft/domain/extension"
-import { Description } from "@weft/domain/internal"
+import { Description, JsonCodec } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -77,8 +77,8 @@ const planOf = (collections: object): RpcPlan => {
     ...members.flatMap(({ table, tag }) =>
       Object.entries(table).map(([operation, { mode, payload, success }]) =>
         Rpc.make(`${tag}.${operation}`, {
-          payload: Schema.Struct(payload),
-          success,
+          payload: JsonCodec.unambiguous(Schema.Struct(payload)),
+          success: JsonCodec.unambiguous(success),
           error: StoreError,
           stream: mode === "feed"
         })

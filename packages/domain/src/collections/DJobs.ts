@@ -22,11 +22,8 @@
  * an `add` only if its job comes before those that they take.
  */
 import type * as Duration from "effect/Duration"
-import * as Exit from "effect/Exit"
-import type * as Option from "effect/Option"
 import type * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
-import { InvalidInput, make as storeError } from "../backend/StoreError.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { millisOf } from "../transaction/run/durations.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
@@ -35,9 +32,10 @@ import { codecOf, Collection } from "./Collection.ts"
 import { withDescription } from "./Description.ts"
 import { JobCells } from "./jobs/JobCells.ts"
 import { JobLimits } from "./jobs/JobLimits.ts"
-import { JobsImpl, type Settings } from "./jobs/JobsImpl.ts"
+import { JobsImpl } from "./jobs/JobsImpl.ts"
 import type { DJobs } from "./jobs/JobTypes.ts"
 import { defaultRetry } from "./jobs/pauseAfter.ts"
+import { reportCodec } from "./jobs/reportCodec.ts"
 import { KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
 
@@ -100,23 +98,9 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
       completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? (result === undefined ? 0 : "1 day")),
       dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY)
     },
-    result: result && resultsOf(result, label)
+    result:
+      result &&
+      reportCodec(result, (why) => `A result of ${label} does not fit its Schema: ${why}. The job is not completed`)
   })
   return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result })
-}
-
-/** Converts results to JSON and back. */
-const resultsOf = <B>(schema: Schema.Codec<B, unknown>, label: string): Settings<B>["result"] => {
-  const codec = Schema.toCodecJson(schema)
-  const encode = Schema.encodeUnknownExit(codec)
-  const decode = Schema.decodeUnknownExit(codec)
-  return {
-    encode: (result) => {
-      const exit = encode(result)
-      if (Exit.isSuccess(exit)) return exit.value as Schema.Json
-      const message = `A result of ${label} does not fit its Schema: ${String(exit.cause)}. The job is not completed`
-      throw storeError(new InvalidInput({ message }))
-    },
-    decode: (json) => Exit.getSuccess(decode(json)) as Option.Option<B>
-  }
 }

@@ -12,6 +12,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Persistence from "effect/persistence/Persistence"
 import * as Schema from "effect/Schema"
+import * as JsonCodec from "../collections/json/JsonCodec.ts"
 import { Store } from "../transaction/Store.ts"
 import * as DMap from "../collections/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -35,7 +36,7 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
 > => {
   const results = DMap.make(name, {
     key: Schema.Tuple([Schema.String, Schema.String]), // store, key
-    value: Schema.fromJsonString(Schema.Unknown)
+    value: Schema.fromJsonString(JsonCodec.of(Schema.Unknown))
   })
   const set = (storeId: string, [key, value, timeToLive = Duration.infinity]: Entry) =>
     Effect.flatMap(shortKey(key), (short) => results.set([storeId, short], value, { timeToLive }))

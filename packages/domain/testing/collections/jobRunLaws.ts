@@ -12,6 +12,7 @@ import * as Sessions from "../../src/sessions/Sessions.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
+import { exactText, isExactly } from "../schemas/exactText.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 
@@ -175,6 +176,27 @@ const copies: Law = {
   })
 }
 
+const exactResults: Law = {
+  name: "the result of a job reads as it was returned, also if JSON has one form for several of its types",
+  run: Effect.gen(function* () {
+    const result = Schema.Union([
+      Schema.Date,
+      Schema.String,
+      Schema.BigInt,
+      Schema.Number,
+      Schema.Null,
+      Schema.Undefined
+    ])
+    const jobs = DJobs.make("law-results", { value: Schema.Int, result })
+    for (const returned of ["007", 7n, "Room 12", new Date(5), "NaN", Number.NaN, -0, null, undefined]) {
+      const id = yield* jobs.add(1)
+      yield* jobs.process(() => Effect.succeed(returned))
+      const read = Option.getOrThrow(Option.getOrThrow(yield* jobs.get(id)).result)
+      ensure(isExactly(read, returned), `${exactText(returned)} became ${exactText(read)}`)
+    }
+  })
+}
+
 const unreadableStarts: Law = {
   name: "a job that a program cannot read does not count as a start in the rate limit",
   run: Effect.gen(function* () {
@@ -255,6 +277,7 @@ export const jobRunLaws: ReadonlyArray<Law> = [
   retriedSchedule,
   removingItself,
   copies,
+  exactResults,
   unreadableStarts,
   brokenErrors,
   interruptingItself

@@ -8,7 +8,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { Change } from "@weft/domain/Changes"
 import type { DDoc } from "@weft/domain/DDoc"
-import { DocNode } from "@weft/domain/internal"
+import { DocNode, JsonCodec } from "@weft/domain/internal"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
@@ -39,8 +39,7 @@ class PartCodec {
 
   #codec(keys: Path): Schema.Codec<unknown, Schema.Json, any, any> | undefined {
     const node = keys.reduce<DocNode | undefined>((above, key) => above?.child(key), this.#root)
-    // A `toCodecJson` of any Schema.
-    return node && (Schema.toCodecJson(node.schema as Schema.Top) as Schema.Codec<unknown, Schema.Json, any, any>)
+    return node && JsonCodec.of(node.schema)
   }
 
   toJson(keys: Path, value: unknown): Effect.Effect<PartJson, StoreError, any> {

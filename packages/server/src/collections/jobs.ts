@@ -27,7 +27,6 @@ const jobOf = (value: Schema.Top, result: Schema.Top) =>
     priority: Schema.Number,
     attempts: Schema.Int,
     failure: Schema.UndefinedOr(Schema.String),
-    // JSON has only `null` for both. Most jobs have no progress.
     progress: Schema.Union([Schema.Undefined, Schema.Json]),
     addedMillis: Schema.Number,
     readyMillis: Schema.Number,

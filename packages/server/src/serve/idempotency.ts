@@ -21,7 +21,7 @@ import * as DMap from "@weft/domain/DMap"
 import { giveBack as putBack, type TakenItems, itemsTakenBy } from "@weft/domain/core/commits/TakenItems"
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
-import { attemptOf } from "@weft/domain/internal"
+import { attemptOf, JsonCodec } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -231,7 +231,7 @@ interface Options<A> {
  * transaction.
  */
 export const remembering = <A>({ label, store = Store, success, takes, transact }: Options<A>) => {
-  const answer = Schema.fromJsonString(Schema.toCodecJson(success))
+  const answer = Schema.fromJsonString(JsonCodec.of(success))
   const decode = Schema.decodeEffect(answer)
   const encode = Schema.encodeEffect(answer)
   const calls = lastCallsOf(store)

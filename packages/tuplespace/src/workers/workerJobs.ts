@@ -6,6 +6,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
+import { JsonCodec } from "@weft/domain/internal"
 import * as Worker from "../Worker.ts"
 
 interface Defect {
@@ -52,7 +53,7 @@ export const makeRefusal = (
 
 /** Encodes the input of a worker as JSON. Fails with `WorkerRefused` if it doesn't match the worker's Schema. */
 export const encodeInput = (worker: Worker.Any, input: unknown): Effect.Effect<unknown, Worker.WorkerRefused> =>
-  Effect.mapError(Schema.encodeUnknownEffect(Schema.toCodecJson(worker.input))(input), (issue) =>
+  Effect.mapError(Schema.encodeUnknownEffect(JsonCodec.of(worker.input))(input), (issue) =>
     makeRefusal(
       worker.name,
       "invalid input",
@@ -66,7 +67,7 @@ export const runJob = ({ input, start, worker }: Job): Effect.Effect<RunEnding, 
     start: (other, otherInput) =>
       Effect.flatMap(encodeInput(other, otherInput), (encoded) => start(other.name, encoded))
   }
-  const decoded = Effect.orDie(Schema.decodeUnknownEffect(Schema.toCodecJson(worker.input))(input))
+  const decoded = Effect.orDie(Schema.decodeUnknownEffect(JsonCodec.of(worker.input))(input))
   return Effect.flatMap(
     Effect.exit(
       Effect.provideService(
@@ -83,7 +84,7 @@ const endingOf = (worker: Worker.Any, exit: Exit.Exit<unknown, unknown>): Effect
   if (Exit.isSuccess(exit)) return Effect.succeed({ _tag: "Done" })
   const failed = exit.cause.reasons.find(Cause.isFailReason)
   if (failed === undefined) return Effect.succeed(toDefect(Cause.squash(exit.cause)))
-  return Effect.match(Schema.encodeUnknownEffect(Schema.toCodecJson(worker.error))(failed.error), {
+  return Effect.match(Schema.encodeUnknownEffect(JsonCodec.of(worker.error))(failed.error), {
     onSuccess: (error): RunEnding => ({ _tag: "Failed", error }),
     onFailure: () => toDefect(failed.error)
   })
@@ -104,7 +105,7 @@ export const toDefect = (thrown: unknown): Defect =>
 export const toError = (worker: Worker.Any, ending: Exclude<Ending, { _tag: "Done" }>): unknown => {
   switch (ending._tag) {
     case "Failed": {
-      const error = Schema.decodeUnknownExit(Schema.toCodecJson(worker.error))(ending.error)
+      const error = Schema.decodeUnknownExit(JsonCodec.of(worker.error))(ending.error)
       if (Exit.isSuccess(error)) return error.value
       const message = `Worker "${worker.name}" failed with an error that it doesn't declare: ${JSON.stringify(ending.error)}`
       return new Worker.WorkerDefect({ message, errorClass: "", trace: "" })

@@ -43,7 +43,7 @@ export interface Job<out A, out B = unknown> {
   readonly state: State
   /** What the handler gets. `None` if this program cannot read it. */
   readonly value: Option.Option<A>
-  /** The result of a completed job, if the queue keeps results. */
+  /** The result of a completed job, if the queue keeps results. `None` also if this program cannot read it. */
   readonly result: Option.Option<B>
   readonly priority: number
   /** How often a handler has started, including the present run. Interrupted runs don't count. */

@@ -11,7 +11,6 @@
  * | | the job's value with its own header. Nothing if only the id is left |
  */
 import type * as Schema from "effect/Schema"
-import { InvalidInput, make as storeError } from "../../backend/StoreError.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
 import type { State } from "./JobTypes.ts"
@@ -93,20 +92,6 @@ class JobValue extends Value {
     encoder.encodeInto(text, bytes.subarray(headerBytes + lengthBytes))
     if (value !== undefined) bytes.set(value, headerBytes + lengthBytes + textBytes)
     return bytes
-  }
-}
-
-/**
- * Copies what a handler reports or returns, because its owner may change it in place. Throws `StoreError`
- * (`InvalidInput`) for what is not JSON, such as a bigint.
- */
-export const copyJson = (json: Schema.Json | undefined): Schema.Json | undefined => {
-  if (json === undefined) return undefined
-  try {
-    return JSON.parse(JSON.stringify(json)) as Schema.Json
-  } catch (cause) {
-    const message = `The progress and the result of a job must be JSON. Nothing was done. ${String(cause)}`
-    throw storeError(new InvalidInput({ message }))
   }
 }
 

@@ -7,7 +7,6 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as Schedule from "effect/Schedule"
-import type * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
@@ -28,7 +27,8 @@ import {
 } from "./JobCells.ts"
 import type { JobLimits } from "./JobLimits.ts"
 import { type AddOptions, type DJobs, type Job, JobLost, type Run, type State, type WorkerOptions } from "./JobTypes.ts"
-import { copyJson, type JobRecord } from "./JobValue.ts"
+import type { JobRecord } from "./JobValue.ts"
+import { progressCodec, type ReportCodec } from "./reportCodec.ts"
 import { invalidInput, newJob, startMillis } from "./newJob.ts"
 import { pauseAfter } from "./pauseAfter.ts"
 import { nextTime, storedCron, timeAfterReplacing } from "./StoredCron.ts"
@@ -58,9 +58,7 @@ export interface Settings<B> {
   /** How long completed and dead jobs are kept. */
   readonly keepMillis: { readonly completed: number; readonly dead: number }
   /** Converts results to JSON and back. `undefined`: results are not kept. */
-  readonly result:
-    | { readonly encode: (result: B) => Schema.Json; readonly decode: (json: unknown) => Option.Option<B> }
-    | undefined
+  readonly result: ReportCodec<B> | undefined
 }
 
 export class JobsImpl<A, B> implements DJobs<A, B, any> {
@@ -196,7 +194,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   #complete(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
-      const json = copyJson(this.#settings.result?.encode(result))
+      const json = this.#settings.result?.encode(result)
       return this.#ifStillOurs(tx, job, (stored) => {
         if (this.#settings.keepMillis.completed === 0) return this.#cells.removeFinished(tx, stored)
         const finished = tx.nowMillis()
@@ -272,7 +270,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
         failIfLost(
           this.#base.operation("progress", (tx) =>
             this.#ifStillOurs(tx, job, (stored) =>
-              this.#cells.move(tx, stored, { ...stored.record, progress: copyJson(progress) })
+              this.#cells.move(tx, stored, { ...stored.record, progress: progressCodec.encode(progress) })
             )
           )
         )
@@ -301,11 +299,11 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       // Lists never contain `used`.
       state: record.state as State,
       value: Result.getSuccess(this.#decode(tx, stored)),
-      result: result === undefined ? Option.none() : (this.#settings.result?.decode(copyJson(result)) ?? Option.none()),
+      result: this.#settings.result?.decode(result) ?? Option.none(),
       priority,
       attempts: attemptsOf(record),
       failure,
-      progress: copyJson(progress),
+      progress: Option.getOrUndefined(progressCodec.decode(progress)),
       addedMillis: added,
       readyMillis: ready,
       startedMillis: started,

@@ -1,0 +1,90 @@
+/** Finds out what the JSON of a Schema looks like from outside, and whether two members of a union can look the same. */
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+
+/** The property by which an object names the type of its `value`. */
+export const markKey = "$weft"
+
+/** One way in which the JSON of a Schema can look. */
+export interface Form {
+  readonly type: "string" | "number" | "boolean" | "null" | "array" | "object" | "any"
+  /** The fields of an object, or the first elements of an array. */
+  readonly fields?: ReadonlyMap<PropertyKey, Field>
+  /** Whether it can have other fields too. */
+  readonly isOpen?: boolean
+}
+
+interface Field {
+  readonly isRequired: boolean
+  /** All values of the field, if they are literals. */
+  readonly literals: ReadonlyArray<unknown> | undefined
+}
+
+const anyField: Field = { isRequired: true, literals: undefined }
+
+export const markForm: Form = { type: "object", fields: new Map([markKey, "value"].map((key) => [key, anyField])) }
+
+/** The forms of the JSON of a Schema. */
+export const formsOf = (ast: SchemaAST.AST): ReadonlyArray<Form> => {
+  const forms = formsOfJson(SchemaAST.toEncoded(Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast), new Set())
+  // A union inside may get marks of its own.
+  const mayHaveMarks = ast._tag !== "Number" && new Set(forms.map(({ type }) => type)).size < forms.length
+  return mayHaveMarks && forms.some(({ type }) => type !== "object") ? [...forms, markForm] : forms
+}
+
+const formsOfJson = (ast: SchemaAST.AST, seen: Set<SchemaAST.AST>): ReadonlyArray<Form> => {
+  switch (ast._tag) {
+    case "Suspend":
+      if (seen.has(ast)) return []
+      return formsOfJson(ast.thunk(), seen.add(ast))
+    case "Union":
+      return ast.types.flatMap((member) => formsOfJson(member, seen))
+    case "Never":
+      return []
+    case "Null":
+      return [{ type: "null" }]
+    case "String":
+    case "TemplateLiteral":
+      return [{ type: "string" }]
+    case "Number":
+      return [{ type: "number" }]
+    case "Boolean":
+      return [{ type: "boolean" }]
+    case "Literal":
+    case "Enum":
+      return literalsOf(ast)!.map((literal) => ({ type: typeof literal as Form["type"] }))
+    case "Objects": {
+      const fields = new Map(ast.propertySignatures.map(({ name, type }) => [name, fieldOf(type)]))
+      const isOpen = ast.indexSignatures.length > 0
+      // `Schema.Struct({})` accepts everything but `null`.
+      return [fields.size === 0 && !isOpen ? { type: "any" } : { type: "object", fields, isOpen }]
+    }
+    case "Arrays": {
+      const fields = new Map(ast.elements.map((element, i) => [i, fieldOf(element)]))
+      return [{ type: "array", fields, isOpen: ast.rest.length > 0 }]
+    }
+    default:
+      return [{ type: "any" }]
+  }
+}
+
+const fieldOf = (ast: SchemaAST.AST): Field => ({ isRequired: !SchemaAST.isOptional(ast), literals: literalsOf(ast) })
+
+const literalsOf = (ast: SchemaAST.AST): ReadonlyArray<unknown> | undefined => {
+  if (ast._tag === "Literal") return [ast.literal]
+  if (ast._tag === "Enum") return ast.enums.map(([, value]) => value)
+  const members = ast._tag === "Union" ? ast.types.map(literalsOf) : [undefined]
+  return members.includes(undefined) ? undefined : members.flat()
+}
+
+/** Whether JSON of the form `written` may be accepted as the form `read`. If in doubt, it may. */
+export const isMistakenFor = (written: Form, read: Form): boolean => {
+  if (written.type === "any" || read.type === "any") return true
+  if (written.type !== read.type) return false
+  return [...(read.fields ?? [])].every(([name, { isRequired, literals }]) => {
+    if (!isRequired) return true
+    const field = written.fields?.get(name)
+    if (field === undefined) return written.isOpen === true
+    return literals === undefined || field.literals?.some((literal) => literals.includes(literal)) !== false
+  })
+}

@@ -1,0 +1,48 @@
+/** Values whose JSON would be ambiguous reach the server and come back as they were. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import { DDoc, DMap, DQueue, Store } from "@weft/domain"
+import * as Collections from "../../src/Collections.ts"
+import { remembering, share } from "../../src/serve/idempotency.ts"
+import { protocol, serve } from "../support/connection.ts"
+
+const Mixed = Schema.Union([Schema.Date, Schema.String, Schema.BigInt, Schema.Number, Schema.Null, Schema.Undefined])
+const values = ["007", 7n, "Room 12", new Date(5), "NaN", Number.NaN, null, undefined]
+
+const collections = {
+  cells: DMap.make("cells", { key: Schema.Union([Schema.String, Schema.BigInt, Schema.Null]), value: Mixed }),
+  inbox: DQueue.make("inbox", { value: Mixed }),
+  doc: DDoc.make("doc", { value: Schema.Struct({ a: Mixed }), initial: { a: 0 } })
+}
+const { cells, doc, inbox } = Collections.remote(collections)
+
+it.each(["ndjson", "binary"] as const)("over %s", (format) =>
+  Effect.gen(function* () {
+    const port = yield* serve(Collections.rpcs(collections), Collections.layerHandlers(collections), format)
+    const use = Effect.gen(function* () {
+      for (const value of values) {
+        yield* cells.set("007", value)
+        expect(yield* collections.cells.get("007")).toEqual(Option.some(value))
+        expect(yield* cells.entries({ until: undefined })).toEqual([["007", value]])
+        yield* inbox.offer(value)
+        expect(yield* inbox.take).toEqual(value)
+        yield* doc.at("a").set(value)
+        expect([yield* collections.doc.get, yield* doc.get]).toEqual([{ a: value }, { a: value }])
+      }
+    })
+    yield* Effect.provide(use, Collections.layerRemote(collections).pipe(Layer.provide(protocol(port, format))))
+  }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise)
+)
+
+it("a retry gets the response of the first call", () =>
+  Effect.gen(function* () {
+    share(yield* Store)
+    const once = remembering({ label: "take", store: Store, success: Mixed, takes: false, transact: false })
+    for (const [sequence, value] of [...values, -0].entries()) {
+      yield* once({ series: "a", sequence }, Effect.succeed(value))
+      expect(yield* once({ series: "a", sequence }, Effect.die("ran twice"))).toEqual(value)
+    }
+  }).pipe(Effect.provide(Store.layerMemory), (self) => Effect.runPromise(self as Effect.Effect<void, unknown>)))
