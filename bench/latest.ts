@@ -1,55 +1,41 @@
-/**
- * Writes `results/README.md`, a table of the newest result of each row, from the files in `results/`. `main.ts` calls it
- * after each row.
- */
-import { readdirSync, readFileSync, writeFileSync } from "node:fs"
+/** Keeps the newest results of each benchmark in `results/latest.jsonl`, and shows them in `results/README.md`. */
+import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
-import type { Verdict } from "./report.ts"
+import { benchmarks } from "./benchmarks.ts"
+import { type Figure, number, type Result, units } from "./report.ts"
 
-/** A line of `results/row-*.jsonl`. Rows with a script of their own have no verdicts, but `ours` and `floor`. */
-interface Line {
-  readonly row: string
-  readonly workload: string
-  readonly unit: string
-  /** Day of the measurement, as in 2026-12-24. */
-  readonly measured?: string
-  readonly verdicts?: ReadonlyArray<Verdict>
-  readonly ours?: unknown
-  readonly floor?: number
+/** `measured` is the day, as in 2026-12-24. */
+type Line = Omit<Result, "verdicts"> & { readonly measured: string }
+
+const data = join(import.meta.dirname, "results", "latest.jsonl")
+
+const ratio = (figure: Figure | null | undefined): string => (figure ? `${number(figure.median)}x` : "")
+
+const tableRow = ({ benchmark, details, measured, ours, ratioLimit, ratioPeer, unit, workload }: Line): string => {
+  const ratios = [ratioPeer ?? details["ofPeer"], ratioLimit ?? details["ofCommit"]].map(ratio)
+  return `| ${[benchmark, workload, number(ours.median) + units[unit], ...ratios, measured].join(" | ")} |`
 }
 
-const number = (value: number): string =>
-  value >= 1000 ? Math.round(value).toLocaleString("en") : String(Number(value.toPrecision(3)))
-
-const verdictsOf = ({ floor, ours, unit, verdicts }: Line): ReadonlyArray<Omit<Verdict, "aim">> => {
-  if (verdicts !== undefined) return verdicts
-  return typeof ours === "number" && floor !== undefined ? [{ what: unit, figure: ours, floor, ok: ours >= floor }] : []
-}
-
-const linesOf = (text: string): ReadonlyArray<string> =>
-  text
+/** Replaces the results of one benchmark. */
+export const keep = (name: string, results: ReadonlyArray<Result>): void => {
+  const measured = new Date().toISOString().slice(0, 10)
+  const old = readFileSync(data, "utf8")
+    .trim()
     .split("\n")
-    .filter((line) => line !== "")
-    .flatMap((text) => {
-      const line = JSON.parse(text) as Line
-      return verdictsOf(line).map(
-        ({ figure, floor, ok, what }) =>
-          `| ${line.row} | ${line.workload} | ${what} | ${number(figure)} | ${number(floor)}${ok ? "" : " **missed**"} | ${line.measured ?? ""} |`
-      )
-    })
-
-export const writeLatest = (folder: string): void => {
-  const files = readdirSync(folder).filter((name) => name.endsWith(".jsonl"))
-  const rows = files
-    .toSorted((a, b) => a.localeCompare(b, "en", { numeric: true }))
-    .flatMap((name) => linesOf(readFileSync(join(folder, name), "utf8")))
+    .map((line) => JSON.parse(line) as Line)
+  const lines = Object.keys(benchmarks).flatMap((each) =>
+    each === name
+      ? results.map(({ verdicts: _, ...result }) => ({ ...result, measured }))
+      : old.filter(({ benchmark }) => benchmark === each)
+  )
+  writeFileSync(data, lines.map((line) => `${JSON.stringify(line)}\n`).join(""))
   const text = `# Latest results
 
-\`npm run bench\` writes this table. The [rows](../README.md) say what is measured, and why some floors are missed. The files beside this one have ranges, peers and versions.
+\`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. \`latest.jsonl\` has ranges, the names of peers, and versions.
 
-| row | workload | measure | result | floor | measured |
+| benchmark | workload | Weft | speed over the peer | speed over the limit | measured |
 | --- | --- | --- | --- | --- | --- |
-${rows.join("\n")}
+${lines.map(tableRow).join("\n")}
 `
-  writeFileSync(join(folder, "README.md"), text)
+  writeFileSync(join(import.meta.dirname, "results", "README.md"), text)
 }

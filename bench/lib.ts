@@ -1,6 +1,6 @@
 /**
- * The parts of a benchmark row, and loops that measure. A row has workloads. A workload has up to three subjects: our
- * code, a peer that does the same, and a limit that no program of ours can exceed. Each subject runs in its own
+ * The parts of a benchmark, and loops that measure. A benchmark has workloads. A workload has up to three subjects: our
+ * code, a peer that does the same, and a limit that Weft can't exceed. Each subject runs in its own
  * process, so that V8's optimizations for one do not slow down another. The subjects of a repetition run one after the
  * other, so that a busy machine affects all alike. Compare only ratios within one repetition.
  */
@@ -23,22 +23,11 @@ export interface Subject {
   readonly run: (seconds: number) => Promise<Measure>
 }
 
-/**
- * The required speed of our code, relative to the peer, the limit, or the earlier commit that the row names. Above 1,
- * ours is faster.
- */
-export interface Target {
-  readonly of: "peer" | "limit" | "before"
-  readonly floor: number
-  readonly aim: number
-}
-
-/** A bound on a figure of our code alone: `value`, `attempts`, or a name from `details`. */
+/** A bound on a count that the speed of the machine does not decide: `attempts`, or a name from `details`. */
 export interface Bound {
   readonly of: string
   readonly max?: number
   readonly min?: number
-  readonly aim?: number
 }
 
 export interface Workload {
@@ -47,20 +36,9 @@ export interface Workload {
   readonly ours: Subject
   readonly peer?: Subject
   readonly limit?: Subject
-  readonly targets?: ReadonlyArray<Target>
+  /** Lowest speed that passes, as a multiple of the peer's. Set it only far below the result, where noise can't decide. */
+  readonly floor?: number | undefined
   readonly bounds?: ReadonlyArray<Bound>
-  /** Earlier results of systems that cannot run here. Printed as `recorded`; not measured in this run. */
-  readonly recorded?: string
-}
-
-export interface Row {
-  readonly id: string
-  readonly title: string
-  /** The commit to compare with if `--beside` names no other. */
-  readonly before?: string
-  /** Measures all processes on one processor. A message to another one costs up to half as much again. */
-  readonly onOneProcessor?: true
-  readonly workloads: ReadonlyArray<Workload>
 }
 
 export const median = (values: ReadonlyArray<number>): number => {
@@ -85,7 +63,7 @@ export const warmUp = (seconds: number): number => Math.max(WARM_UP_SECONDS_MIN,
 
 /**
  * CPU time of this thread in milliseconds. Rates use it instead of the wall clock, because on a shared machine other
- * programs would distort them. It suits only work that never waits. Reading it costs 1 µs, so read it once per chunk of
+ * processes would distort them. It suits only work that never waits. Reading it costs 1 µs, so read it once per chunk of
  * work.
  */
 export const cpuMillis = (): number => {

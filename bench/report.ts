@@ -8,8 +8,6 @@ export interface Repetition {
   readonly ours: Measure
   readonly peer?: Measure
   readonly limit?: Measure
-  /** The same subject on the earlier commit. */
-  readonly before?: Measure
 }
 
 /** Median and range of the repetitions. */
@@ -23,12 +21,11 @@ export interface Verdict {
   readonly what: string
   readonly figure: number
   readonly floor: number
-  readonly aim: number | undefined
   readonly ok: boolean
 }
 
 export interface Result {
-  readonly row: string
+  readonly benchmark: string
   readonly workload: string
   readonly unit: Unit
   readonly ours: Figure
@@ -37,13 +34,9 @@ export interface Result {
   /** Speed of our code divided by the peer's. Above 1, ours is faster, in either unit. */
   readonly ratioPeer: Figure | null
   readonly ratioLimit: Figure | null
-  /** The earlier commit that was measured in the same run. */
-  readonly before: (Figure & { readonly name: string }) | null
-  readonly ratioBefore: Figure | null
   readonly attempts: Figure | null
   readonly details: Readonly<Record<string, Figure>>
   readonly verdicts: ReadonlyArray<Verdict>
-  readonly recorded: string | null
   readonly reps: number
   readonly seconds: number
   readonly load: number
@@ -63,7 +56,7 @@ const require = createRequire(import.meta.url)
 const versionOf = (name: string): string => (require(`${name}/package.json`) as { readonly version: string }).version
 const versions = { node: process.versions.node, v8: process.versions.v8, effect: versionOf("effect"), weft: "0.1.0" }
 
-type Rival = "peer" | "limit" | "before"
+type Rival = "peer" | "limit"
 
 const figureOf = (name: string | undefined, repetitions: ReadonlyArray<Repetition>, rival: Rival) =>
   name === undefined ? null : { name, ...figure(repetitions.map((repetition) => repetition[rival]!.value)) }
@@ -83,54 +76,41 @@ const detailsOf = (repetitions: ReadonlyArray<Repetition>): Readonly<Record<stri
 }
 
 const verdictsOf = (workload: Workload, result: Omit<Result, "verdicts">): ReadonlyArray<Verdict> => {
-  const targets = (workload.targets ?? []).map((target): Verdict => {
-    const ratios = { peer: result.ratioPeer, limit: result.ratioLimit, before: result.ratioBefore }
-    const ratio = ratios[target.of]?.median ?? Number.NaN
-    return {
-      what: target.of === "before" ? "speed over the earlier commit" : `speed over the ${target.of}`,
-      figure: ratio,
-      floor: target.floor,
-      aim: target.aim,
-      ok: ratio >= target.floor
-    }
-  })
+  const { floor } = workload
+  const ratio = result.ratioPeer?.median ?? Number.NaN
+  const speed = floor === undefined ? [] : [{ what: "speed over the peer", figure: ratio, floor, ok: ratio >= floor }]
   const bounds = (workload.bounds ?? []).map((bound): Verdict => {
     const figures: Readonly<Record<string, Figure | null>> = {
       ...result.details,
-      value: result.ours,
       attempts: result.attempts
     }
     const value = figures[bound.of]?.median ?? Number.NaN
     const isMax = bound.max !== undefined
     const floor = isMax ? bound.max : (bound.min ?? Number.NaN)
-    const what = `${bound.of === "value" ? result.unit : bound.of} ${isMax ? "at most" : "at least"}`
-    return { what, figure: value, floor, aim: bound.aim, ok: isMax ? value <= floor : value >= floor }
+    const what = `${bound.of} ${isMax ? "at most" : "at least"}`
+    return { what, figure: value, floor, ok: isMax ? value <= floor : value >= floor }
   })
-  return [...targets, ...bounds]
+  return [...speed, ...bounds]
 }
 
 export const collect = (
-  row: string,
+  benchmark: string,
   workload: Workload,
   repetitions: ReadonlyArray<Repetition>,
-  run: { readonly seconds: number; readonly load: number; readonly cores: number },
-  revision?: string
+  run: { readonly seconds: number; readonly load: number; readonly cores: number }
 ): Result => {
   const attempts = repetitions.flatMap(({ ours }) => (ours.attempts === undefined ? [] : [ours.attempts]))
   const result = {
-    row,
+    benchmark,
     workload: workload.name,
     unit: workload.unit,
     ours: figure(repetitions.map((repetition) => repetition.ours.value)),
     peer: figureOf(workload.peer?.name, repetitions, "peer"),
     limit: figureOf(workload.limit?.name, repetitions, "limit"),
-    before: figureOf(revision, repetitions, "before"),
     ratioPeer: ratioOf(workload, repetitions, "peer"),
     ratioLimit: ratioOf(workload, repetitions, "limit"),
-    ratioBefore: ratioOf(workload, repetitions, "before"),
     attempts: attempts.length === 0 ? null : figure(attempts),
     details: detailsOf(repetitions),
-    recorded: workload.recorded ?? null,
     reps: repetitions.length,
     ...run,
     versions
@@ -140,7 +120,7 @@ export const collect = (
 
 export const passes = (result: Result): boolean => result.verdicts.every((verdict) => verdict.ok)
 
-const number = (value: number): string =>
+export const number = (value: number): string =>
   value >= 1000
     ? Math.round(value).toLocaleString("en")
     : value >= 100
@@ -149,9 +129,11 @@ const number = (value: number): string =>
 
 const range = (one: Figure): string => `${number(one.median)} (${number(one.min)} to ${number(one.max)})`
 
+export const units = { perSecond: "/s", micros: " µs", bytes: " bytes" }
+
 /** Formats a result as a few lines of text. */
 export const table = (result: Result): string => {
-  const unit = { perSecond: "/s", micros: " µs", bytes: " bytes" }[result.unit]
+  const unit = units[result.unit]
   const line = (name: string, text: string): string => `    ${name.padEnd(10)} ${text}`
   const rival = (name: string, one: (Figure & { readonly name: string }) | null, ratio: Figure | null) =>
     one === null || ratio === null ? [] : [line(name, `${range(one)}${unit}  [${one.name}]  ratio ${range(ratio)}`)]
@@ -160,12 +142,10 @@ export const table = (result: Result): string => {
     line("ours", `${range(result.ours)}${unit}`),
     ...rival("peer", result.peer, result.ratioPeer),
     ...rival("limit", result.limit, result.ratioLimit),
-    ...rival("before", result.before, result.ratioBefore),
-    ...(result.recorded === null ? [] : [line("recorded", result.recorded)]),
     ...(result.attempts === null ? [] : [line("attempts", `${range(result.attempts)} per commit`)]),
     ...Object.entries(result.details).map(([name, one]) => line(name, range(one))),
-    ...result.verdicts.map(({ aim, figure: value, floor, ok, what }) =>
-      line(ok ? "ok" : "MISSED", `${what}: ${number(value)}, floor ${floor}${aim === undefined ? "" : `, aim ${aim}`}`)
+    ...result.verdicts.map(({ figure: value, floor, ok, what }) =>
+      line(ok ? "ok" : "MISSED", `${what}: ${number(value)}, floor ${floor}`)
     )
   ].join("\n")
 }

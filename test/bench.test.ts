@@ -1,8 +1,8 @@
-/** The bench's calculations: medians, ratios and floors. Every row must load. */
+/** The calculations of the benchmarks: medians, ratios and floors. Every benchmark must load. */
 import { assert, describe, it } from "@effect/vitest"
 import { latencies, median, percentile, type Subject, type Workload } from "../bench/lib.ts"
 import { collect, passes, table, type Repetition } from "../bench/report.ts"
-import { rows } from "../bench/rows.ts"
+import { benchmarks } from "../bench/benchmarks.ts"
 
 const subject: Subject = { name: "s", run: () => Promise.resolve({ value: 0 }) }
 const run = { seconds: 1, load: 0, cores: 2 }
@@ -29,39 +29,28 @@ describe("bench", () => {
     assert.strictEqual(result.ratioPeer?.median, 5)
   })
 
-  it("a floor that is missed, by speed, by attempts or by a detail, fails the row", () => {
+  it("a floor that is missed, by speed, by attempts or by a detail, fails the benchmark", () => {
     const measured: Repetition = { ours: { value: 10, attempts: 1.5, details: { fairness: 0.4 } }, peer: { value: 10 } }
     const with_ = (more: Partial<Workload>) =>
       passes(collect("r", workload({ peer: subject, ...more }), [measured], run))
-    assert.isTrue(with_({ targets: [{ of: "peer", floor: 1, aim: 2 }] }))
-    assert.isFalse(with_({ targets: [{ of: "peer", floor: 1.1, aim: 2 }] }))
-    assert.isFalse(with_({ targets: [{ of: "limit", floor: 0.1, aim: 2 }] }), "a limit that was not measured")
+    assert.isTrue(with_({ floor: 1 }))
+    assert.isFalse(with_({ floor: 1.1 }))
     assert.isTrue(with_({ bounds: [{ of: "attempts", max: 1.5 }] }))
     assert.isFalse(with_({ bounds: [{ of: "attempts", max: 1.2 }] }))
     assert.isFalse(with_({ bounds: [{ of: "fairness", min: 0.5 }] }))
     assert.isFalse(with_({ bounds: [{ of: "nothing", max: 1 }] }), "a figure that was not measured")
   })
 
-  it("an earlier commit is a rival like the others", () => {
-    const repetition: Repetition = { ours: { value: 30 }, before: { value: 10 } }
-    const aimed = workload({ targets: [{ of: "before", floor: 4, aim: 5 }] })
-    const result = collect("r", aimed, [repetition], run, "abc123")
-    assert.strictEqual(result.ratioBefore?.median, 3)
-    assert.strictEqual(result.before?.name, "abc123")
-    assert.isFalse(passes(result))
-  })
-
   it("the table names what was missed", () => {
-    const missed = workload({ peer: subject, targets: [{ of: "peer", floor: 2, aim: 3 }] })
-    assert.match(table(collect("r", missed, [rep(1, 1)], run)), /MISSED +speed over the peer: 1\.00, floor 2, aim 3/)
+    const missed = workload({ peer: subject, floor: 2 })
+    assert.match(table(collect("r", missed, [rep(1, 1)], run)), /MISSED +speed over the peer: 1\.00, floor 2/)
   })
 
-  for (const [id, entry] of Object.entries(rows)) {
-    if (!("load" in entry)) continue
-    it(`row ${id} loads, has a name of its own for each workload, and something to reach`, async () => {
-      const { workloads } = await entry.load()
+  for (const [name, { load }] of Object.entries(benchmarks)) {
+    it(`${name} loads, and each workload has a name of its own`, async () => {
+      const workloads = await load()
+      assert.isNotEmpty(workloads)
       assert.strictEqual(new Set(workloads.map(({ name }) => name)).size, workloads.length)
-      assert.isTrue(workloads.some(({ bounds = [], targets = [] }) => bounds.length + targets.length > 0))
     })
   }
 })

@@ -1,0 +1,109 @@
+/** All benchmarks. Each is loaded only when it runs, so that a broken one does not affect the others. */
+import type { Needed } from "../packages/backends/test/services/kit.ts"
+import type { Workload } from "./lib.ts"
+
+export interface Benchmark {
+  readonly title: string
+  /** What must be installed. A benchmark installs nothing. */
+  readonly needs?: ReadonlyArray<Needed>
+  /** Measures all processes on one processor. A message to another one costs up to half as much again. */
+  readonly onOneProcessor?: true
+  readonly load: () => Promise<ReadonlyArray<Workload>>
+}
+
+const ruby = { program: "ruby", packages: ["ruby"] }
+const redis = { program: "redis-server", packages: ["redis-server"] }
+const ceph = { program: "ceph-osd", packages: ["ceph-mon", "ceph-osd", "librados2"] }
+const etcd = { program: "etcd", packages: ["etcd-server"] }
+const pySyncObj = { program: "syncobj_admin", packages: ["python3-pysyncobj"] }
+const zooKeeper = { program: "/usr/share/zookeeper/bin/zkServer.sh", packages: ["zookeeper"] }
+const chrt = { program: "chrt", packages: ["util-linux"] }
+const taskset = { program: "taskset", packages: ["util-linux"] }
+
+const workloadsOf = async (...modules: ReadonlyArray<Promise<{ readonly workloads: ReadonlyArray<Workload> }>>) =>
+  (await Promise.all(modules)).flatMap(({ workloads }) => workloads)
+
+export const benchmarks: Readonly<Record<string, Benchmark>> = {
+  transactions: {
+    title: "transactions in memory, beside TxRef",
+    load: () => workloadsOf(import("./memory/uncontended.ts"), import("./memory/contended.ts"))
+  },
+  "large-collections": {
+    title: "collections in memory, large against small",
+    load: () => workloadsOf(import("./memory/map.ts"), import("./memory/queue.ts"), import("./memory/collections.ts"))
+  },
+  "map-memory": {
+    title: "heap of a DMap entry, beside a plain Map",
+    load: () => workloadsOf(import("./memory/mapMemory.ts"))
+  },
+  locks: { title: "locks on paths", load: () => workloadsOf(import("./memory/locks.ts")) },
+  tuples: {
+    title: "a tuple written and taken, beside Rinda",
+    needs: [ruby],
+    load: () => workloadsOf(import("./memory/tuples.ts"))
+  },
+  "file-commits": {
+    title: "durable commits to a file, beside SQLite, LMDB and LevelDB",
+    load: () => workloadsOf(import("./file/commits.ts"))
+  },
+  "file-processes": {
+    title: "four processes on one cell of a file",
+    load: () => workloadsOf(import("./file/contended.ts"))
+  },
+  "many-consumers": {
+    title: "many fibers take from one queue, tuple space or semaphore",
+    load: () => workloadsOf(import("./file/consumers.ts"))
+  },
+  jobs: { title: "durable jobs, beside BullMQ", needs: [redis], load: () => workloadsOf(import("./file/jobs.ts")) },
+  redis: {
+    title: "transactions on Redis, beside a loop by hand",
+    needs: [redis],
+    load: () => workloadsOf(import("./servers/redis.ts"))
+  },
+  ceph: {
+    title: "transactions on Ceph, beside guarded writes by hand",
+    needs: [ceph],
+    load: () => workloadsOf(import("./servers/ceph.ts"))
+  },
+  "remote-map": {
+    title: "a DMap over TCP, beside Effect's RPC and Redis",
+    needs: [redis, taskset],
+    onOneProcessor: true,
+    load: () => workloadsOf(import("./servers/remoteMap.ts"))
+  },
+  "remote-tuples": {
+    title: "a tuple space over TCP, beside Rinda",
+    needs: [ruby],
+    load: () => workloadsOf(import("./servers/remoteTuples.ts"))
+  },
+  notifications: {
+    title: "from a write to the fiber that waits for it",
+    needs: [redis],
+    load: () => workloadsOf(import("./servers/notifications.ts"))
+  },
+  "raft-throughput": {
+    title: "commands of a replicated map in memory, beside PySyncObj",
+    needs: [pySyncObj],
+    load: async () => (await import("./raft/raft.ts")).throughput
+  },
+  "raft-latency": {
+    title: "one command of a replicated map",
+    needs: [chrt],
+    load: async () => (await import("./raft/raft.ts")).latency
+  },
+  "raft-durable": {
+    title: "commands of a replicated map on disks, beside etcd",
+    needs: [etcd],
+    load: async () => (await import("./raft/raft.ts")).onDisk
+  },
+  "raft-reads": {
+    title: "linearizable reads over RPC, beside etcd",
+    needs: [etcd],
+    load: async () => (await import("./raft/raft.ts")).reads
+  },
+  "raft-lock": {
+    title: "a lock on three nodes, beside ZooKeeper",
+    needs: [zooKeeper],
+    load: () => workloadsOf(import("./raft/lock.ts"))
+  }
+}
