@@ -40,10 +40,10 @@ const platform = (name: string): Pick<Entry, "os" | "cpu" | "libc"> | undefined 
 const missing = (lock: Lock): ReadonlyArray<readonly [string, Entry]> =>
   Object.values(lock.packages).flatMap((owner) =>
     Object.entries(owner.optionalDependencies ?? {}).flatMap(([name, version]) => {
-      const place = platform(name)
+      const target = platform(name)
       const isEntered = Object.keys(lock.packages).some((path) => path.endsWith(`node_modules/${name}`))
-      if (isEntered || place === undefined || !/^\d/.test(version)) return []
-      return [[`node_modules/${name}`, { version, optional: true, ...place }] as const]
+      if (isEntered || target === undefined || !/^\d/.test(version)) return []
+      return [[`node_modules/${name}`, { version, optional: true, ...target }] as const]
     })
   )
 

@@ -14,13 +14,13 @@ import { check, type Model, render } from "@weft/domain/testing/internal/ModelCh
 
 interface Group {
   readonly name: string
-  readonly run: (judge: <S>(model: Model<S>) => void) => void
+  readonly run: (validate: <S>(model: Model<S>) => void) => void
 }
 
 /** A group, without the type of its states. */
 const groupOf = <S>({ models, name }: { readonly name: string; readonly models: ReadonlyArray<Model<S>> }): Group => ({
   name,
-  run: (judge) => models.forEach((model) => judge(model))
+  run: (validate) => models.forEach((model) => validate(model))
 })
 
 const { values } = parseArgs({

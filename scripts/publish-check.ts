@@ -27,7 +27,7 @@ const modules = (name: string): ReadonlyArray<string> =>
     .filter((file) => file.endsWith(".ts") && file !== "index.ts")
     .map((file) => file.slice(0, -".ts".length))
 
-const judge = (name: string): boolean => {
+const validate = (name: string): boolean => {
   const folder = join(staged, name)
   const entries = modules(name)
   const include = entries.length === 0 ? [] : ["--include-entrypoints", ...entries]
@@ -56,7 +56,7 @@ const report = (ok: boolean, what: string): boolean => {
 }
 
 const built = report(await build(), "build")
-const judged = built && names.map((name) => report(judge(name), `@weft/${name}: publint, attw`)).every(Boolean)
+const validated = built && names.map((name) => report(validate(name), `@weft/${name}: publint, attw`)).every(Boolean)
 const consumed =
   built && existsSync(join(root, "test", "consumer")) && report(consume(names), "consumer of the built packages")
-process.exitCode = judged && consumed ? 0 : 1
+process.exitCode = validated && consumed ? 0 : 1

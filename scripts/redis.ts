@@ -34,11 +34,11 @@ const startOne = (port: number): void => {
   const cluster = values.cluster ? ["--cluster-enabled", "yes"] : []
   // Snapshots are not needed beside the log, and a server that can't save one refuses all writes.
   const durable = ["--appendonly", "yes", "--appendfsync", "always", "--maxmemory-policy", "noeviction", "--save", ""]
-  // The `redis-check-aof` of Valkey 9.1 takes Valkey's own snapshots for damaged.
+  // The `redis-check-aof` of Valkey 9.1 takes Valkey's own snapshots for corrupt.
   const readable = ["--aof-use-rdb-preamble", "no"]
-  const place = ["--port", String(port), "--bind", "127.0.0.1", "--dir", dir, "--pidfile", join(dir, "redis.pid")]
+  const location = ["--port", String(port), "--bind", "127.0.0.1", "--dir", dir, "--pidfile", join(dir, "redis.pid")]
   const log = ["--logfile", join(dir, "redis.log")]
-  run("redis-server", [...place, ...durable, ...readable, ...cluster, "--daemonize", "yes", ...log])
+  run("redis-server", [...location, ...durable, ...readable, ...cluster, "--daemonize", "yes", ...log])
 }
 
 const start = (): void => {

@@ -52,7 +52,7 @@ export const expectedOf = (code: string): ReadonlyArray<string> =>
   })
 
 /** The code at its original lines, combined with the blocks that it continues. */
-const place = (fence: Fence, before: string): string => {
+const atOriginalLines = (fence: Fence, before: string): string => {
   const above = before === "" ? [] : before.split("\n")
   const padding = Array.from({ length: Math.max(0, fence.first - above.length) }, () => "")
   return [...above, ...padding, ...fence.lines].join("\n")
@@ -68,7 +68,7 @@ export const blocksOf = (document: string, text: string): ReadonlyArray<Block> =
     }
     if (fence.words.includes("sketch")) continue
     const previous = fence.words.includes("continues") ? blocks.at(-1) : undefined
-    const code = place(fence, previous?.code ?? "")
+    const code = atOriginalLines(fence, previous?.code ?? "")
     const isRun = fence.words.includes("run")
     blocks.push({ document, line: fence.first + 1, code, isRun, expected: expectedOf(code) })
   }
