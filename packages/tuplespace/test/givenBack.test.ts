@@ -7,6 +7,7 @@ import { Store } from "@weft/domain/Store"
 import { make as storeError, Unavailable } from "@weft/domain/StoreError"
 import * as FaultyBackend from "@weft/domain/testing/FaultyBackend"
 import { atEveryMoment } from "@weft/domain/testing/internal/Interruptions"
+import { Sim } from "@weft/domain/testing/Sim"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 
@@ -16,7 +17,7 @@ const count = space.count(["a", any])
 /** They may go back in the background. */
 const waitForCount = (expected: number) =>
   Effect.gen(function* () {
-    for (let i = 0; i < 400 && (yield* count) !== expected; i++) yield* Effect.sleep(5)
+    while ((yield* count) < expected) yield* Effect.sleep(1)
     assert.strictEqual(yield* count, expected)
   })
 
@@ -35,7 +36,7 @@ it.live("an interrupted takeAll returns tuples that are too large for one commit
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, Backend.of(later)))))
 })
 
-it.live("a lease whose request arrives late is held by nobody", () => {
+it("a lease whose request arrives late is held by nobody", () => {
   const faults = FaultyBackend.make({ seed: 1, rates: { lateRequest: 1 }, maxDelayMillis: 5, maxLateMillis: 200 })
   faults.heal()
   return Effect.gen(function* () {
@@ -48,10 +49,12 @@ it.live("a lease whose request arrives late is held by nobody", () => {
     faults.heal()
     while (faults.underWay > 0) yield* Effect.sleep(5)
     yield* waitForCount(1)
-  }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGraceMillis: 20 })))
+  }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGraceMillis: 20 })), (program) =>
+    new Sim().run(program)
+  )
 })
 
-it.live("a tuple that was handed to a take which then fails goes back", () => {
+it("a tuple that was handed to a take which then fails goes back", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
   let isCutOff = true
   const backend = Backend.of({
@@ -75,5 +78,7 @@ it.live("a tuple that was handed to a take which then fails goes back", () => {
     yield* Fiber.join(waiting)
     isCutOff = false
     yield* waitForCount(1)
-  }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 20 })))
+  }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 20 })), (program) =>
+    new Sim().run(program)
+  )
 })

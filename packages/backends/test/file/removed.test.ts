@@ -3,7 +3,7 @@ import * as fs from "node:fs"
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
 import { assert } from "@effect/vitest"
-import { Effect, Fiber, Layer, Schema } from "effect"
+import { Context, Effect, Fiber, Layer, Schema } from "effect"
 import { DQueue, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { inDirectory, using } from "./inDirectory.ts"
@@ -79,12 +79,12 @@ for (const [what, stop] of [
     using(file, (backend) =>
       Effect.gen(function* () {
         const queue = DQueue.make("queue", { value: Schema.String })
-        const store = Store.layer(Layer.succeed(Backend, backend))
+        const store = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))
         const error = yield* Effect.forkChild(Effect.flip(Effect.provide(queue.take, store)))
-        yield* Effect.sleep(300)
+        while (Context.get(store, Store).engine.stats.waits === 0) yield* Effect.sleep(1)
         stop(file)
         assert.match((yield* Fiber.join(error)).message, /has stopped/)
-      })
+      }).pipe(Effect.scoped)
     )
   )
 }

@@ -169,7 +169,7 @@ it("return to their queue if their taker is interrupted", () =>
         const exit = yield* Fiber.await(yield* forkInterrupted(queue.pollUpTo(count)))
         if (exit._tag === "Success") for (const item of exit.value) yield* queue.offer(item)
         // They may go back in the background.
-        for (let i = 0; i < 400 && (yield* queue.size) !== count; i++) yield* Effect.sleep(5)
+        while ((yield* queue.size) < count) yield* Effect.sleep(1)
         expect(yield* queue.size).toBe(count)
       })
     )

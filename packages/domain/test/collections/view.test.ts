@@ -51,7 +51,7 @@ for (const setup of setups) {
           ) as [DRef.DRef<object>, DRef.DRef<object>]
           const view = yield* View.make(older.get)
           yield* newer.set({ a: 1, b: 1 })
-          yield* Effect.sleep(5)
+          yield* Effect.repeat(Effect.andThen(Effect.yieldNow, Effect.isFailure(view.get)), { until: (fails) => fails })
           expect((yield* Effect.flip(view.get)).reason._tag).toBe("Undecodable")
           yield* newer.set({ a: 2 })
           const changed = Stream.filter(SubscriptionRef.changes(view.ref), ({ value }) => "a" in value && value.a === 2)

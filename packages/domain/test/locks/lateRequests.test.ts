@@ -13,6 +13,7 @@ import * as Lock from "../../src/locks/Lock.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as FaultyBackend from "../../testing/FaultyBackend.ts"
 import { later } from "../transaction/support.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 const queue = DQueue.make("items", { value: Schema.Int })
 const semaphore = Coordination.semaphore("s", { permits: 1 })
@@ -40,9 +41,8 @@ for (const [what, request, free] of requests) {
       // The request may be taken back in the background.
       for (let i = 0; i < 1_000 && (yield* free) !== before; i++) yield* Effect.sleep(5)
       expect(yield* free).toBe(before)
-    }).pipe(
-      Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGraceMillis: 20 })),
-      Effect.runPromise
+    }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGraceMillis: 20 })), (program) =>
+      new Sim().run(program)
     )
   })
 }

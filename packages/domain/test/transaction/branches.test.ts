@@ -11,12 +11,13 @@ import { retry } from "../../src/transaction/run/TxView.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { setups, raw, text, toNumber } from "./support.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 class Boom extends Data.TaggedError("Boom")<{}> {}
 
 for (const setup of setups) {
   const run = <A, E>(effect: Effect.Effect<A, E, Store>): Promise<A> =>
-    Effect.runPromise(Effect.provide(effect, setup.layer()))
+    new Sim().run(Effect.provide(effect, setup.layer()))
 
   describe(`branches of one transaction, ${setup.name}`, () => {
     it("a branch that failed leaves what its siblings wrote, and their onCommit", () =>

@@ -12,6 +12,7 @@ import * as StoreError from "../../src/backend/StoreError.ts"
 import { priorityPrefix, priorityPrefixEnd } from "../../src/core/commits/Footprint.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import { later, raw } from "./support.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 /** A store whose replies to requests for priority are lost. */
 const withoutReplies = (inner: Backend["Service"]): Backend["Service"] => ({
@@ -28,7 +29,7 @@ const withoutReplies = (inner: Backend["Service"]): Backend["Service"] => ({
 })
 
 it("a transaction that got no reply to its request for priority has written nothing, and says so", () =>
-  Effect.runPromise(
+  new Sim().run(
     Effect.gen(function* () {
       // With CommitUnknown, the caller would ask for the outcome, and take the priority for its own commit.
       const error = yield* Effect.flip(Store.runLocked(raw.set("a", 1)))
@@ -58,7 +59,7 @@ const answeringLate = Effect.gen(function* () {
 })
 
 it("the outcome of a commit that was answered too late is known as long as its caller may ask", () =>
-  Effect.runPromise(
+  new Sim().run(
     Effect.gen(function* () {
       const { answer, sent, slow } = yield* answeringLate
       const program = Effect.gen(function* () {
@@ -81,7 +82,7 @@ it("the outcome of a commit that was answered too late is known as long as its c
   ))
 
 it("a commit that is sent again, alone, keeps its id, because its interrupted caller may ask for the outcome", () =>
-  Effect.runPromise(
+  new Sim().run(
     Effect.gen(function* () {
       const inner = later(MemoryBackend.make())
       const sent = yield* Deferred.make<number>()
@@ -117,7 +118,7 @@ for (const [what, isApplied] of [
   ["applied without an answer", true]
 ] as const) {
   it(`commits of a batch that was ${what}, and refused when it was sent again, take effect once`, () =>
-    Effect.runPromise(
+    new Sim().run(
       Effect.gen(function* () {
         const inner = later(MemoryBackend.make())
         const lost = StoreError.make(new StoreError.CommitUnknown({ message: "no reply", session: "", sequence: 0 }))
@@ -142,7 +143,7 @@ for (const [what, isApplied] of [
 }
 
 it("a transaction that is interrupted while it asks for priority does not delay other processes", () =>
-  Effect.runPromise(
+  new Sim().run(
     Effect.gen(function* () {
       const { answer, inner, sent, slow } = yield* answeringLate
       const request = { keys: [], ranges: [{ start: priorityPrefix, end: priorityPrefixEnd }] }

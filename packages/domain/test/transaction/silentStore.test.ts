@@ -18,11 +18,12 @@ import * as Lock from "../../src/locks/Lock.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import { later } from "./support.ts"
+import { Sim } from "../../testing/Sim.ts"
 
 const queue = DQueue.make("items", { value: Schema.Int })
 
 it("a program that holds a lock and an item ends soon after its store has gone silent", () =>
-  Effect.runPromise(
+  new Sim().run(
     Effect.gen(function* () {
       const backend = later(MemoryBackend.make())
       let isSilent = false
@@ -54,7 +55,7 @@ it("a program that holds a lock and an item ends soon after its store has gone s
   ))
 
 it("a worker ends with an error when its store has stopped for good", () =>
-  Effect.runPromise(
+  new Sim().run(
     Effect.gen(function* () {
       const backend = later(MemoryBackend.make())
       const started = yield* Deferred.make<void>()

@@ -1,16 +1,27 @@
-/** Replicated locks on three nodes in one process. */
+/** Replicated locks on three nodes in one process. The nodes run in real time, and the leases in simulated time. */
 import { assert, describe, it } from "@effect/vitest"
-import { Clock, Deferred, Effect, Exit, Fiber, Option, Scope } from "effect"
+import { Clock, Deferred, Effect, Exit, Fiber, Option, Schedule, Scope } from "effect"
+import { TestClock } from "effect/testing"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import * as Locks from "../../src/Locks.ts"
 import { OutcomeUnknown, RaftError } from "../../src/RaftError.ts"
-import { startThree } from "../support/objects.ts"
+import { ids, startThree } from "../support/objects.ts"
 
 const start = Effect.fnUntraced(function* (lease: "1 hour" | "1 second") {
   const transport = new LocalNetwork()
   const nodes = yield* startThree({ locks: Locks.table }, { transport })
-  const holders = yield* Effect.forEach(nodes, ({ objects }) => Locks.make(objects.locks, { lease }))
-  return { transport, tables: nodes.map(({ objects }) => objects.locks), holders }
+  const tables = nodes.map(({ objects }) => objects.locks)
+  // Time passes only as fast as the nodes answer, so neither a busy machine nor an election uses up a lease.
+  const answerOf = (id: string, at: number) => {
+    const isCutOff = Effect.repeat(
+      Effect.sync(() => transport.isolated.has(id)),
+      { until: (is) => is, schedule: Schedule.spaced(5) }
+    )
+    return Effect.raceFirst(Effect.ignore(tables[at]!.read()), TestClock.withLive(isCutOff))
+  }
+  yield* Effect.forkScoped(Effect.forever(Effect.andThen(Effect.forEach(ids, answerOf), TestClock.adjust(20))))
+  const holders = yield* Effect.forEach(tables, (table) => Locks.make(table, { lease }))
+  return { transport, tables, holders }
 })
 
 /** Tries until the lock is free. */
@@ -28,7 +39,7 @@ const acquire = (holder: Locks.Locks, lock: string): Effect.Effect<number, unkno
   )
 
 describe("locks", () => {
-  it.live("have one holder at a time, with a higher token each", () =>
+  it.effect("have one holder at a time, with a higher token each", () =>
     Effect.gen(function* () {
       const { holders } = yield* start("1 hour")
       const [a, b] = holders
@@ -44,7 +55,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("are released when their program ends", () =>
+  it.effect("are released when their program ends", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const scope = yield* Scope.make()
@@ -55,7 +66,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("are released when their holder is cut off, but not while it renews them", () =>
+  it.effect("are released when their holder is cut off, but not while it renews them", () =>
     Effect.gen(function* () {
       const { holders, transport } = yield* start("1 second")
       const [a, b, c] = holders
@@ -71,7 +82,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a lock stays if another fiber that asked for it was interrupted", () =>
+  it.effect("a lock stays if another fiber that asked for it was interrupted", () =>
     Effect.gen(function* () {
       const { holders } = yield* start("1 second")
       const [a, b] = holders
@@ -86,7 +97,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a program goes on renewing its locks while another command has no answer", () =>
+  it.effect("a program goes on renewing its locks while another command has no answer", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -106,7 +117,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a lease that was not renewed ends, although its holder asks for locks of others", () =>
+  it.effect("a lease that was not renewed ends, although its holder asks for locks of others", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       yield* acquire(holders[1]!, "of others")
@@ -120,7 +131,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a renewal from before the lock was lost does not bring it back", () =>
+  it.effect("a renewal from before the lock was lost does not bring it back", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -134,7 +145,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a lock stays if a renewal that began before it arrives later", () =>
+  it.effect("a lock stays if a renewal that began before it arrives later", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const sent = yield* Deferred.make<void>()
@@ -151,7 +162,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a lock stays if an interrupted release from before it arrives later", () =>
+  it.effect("a lock stays if an interrupted release from before it arrives later", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const [table] = tables
@@ -174,7 +185,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a program gets another lock although its renewals overlap", () =>
+  it.effect("a program gets another lock although its renewals overlap", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -186,7 +197,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a program with a short lease leaves the locks of one with a long lease", () =>
+  it.effect("a program with a short lease leaves the locks of one with a long lease", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       yield* acquire(holders[0]!, "x")
@@ -199,7 +210,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a lock that was lost, and acquired again without an answer, is released", () =>
+  it.effect("a lock that was lost, and acquired again without an answer, is released", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const [table] = tables
@@ -222,7 +233,7 @@ describe("locks", () => {
     })
   )
 
-  it.live("a lease ends while the machine is suspended", () =>
+  it.effect("a lease ends while the machine is suspended", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const real = Clock.Clock.defaultValue()

@@ -10,6 +10,7 @@ import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { SocketServer } from "effect/socket/SocketServer"
+import * as TestClock from "effect/testing/TestClock"
 import { describe, expect, it } from "vitest"
 import { DMap, DQueue, Store, type StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -266,10 +267,11 @@ it("a call without an answer ends after its timeout, and is not sent again then"
         Layer.provide(protocol(port))
       )
       yield* Effect.gen(function* () {
-        yield* Effect.retry(client.notes.size, { times: 20 })
-        // On a busy machine, the time can be over before the call arrives.
-        while (reads === 0) expect(yield* reasonOf(client.faulty.get("a"))).toBe("Unavailable")
-      }).pipe(Effect.provide(connection))
+        const call = yield* Effect.forkChild(reasonOf(client.faulty.get("a")))
+        while (reads === 0) yield* TestClock.withLive(Effect.sleep(1))
+        yield* TestClock.adjust("400 millis")
+        expect(yield* Fiber.join(call)).toBe("Unavailable")
+      }).pipe(Effect.provide(Layer.provideMerge(connection, TestClock.layer())))
     }),
     Store.layer(silent)
   )
