@@ -159,7 +159,7 @@ const work = async (copy: string): Promise<void> => {
   process.on("exit", () => Fs.rmSync(copy, { recursive: true, force: true }))
   for (let group = groups.shift(); group !== undefined; group = groups.shift()) {
     const started = performance.now()
-    const failed = await runTests(copy, group[0]!, maxBaselineMillis)
+    const failed = await runTests(copy, group[0]!, maxBaselineMillis).catch(String)
     const maxMillis = 3 * (performance.now() - started) + slackMillis
     for (const mutant of group) {
       if (failed !== "") {
