@@ -62,17 +62,17 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       reach: "network",
       history: false,
       rules,
-      limits: store.replica.limits
+      limits: store.localState.limits
     },
     read: (request) => Effect.tryPromise({ try: () => read(store, request), catch: asStoreError }),
     commit,
     changes: (request) => changes(store, request),
     outcome: (id) => outcome(commit, id),
     hasTurn: () => store.hasTurn,
-    mirror: {
-      version: () => store.mirrored,
-      cell: (key) => (store.replica.has(key) ? store.replica.cell(key) : "unknown"),
-      range: (range) => store.replica.range(range)
+    readCache: {
+      version: () => store.cached,
+      cell: (key) => (store.localState.has(key) ? store.localState.cell(key) : "unknown"),
+      range: (range) => store.localState.range(range)
     }
   })
 })
@@ -106,15 +106,15 @@ const asStoreError = (error: unknown): StoreError.StoreError =>
       )
 
 const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>
-  store.replica.whileReading(async () => {
-    const { follower, replica, shards } = store
+  store.localState.whileReading(async () => {
+    const { logReader, localState, shards } = store
     for (;;) {
       store.assertOpen()
-      await follower.catchUpSafely()
+      await logReader.catchUpSafely()
       await shards.load(request.keys, request.ranges)
-      const { loadCount, seq } = replica
-      const reply = replica.answer(request)
-      if (reply !== undefined && (await follower.isSafe(seq, loadCount))) return reply
+      const { loadCount, seq } = localState
+      const reply = localState.answer(request)
+      if (reply !== undefined && (await logReader.isSafe(seq, loadCount))) return reply
     }
   })
 
@@ -131,15 +131,15 @@ const changes = (store: CephStore, request: ChangesRequest): Stream.Stream<Chang
   changesAfter(request.from, (from) =>
     Effect.tryPromise({
       try: async (signal) => {
-        const { follower, replica } = store
+        const { logReader, localState } = store
         const hasStarted = from !== request.from
-        if (!hasStarted) await follower.catchUpSafely()
+        if (!hasStarted) await logReader.catchUpSafely()
         for (;;) {
           store.assertOpen()
-          const { loadCount, seq } = replica
-          const { elements } = feed(replica, request, from, hasStarted)
-          if (elements.length === 0) await follower.waitForChange(from, signal)
-          else if (await follower.isSafe(seq, loadCount)) return elements
+          const { loadCount, seq } = localState
+          const { elements } = feed(localState, request, from, hasStarted)
+          if (elements.length === 0) await logReader.waitForChange(from, signal)
+          else if (await logReader.isSafe(seq, loadCount)) return elements
         }
       },
       catch: asStoreError

@@ -108,7 +108,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     changes: (request) => changes(store, writer, request),
     outcome: (id) => outcome(writer.commit, id),
     hasTurn: () => writer.hasTurn,
-    mirror: store.mirror(writer)
+    readCache: store.readCache(writer)
   })
 })
 

@@ -152,7 +152,7 @@ const isMember = ({ driver, id }: RaftNode.RaftNode) => membersOf(driver.raft.co
 const votersOf = ({ driver }: RaftNode.RaftNode) => driver.raft.configuration.configuration.voters
 
 /**
- * Lets all nodes judge commits by the rules of this program. Refused while a node is missing or has an older program. Then
+ * Lets all nodes validate commits by the rules of this program. Refused while a node is missing or has an older program. Then
  * the next node that starts tries again.
  */
 const useLatestRules = (node: RaftNode.RaftNode) =>
@@ -212,7 +212,7 @@ const backendOf = (
         Stream.interruptWhen(stopped)
       ),
     outcome: (id) => outcome(commitBatch, id),
-    mirror: {
+    readCache: {
       version: () => (node.driver.ended ? -1 : machine.version),
       cell: (key) => machine.machine.cell(key),
       range: (range) => machine.machine.range(range)

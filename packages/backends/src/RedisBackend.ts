@@ -22,11 +22,11 @@ import { batchLength, endBytes, readReplies, stampType, writeBatch } from "./int
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { withoutPassword } from "./internal/shared/withoutPassword.ts"
 import { type Certificates, connect, type Connection, scriptOf, nodeUrls } from "./internal/redis/Connection.ts"
-import { Follower } from "./internal/redis/Follower.ts"
+import { ChangeReader } from "./internal/redis/ChangeReader.ts"
 import { Health } from "./internal/redis/Health.ts"
 import { keysOf } from "./internal/redis/keys.ts"
 import { commitScriptText } from "./internal/redis/luaCommit.ts"
-import { LocalCache } from "./internal/redis/LocalCache.ts"
+import { ReadCache } from "./internal/redis/ReadCache.ts"
 import type { Writer } from "./internal/shared/msgpack.ts"
 import { ReadBatcher, readScript } from "./internal/redis/ReadBatcher.ts"
 import { toStoreError, failureOf } from "./internal/redis/redisError.ts"
@@ -122,11 +122,11 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   )
   yield* Effect.tryPromise({ try: (signal) => server.call(commitScript, emptyBatch, signal), catch: asStoreError })
   server.onServerReplaced = () => health.startOver()
-  const cache = new LocalCache(server)
+  const cache = new ReadCache(server)
   const reads = new ReadBatcher(server, cache)
-  const follower = yield* Effect.acquireRelease(
-    Effect.sync(() => new Follower(connection, () => server.call(readScript, emptyRead))),
-    (follower) => Effect.sync(() => follower.close())
+  const changeReader = yield* Effect.acquireRelease(
+    Effect.sync(() => new ChangeReader(connection, () => server.call(readScript, emptyRead))),
+    (changeReader) => Effect.sync(() => changeReader.close())
   )
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, encodeBatch, storeLabel }, requests)
@@ -143,9 +143,9 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     },
     read: (request) => read(reads, request),
     commit,
-    changes: (request) => changes(follower, request),
+    changes: (request) => changes(changeReader, request),
     outcome: (id) => outcome(commit, id),
-    mirror: cache
+    readCache: cache
   })
 })
 
@@ -226,7 +226,7 @@ const read = (reads: ReadBatcher, request: ReadRequest) =>
 /** What `commitBatch` needs of the opened store. */
 interface CommitContext {
   readonly server: Server
-  readonly cache: LocalCache
+  readonly cache: ReadCache
   readonly limits: Limits
   /** Encodes a batch, with the limits that the script needs. `refused` has the replies that are known already. */
   readonly encodeBatch: (
@@ -283,9 +283,9 @@ const outcomeForgotten = (storeLabel: string): StoreError.StoreError =>
     new StoreError.Unavailable({ message: `${storeLabel} does not remember a commit whose first answer was lost.` })
   )
 
-const changes = (follower: Follower, request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>
+const changes = (changeReader: ChangeReader, request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>
   changesAfter(request.from, (from) =>
-    Effect.tryPromise({ try: (signal) => follower.next(request, from, signal), catch: asStoreError }).pipe(
+    Effect.tryPromise({ try: (signal) => changeReader.next(request, from, signal), catch: asStoreError }).pipe(
       Effect.filterOrFail(
         (found) => found.length > 0,
         () => asStoreError(new Error("closed"))

@@ -27,7 +27,7 @@ import { durabilityLaws } from "./backend/durabilityLaws.ts"
 import { historyLaws } from "./backend/historyLaws.ts"
 import { epochLaws, idLaws } from "./backend/idLaws.ts"
 import { syncLaws } from "./backend/syncLaws.ts"
-import { mirrorLaws } from "./backend/mirrorLaws.ts"
+import { readCacheLaws } from "./backend/readCacheLaws.ts"
 import { rangeLaws } from "./backend/rangeLaws.ts"
 import { readLaws } from "./backend/readLaws.ts"
 import { useSyncMethods } from "./backend/syncMethods.ts"
@@ -83,7 +83,7 @@ export const laws: Readonly<Record<string, ReadonlyArray<Law>>> = {
   limits: limitLaws,
   changes: changeLaws,
   durability: durabilityLaws,
-  mirror: mirrorLaws,
+  "read cache": readCacheLaws,
   histories: historyLaws
 }
 

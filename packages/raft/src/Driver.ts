@@ -73,7 +73,7 @@ const makeReplica = ({ machine, raft }: DriverOptions): Replica =>
 
 /**
  * Starts a node: restores its snapshot from the storage, then creates the driver. An unreadable snapshot counts as
- * damage and is replaced from the leader. Passes an error to `done` if the options are wrong (`BadOptions`), the storage
+ * corruption and is replaced from the leader. Passes an error to `done` if the options are wrong (`BadOptions`), the storage
  * fails (`LogStorageError`) or the snapshot needs newer code (`VersionUnsupported`).
  */
 export const startDriver = (options: DriverOptions, done: (driver: Driver | Error) => void): void => {
@@ -84,8 +84,8 @@ export const startDriver = (options: DriverOptions, done: (driver: Driver | Erro
       return error instanceof Error ? error : new Error(String(error))
     }
   }
-  const { snapshot, snapshotDamaged } = options.storage.restored
-  if (snapshot === undefined || snapshotDamaged) return done(make(undefined))
+  const { snapshot, snapshotCorrupted } = options.storage.restored
+  if (snapshot === undefined || snapshotCorrupted) return done(make(undefined))
   const replica = makeReplica(options)
   restoreSnapshot(options, snapshot, replica, (result) =>
     done(result instanceof Error ? result : make(result ? replica : undefined))
@@ -100,7 +100,7 @@ export class Driver {
   private readonly results: Results
   private readonly requests: OpenRequests
   private readonly maxRounds: number
-  private readonly pieceBytes: number
+  private readonly chunkBytes: number
   private readonly inbox = new Outbox<Input>()
   /** A turn, as a function for `defer`. */
   private readonly turn = (): void => this.runTurn()
@@ -116,18 +116,21 @@ export class Driver {
     checkOptions(raft, storage.limits)
     this.options = options
     this.maxRounds = options.maxRounds ?? 8
-    this.pieceBytes = raft.limits?.snapshotPieceBytes ?? defaultLimits.snapshotPieceBytes
+    this.chunkBytes = raft.limits?.snapshotChunkBytes ?? defaultLimits.snapshotChunkBytes
     this.requests = new OpenRequests(raft.limits?.requestTicks ?? defaultLimits.requestTicks)
     this.results = new Results(options.maxResults ?? 4096, options.maxResultBytes ?? 16 * 1024 * 1024)
-    const snapshotDamaged = restored.snapshot !== undefined && replica === undefined
+    const snapshotCorrupted = restored.snapshot !== undefined && replica === undefined
     // The node takes messages from now on. Reading its disk may have taken long, and must not count as waiting for them.
-    this.raft = new Raft({ ...raft, now: clock.ticks() }, snapshotDamaged ? { ...restored, snapshotDamaged } : restored)
+    this.raft = new Raft(
+      { ...raft, now: clock.ticks() },
+      snapshotCorrupted ? { ...restored, snapshotCorrupted } : restored
+    )
     checkCluster(raft, this.raft.configuration)
     this.replica = replica ?? makeReplica(options)
     if (replica !== undefined) this.announceRestored(replica.applied)
     this.disk = new Disk(storage, defer, {
       persisted: (write) => this.reportToCore({ _tag: "Persisted", write }),
-      pieceStored: (index, end) => this.reportToCore({ _tag: "PieceStored", index, end }),
+      chunkStored: (index, end) => this.reportToCore({ _tag: "ChunkStored", index, end }),
       installed: (install, stored) => this.finishInstall(install, stored),
       snapshotSaved: ({ bytes, index }) => this.reportToCore({ _tag: "SnapshotMade", index, bytes }),
       snapshotFailed: (thrown) => {
@@ -190,8 +193,8 @@ export class Driver {
     return this.submit({ _tag: "Admin", done }, (requestId) => ({ _tag: "ChangeMembership", requestId, ...change }))
   }
 
-  /** Passes an input that needs no answer: `Campaign`, `Compact`, `DamageFound`, `Unreachable`. */
-  hint(input: Extract<Input, { readonly _tag: "Campaign" | "Compact" | "DamageFound" | "Unreachable" }>): void {
+  /** Passes an input that needs no answer: `Campaign`, `Compact`, `CorruptionFound`, `Unreachable`. */
+  hint(input: Extract<Input, { readonly _tag: "Campaign" | "Compact" | "CorruptionFound" | "Unreachable" }>): void {
     this.enqueue(input)
   }
 
@@ -298,15 +301,15 @@ export class Driver {
     }
     if (output.messages.length > 0) net.flush()
     this.isWorking = true
-    for (const piece of output.pieces) this.disk.storePiece(piece)
+    for (const chunk of output.chunks) this.disk.storeChunk(chunk)
     if (output.persist !== undefined) this.disk.write(output.persist)
     if (output.install !== undefined) this.disk.install(output.install)
     for (const entry of output.committed) this.apply(entry)
     if (output.snapshotWanted > 0) this.makeSnapshot()
-    for (const wanted of output.pieceReads) {
+    for (const wanted of output.chunkReads) {
       const { length, meta, offset, to } = wanted
-      this.disk.readPiece(meta.index, offset, length, (data) =>
-        this.reportToCore({ _tag: "PieceRead", to, index: meta.index, offset, data })
+      this.disk.readChunk(meta.index, offset, length, (data) =>
+        this.reportToCore({ _tag: "ChunkRead", to, index: meta.index, offset, data })
       )
     }
     this.isWorking = false
@@ -330,22 +333,22 @@ export class Driver {
 
   private makeSnapshot(): void {
     try {
-      const { index, pieces } = this.replica.snapshotPieces()
+      const { index, chunks } = this.replica.snapshotChunks()
       const meta = describeSnapshot(this.raft, index)
       if (meta === undefined) return this.reportToCore({ _tag: "SnapshotFailed" })
-      this.disk.save(meta, this.observePieces(meta, pieces), this.pieceBytes)
+      this.disk.save(meta, this.observeChunks(meta, chunks), this.chunkBytes)
     } catch (error) {
       this.options.probe?.thrown?.(error)
       this.reportToCore({ _tag: "SnapshotFailed" })
     }
   }
 
-  /** Passes on the pieces of a snapshot, and shows each to the probe. */
-  private *observePieces(meta: SnapshotMeta, pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
+  /** Passes on the chunks of a snapshot, and shows each to the probe. */
+  private *observeChunks(meta: SnapshotMeta, chunks: Iterable<Uint8Array>): Generator<Uint8Array> {
     const { probe } = this.options
-    for (const piece of pieces) {
-      if (probe?.saving !== undefined) this.guard(() => probe.saving?.(meta, piece))
-      yield piece
+    for (const chunk of chunks) {
+      if (probe?.saving !== undefined) this.guard(() => probe.saving?.(meta, chunk))
+      yield chunk
     }
     if (probe?.saving !== undefined) this.guard(() => probe.saving?.(meta, undefined))
   }

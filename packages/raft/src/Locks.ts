@@ -27,7 +27,7 @@ import { systemClock } from "./Clock.ts"
 import type { RaftError } from "./RaftError.ts"
 import { byteCodec } from "./replicated/Definition.ts"
 import { PersistentMap } from "./replicated/PersistentMap.ts"
-import { encodePieces } from "./replicated/snapshots.ts"
+import { encodeChunks } from "./replicated/snapshots.ts"
 import { define, type Handle } from "./Replicated.ts"
 
 const Lock = Schema.Struct({ holder: Schema.String, token: Schema.Number })
@@ -58,11 +58,11 @@ const releaseExcept = (table: Table, holder: string, kept: ReadonlyArray<string>
 export const table = define({
   state: {
     encode: function* ({ holders, locks }: Table) {
-      yield* encodePieces(holders, (holders) => codec.encode({ locks: [], holders }))
-      yield* encodePieces(locks, (locks) => codec.encode({ locks, holders: [] }))
+      yield* encodeChunks(holders, (holders) => codec.encode({ locks: [], holders }))
+      yield* encodeChunks(locks, (locks) => codec.encode({ locks, holders: [] }))
     },
-    decode: (before: Table, piece) => {
-      const { holders, locks } = codec.decode(piece)
+    decode: (before: Table, chunk) => {
+      const { holders, locks } = codec.decode(chunk)
       return { locks: before.locks.withAll(locks), holders: before.holders.withAll(holders) }
     }
   },

@@ -12,12 +12,12 @@
  * - **Order**: calls take effect, and their callbacks run, in the order of the calls. A callback may run before the
  *   call returns.
  * - **No holes**: entries are appended at the last index + 1. Anything else is `Refused` and changes nothing.
- * - **Incomplete writes are not damage**: a write that was never acknowledged and is only partly on the disk is removed
- *   silently. Acknowledged entries that cannot be read are reported in `restored.damaged` and never dropped, because
+ * - **Incomplete writes are not corruption**: a write that was never acknowledged and is only partly on the disk is removed
+ *   silently. Acknowledged entries that cannot be read are reported in `restored.corrupted` and never dropped, because
  *   that could lose a committed entry (Alagappan et al., FAST 2018). They are reported again at each opening until they
  *   are stored again.
  * - **A failed write is final** (fsyncgate): all later calls fail with `Ended`. The process must stop; the next one
- *   reads what is really on the disk. `Refused`, `TooLarge` and `PiecesMismatch` are not failures, because nothing was
+ *   reads what is really on the disk. `Refused`, `TooLarge` and `ChunksMismatch` are not failures, because nothing was
  *   written.
  * - **Compaction is cheap**: after reopening, `restored` no longer contains the dropped prefix. The space is freed in
  *   small steps by later writes, so that no write waits for it.
@@ -28,8 +28,8 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type {
-  ArrivedPiece,
-  DamagedRange,
+  ArrivedChunk,
+  CorruptedRange,
   IndexRange,
   Entry,
   Index,
@@ -65,7 +65,7 @@ export class AlreadyOpen extends Schema.TaggedError<AlreadyOpen>()("AlreadyOpen"
 }
 
 /** Term and vote cannot be read. The node must not start, because it could vote twice in one term. */
-export class HardStateDamaged extends Schema.TaggedError<HardStateDamaged>()("HardStateDamaged", {
+export class HardStateCorrupted extends Schema.TaggedError<HardStateCorrupted>()("HardStateCorrupted", {
   detail: Schema.String
 }) {
   override get message(): string {
@@ -111,7 +111,7 @@ export class Refused extends Schema.TaggedError<Refused>()("Refused", { rule: Sc
 
 /** The call exceeds a limit. Nothing was changed. */
 export class TooLarge extends Schema.TaggedError<TooLarge>()("TooLarge", {
-  limit: Schema.Literals(["maxEntryBytes", "maxPieceBytes"]),
+  limit: Schema.Literals(["maxEntryBytes", "maxChunkBytes"]),
   bytes: Schema.Number,
   maxBytes: Schema.Number
 }) {
@@ -120,8 +120,8 @@ export class TooLarge extends Schema.TaggedError<TooLarge>()("TooLarge", {
   }
 }
 
-/** The stored pieces are not the complete snapshot to install: missing, too long, or damaged. Send it again. */
-export class PiecesMismatch extends Schema.TaggedError<PiecesMismatch>()("PiecesMismatch", {
+/** The stored chunks are not the complete snapshot to install: missing, too long, or corrupted. Send it again. */
+export class ChunksMismatch extends Schema.TaggedError<ChunksMismatch>()("ChunksMismatch", {
   index: Schema.Number,
   detail: Schema.String
 }) {
@@ -134,13 +134,13 @@ const LogStorageReason = Schema.Union([
   FormatNewer,
   NotALog,
   AlreadyOpen,
-  HardStateDamaged,
+  HardStateCorrupted,
   IoFailed,
   Ended,
   Closed,
   Refused,
   TooLarge,
-  PiecesMismatch
+  ChunksMismatch
 ])
 export type LogStorageReason = typeof LogStorageReason.Type
 
@@ -154,10 +154,10 @@ export class LogStorageError extends Schema.TaggedError<LogStorageError>()("LogS
   operation: Schema.Literals([
     "open",
     "persist",
-    "storePiece",
+    "storeChunk",
     "install",
     "adopt",
-    "readPiece",
+    "readChunk",
     "readEntries",
     "close"
   ]),
@@ -185,25 +185,25 @@ export interface StorageLimits {
    * parts.
    */
   readonly maxEntryBytes: number
-  /** Bytes of one snapshot piece. Default 16 MiB. */
-  readonly maxPieceBytes: number
+  /** Bytes of one snapshot chunk. Default 16 MiB. */
+  readonly maxChunkBytes: number
 }
 
 export const defaultStorageLimits: StorageLimits = {
   maxEntryBytes: 16 * 1024 * 1024,
-  maxPieceBytes: 16 * 1024 * 1024
+  maxChunkBytes: 16 * 1024 * 1024
 }
 
-/** Where a snapshot's pieces come from until it is complete: `arrived` from the leader, `made` by this node. */
+/** Where a snapshot's chunks come from until it is complete: `arrived` from the leader, `made` by this node. */
 export type Stage = "arrived" | "made"
 
 /** Result of `readEntries`: the readable entries in order, and the unreadable ranges. */
 export interface EntriesRead {
   readonly entries: ReadonlyArray<Entry>
-  readonly damaged: ReadonlyArray<DamagedRange>
+  readonly corrupted: ReadonlyArray<CorruptedRange>
 }
 
-export interface PieceRequest {
+export interface ChunkRequest {
   /** Index of the snapshot. A newer snapshot may have replaced it. */
   readonly index: Index
   readonly offset: number
@@ -223,15 +223,15 @@ export interface LogStorage {
   /**
    * Durable writes, in order. Each work is atomic: hard state, then `truncateFrom`, then `entries`, then `compactTo`
    * (at most the index of the installed or adopted snapshot). Entries continue the log after its last index, or replace
-   * damaged ones. If one work of a call is refused, the whole call is. Cost: one sync for all waiting calls.
+   * corrupted ones. If one work of a call is refused, the whole call is. Cost: one sync for all waiting calls.
    */
   readonly persist: (works: ReadonlyArray<PersistWork>, done: Done<void>) => void
 
   /**
-   * Stores a snapshot piece. Each starts where the last one ended; offset 0 starts again. Need not be durable yet. A
+   * Stores a snapshot chunk. Each starts where the last one ended; offset 0 starts again. Need not be durable yet. A
    * node does not know the length of a snapshot that it is making, so `meta.bytes` may be too high until `adopt`.
    */
-  readonly storePiece: (stage: Stage, piece: ArrivedPiece, done: Done<void>) => void
+  readonly storeChunk: (stage: Stage, chunk: ArrivedChunk, done: Done<void>) => void
 
   /** Makes the `arrived` snapshot the current one and drops the log entries that it covers, atomically and durably. */
   readonly install: (install: Install, done: Done<void>) => void
@@ -239,8 +239,8 @@ export interface LogStorage {
   /** Makes the snapshot `made` on this node the current one, atomically and durably. The log stays; see `compactTo`. */
   readonly adopt: (meta: SnapshotMeta, done: Done<void>) => void
 
-  /** Reads bytes of the current snapshot. `undefined`: another one has replaced it, or these bytes are damaged. */
-  readonly readPiece: (request: PieceRequest, done: Done<Uint8Array | undefined>) => void
+  /** Reads bytes of the current snapshot. `undefined`: another one has replaced it, or these bytes are corrupted. */
+  readonly readChunk: (request: ChunkRequest, done: Done<Uint8Array | undefined>) => void
 
   /** Reads entries from the disk again and verifies them (scrubbing). The range is limited to the stored entries. */
   readonly readEntries: (range: IndexRange, done: Done<EntriesRead>) => void

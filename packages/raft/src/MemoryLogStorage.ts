@@ -2,14 +2,14 @@
  * Keeps the log of a Raft node in memory. For tests, simulations, and clusters that rely on replication alone for
  * durability.
  *
- * A `MemoryDisk` holds the data, also after its node has crashed. Tests can make it hang, fill it and damage it. It
- * stores entries as objects, so damage is a mark, not a flipped bit. A crash keeps the oldest writes in progress, each
+ * A `MemoryDisk` holds the data, also after its node has crashed. Tests can make it hang, fill it and corrupt it. It
+ * stores entries as objects, so corruption is a mark, not a flipped bit. A crash keeps the oldest writes in progress, each
  * of them complete, as every log storage must ensure.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
-import type { ArrivedPiece, IndexRange, Index, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
+import type { ArrivedChunk, IndexRange, Index, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
 import {
   AlreadyOpen,
   Closed,
@@ -17,21 +17,21 @@ import {
   type Done,
   Ended,
   type EntriesRead,
-  HardStateDamaged,
+  HardStateCorrupted,
   IoFailed,
   type LogStorage,
   LogStorageError,
   LogStorageFactory,
   type LogStorageReason,
   type Operation,
-  type PieceRequest,
-  PiecesMismatch,
+  type ChunkRequest,
+  ChunksMismatch,
   reasonOf,
   type Stage,
   type StorageLimits,
   succeeded
 } from "./LogStorage.ts"
-import { LogExtent, pieceRefusal, pieceTooLarge, affectedIndexes, addRange, workRefusal } from "./storage/logExtent.ts"
+import { LogExtent, chunkRefusal, chunkTooLarge, affectedIndexes, addRange, workRefusal } from "./storage/logExtent.ts"
 import type { FailureReason } from "./storage/FailureReason.ts"
 import {
   installStaged,
@@ -59,7 +59,7 @@ export interface MemoryDiskOptions {
   /** `auto`: a write is durable when the call returns. `manual`: when `sync` is called. Default `auto`. */
   readonly sync?: "auto" | "manual"
   /**
-   * Capacity in bytes of entries and pieces. Beyond it, writes fail with `IoFailed`, kind `full`. Default: unlimited.
+   * Capacity in bytes of entries and chunks. Beyond it, writes fail with `IoFailed`, kind `full`. Default: unlimited.
    */
   readonly maxBytes?: number
   readonly limits?: Partial<StorageLimits>
@@ -88,7 +88,7 @@ export class MemoryDisk {
   open(): LogStorage {
     const fail = (reason: LogStorageReason) => new LogStorageError({ storage: this.name, operation: "open", reason })
     if (this.#handle !== undefined) throw fail(new AlreadyOpen({}))
-    if (this.#image.hardStateDamaged) throw fail(new HardStateDamaged({ detail: "marked as damaged" }))
+    if (this.#image.hardStateCorrupted) throw fail(new HardStateCorrupted({ detail: "marked as corrupted" }))
     this.#handle = new Handle(this, restoredFrom(this.#image))
     return this.#handle
   }
@@ -98,7 +98,7 @@ export class MemoryDisk {
     return this.#jobs.length
   }
 
-  /** Bytes of entries and pieces that wait for `sync`. Lets a simulation model the disk's speed. */
+  /** Bytes of entries and chunks that wait for `sync`. Lets a simulation model the disk's speed. */
   get pendingBytes(): number {
     return this.#jobs.reduce((sum, job) => sum + job.bytes, 0)
   }
@@ -134,23 +134,23 @@ export class MemoryDisk {
   }
 
   /** Makes stored entries unreadable. Ignores indexes that are not stored. */
-  damageEntries(from: Index, to: Index = from): void {
+  corruptEntries(from: Index, to: Index = from): void {
     const { extent } = this.#image
-    const damaged = addRange(extent.damaged, Math.max(from, extent.first), Math.min(to, extent.last))
-    this.#image.extent = { ...extent, damaged }
+    const corrupted = addRange(extent.corrupted, Math.max(from, extent.first), Math.min(to, extent.last))
+    this.#image.extent = { ...extent, corrupted }
   }
 
   /** Makes the separately stored term of the last entry unreadable, too. */
-  damageTail(): void {
+  corruptTail(): void {
     this.#image.tail = undefined
   }
 
-  damageSnapshot(): void {
-    this.#image.snapshotDamaged = this.#image.snapshot !== undefined
+  corruptSnapshot(): void {
+    this.#image.snapshotCorrupted = this.#image.snapshot !== undefined
   }
 
-  damageHardState(): void {
-    this.#image.hardStateDamaged = true
+  corruptHardState(): void {
+    this.#image.hardStateCorrupted = true
   }
 
   /** Copies the durable contents for `restoreImage`, to simulate an old backup or another node's disk. */
@@ -243,29 +243,29 @@ class Handle implements LogStorage {
     }
   }
 
-  storePiece(stage: Stage, { data, meta, offset }: ArrivedPiece, done: Done<void>): void {
+  storeChunk(stage: Stage, { data, meta, offset }: ArrivedChunk, done: Done<void>): void {
     const access: ImageAccess = (image) => {
       const stored = image.staged[stage]
-      const refusal = pieceTooLarge(data, this.limits) ?? pieceRefusal(stagedSnapshot(stored), { data, meta, offset })
+      const refusal = chunkTooLarge(data, this.limits) ?? chunkRefusal(stagedSnapshot(stored), { data, meta, offset })
       if (refusal !== undefined) return refusal
-      const pieces = offset === 0 ? [data] : [...(stored?.pieces ?? []), data]
-      image.staged = { ...image.staged, [stage]: { meta, pieces } }
+      const chunks = offset === 0 ? [data] : [...(stored?.chunks ?? []), data]
+      image.staged = { ...image.staged, [stage]: { meta, chunks } }
     }
-    this.#submit("storePiece", data.length, access, done)
+    this.#submit("storeChunk", data.length, access, done)
   }
 
   install(install: Install, done: Done<void>): void {
     const access: ImageAccess = (image) => {
       const extent = new LogExtent(image.extent)
       const refusal =
-        extent.snapshotRefusal(install.meta, "arrived") ?? piecesMismatch(image.staged.arrived, install.meta)
+        extent.snapshotRefusal(install.meta, "arrived") ?? chunksMismatch(image.staged.arrived, install.meta)
       if (refusal !== undefined) return refusal
       extent.install(install)
       if (extent.last === install.meta.index) {
         image.entries = []
         image.offset = extent.first
       }
-      image.extent = { first: extent.first, last: extent.last, snapshot: extent.snapshot, damaged: extent.damaged }
+      image.extent = { first: extent.first, last: extent.last, snapshot: extent.snapshot, corrupted: extent.corrupted }
       installStaged(image, "arrived", install.meta)
       dropPrefix(image)
     }
@@ -275,7 +275,7 @@ class Handle implements LogStorage {
   adopt(meta: SnapshotMeta, done: Done<void>): void {
     const access: ImageAccess = (image) => {
       const refusal =
-        new LogExtent(image.extent).snapshotRefusal(meta, "made") ?? piecesMismatch(image.staged.made, meta)
+        new LogExtent(image.extent).snapshotRefusal(meta, "made") ?? chunksMismatch(image.staged.made, meta)
       if (refusal !== undefined) return refusal
       image.extent = { ...image.extent, snapshot: meta.index }
       installStaged(image, "made", meta)
@@ -283,25 +283,25 @@ class Handle implements LogStorage {
     this.#submit("adopt", 0, access, done)
   }
 
-  readPiece({ index, length, offset }: PieceRequest, done: Done<Uint8Array | undefined>): void {
+  readChunk({ index, length, offset }: ChunkRequest, done: Done<Uint8Array | undefined>): void {
     let data: Uint8Array | undefined
-    const access: ImageAccess = ({ snapshot, snapshotDamaged }) => {
-      if (snapshot === undefined || snapshot.meta.index !== index || snapshotDamaged) return
-      data = slicePieces(snapshot.pieces, offset, offset + length)
+    const access: ImageAccess = ({ snapshot, snapshotCorrupted }) => {
+      if (snapshot === undefined || snapshot.meta.index !== index || snapshotCorrupted) return
+      data = sliceChunks(snapshot.chunks, offset, offset + length)
     }
-    this.#submit("readPiece", 0, access, (result) => done(Result.map(result, () => data)))
+    this.#submit("readChunk", 0, access, (result) => done(Result.map(result, () => data)))
   }
 
   readEntries({ from, to }: IndexRange, done: Done<EntriesRead>): void {
-    let read: EntriesRead = { entries: [], damaged: [] }
+    let read: EntriesRead = { entries: [], corrupted: [] }
     const access: ImageAccess = (image) => {
       const low = Math.max(from, image.extent.first)
       const high = Math.min(to, image.extent.last)
-      const damaged = image.extent.damaged.flatMap((range) => {
+      const corrupted = image.extent.corrupted.flatMap((range) => {
         const cut = { from: Math.max(range.from, low), to: Math.min(range.to, high) }
         return cut.from <= cut.to ? [cut] : []
       })
-      read = { entries: low <= high ? readableEntries(image, low, high) : [], damaged }
+      read = { entries: low <= high ? readableEntries(image, low, high) : [], corrupted }
     }
     this.#submit("readEntries", 0, access, (result) => done(Result.map(result, () => read)))
   }
@@ -329,26 +329,26 @@ class Handle implements LogStorage {
   }
 }
 
-/** Returns bytes `[from, to)` of the pieces. Cost: O(pieces + bytes). */
-const slicePieces = (pieces: ReadonlyArray<Uint8Array>, from: number, to: number): Uint8Array => {
+/** Returns bytes `[from, to)` of the chunks. Cost: O(chunks + bytes). */
+const sliceChunks = (chunks: ReadonlyArray<Uint8Array>, from: number, to: number): Uint8Array => {
   const parts: Array<Uint8Array> = []
   let start = 0
-  for (const piece of pieces) {
-    if (start < to && start + piece.length > from) parts.push(piece.subarray(Math.max(0, from - start), to - start))
-    start += piece.length
+  for (const chunk of chunks) {
+    if (start < to && start + chunk.length > from) parts.push(chunk.subarray(Math.max(0, from - start), to - start))
+    start += chunk.length
   }
   return parts.length === 1 ? parts[0]! : Buffer.concat(parts)
 }
 
-/** Returns why the stored pieces are not the whole snapshot `meta`, or `undefined`. */
-const piecesMismatch = (stored: StoredSnapshot | undefined, meta: SnapshotMeta): PiecesMismatch | undefined => {
+/** Returns why the stored chunks are not the whole snapshot `meta`, or `undefined`. */
+const chunksMismatch = (stored: StoredSnapshot | undefined, meta: SnapshotMeta): ChunksMismatch | undefined => {
   const staged = stagedSnapshot(stored)
   if (staged === undefined || staged.meta.index !== meta.index || staged.meta.term !== meta.term) {
-    return new PiecesMismatch({ index: meta.index, detail: "no piece of it is stored" })
+    return new ChunksMismatch({ index: meta.index, detail: "no chunk of it is stored" })
   }
   return staged.length === meta.bytes
     ? undefined
-    : new PiecesMismatch({ index: meta.index, detail: `${staged.length} of ${meta.bytes} bytes are stored` })
+    : new ChunksMismatch({ index: meta.index, detail: `${staged.length} of ${meta.bytes} bytes are stored` })
 }
 
 /** Provides the log storage of one node, for `RaftNode.make`. The data is on the given disk. */

@@ -18,7 +18,7 @@ import * as Order from "effect/Order"
 import * as Schema from "effect/Schema"
 import type { Codec, SnapshotCodec } from "./replicated/Definition.ts"
 import { PersistentMap } from "./replicated/PersistentMap.ts"
-import { inPieces } from "./replicated/snapshots.ts"
+import { inChunks } from "./replicated/snapshots.ts"
 import { define } from "./Replicated.ts"
 
 /** There is no such element. Nothing was changed. */
@@ -47,11 +47,11 @@ export const counter = define({
 })
 
 const mapOf = <K, V>(key: Codec<K>, value: Codec<V>): SnapshotCodec<PersistentMap<K, V>> =>
-  inPieces(Schema.Tuple([key, value]), (map, entries) => map.withAll(entries))
+  inChunks(Schema.Tuple([key, value]), (map, entries) => map.withAll(entries))
 
 const arrayOf = <A>(item: Codec<A>): SnapshotCodec<ReadonlyArray<A>> =>
-  inPieces<ReadonlyArray<A>, A>(item, (before, items) => {
-    // Copying a long array for each piece would take seconds.
+  inChunks<ReadonlyArray<A>, A>(item, (before, items) => {
+    // Copying a long array for each chunk would take seconds.
     const all = isIncomplete(before) ? before : [...before]
     for (const item of items) all.push(item)
     return all

@@ -130,8 +130,8 @@ export interface RaftNode {
   /** Makes a snapshot and shortens the log now. Otherwise this happens after `snapshotEntries` or `snapshotBytes`. */
   readonly compact: Effect.Effect<void>
   /**
-   * Reads the log and the snapshot from the disk, and replaces what is damaged. Returns how many damaged entries it
-   * found; a damaged snapshot counts as one. The node does this once a day.
+   * Reads the log and the snapshot from the disk, and replaces what is corrupted. Returns how many corrupted entries it
+   * found; a corrupted snapshot counts as one. The node does this once a day.
    */
   readonly scrub: Effect.Effect<number, LogStorageError>
   /** Stops the node and closes its log before the scope ends. A leader first transfers leadership. */
@@ -145,11 +145,11 @@ const defaultTickMillis = 50
 /** Besides its data, a message has some fields. */
 const maxFieldBytes = 64 * 1024
 
-/** Length of the longest message: a forwarded command, entries, or a piece of a snapshot. */
+/** Length of the longest message: a forwarded command, entries, or a chunk of a snapshot. */
 const maxMessageBytes = (limits: Partial<Limits>): number => {
-  const { maxAppendBytes, maxCommandBytes, maxEntryBytes, snapshotPieceBytes } = { ...defaultLimits, ...limits }
-  // An answer to a damaged node has at least two entries.
-  return Math.max(maxCommandBytes, maxAppendBytes, 2 * maxEntryBytes, snapshotPieceBytes) + maxFieldBytes
+  const { maxAppendBytes, maxCommandBytes, maxEntryBytes, snapshotChunkBytes } = { ...defaultLimits, ...limits }
+  // An answer to a corrupted node has at least two entries.
+  return Math.max(maxCommandBytes, maxAppendBytes, 2 * maxEntryBytes, snapshotChunkBytes) + maxFieldBytes
 }
 
 const startError = (node: NodeId, detail: string): RaftError =>
@@ -227,7 +227,7 @@ const detailOf = (error: unknown): string => {
 
 /** Refuses to start a node that would wait forever, before it writes anything. */
 const checkHasCluster = ({ id, join, members }: Options, { restored }: LogStorage): Effect.Effect<void, RaftError> => {
-  const isEmpty = restored.entries.length === 0 && restored.snapshot === undefined && restored.damaged.length === 0
+  const isEmpty = restored.entries.length === 0 && restored.snapshot === undefined && restored.corrupted.length === 0
   return isEmpty && !isFounder(id, members) && join === undefined
     ? Effect.fail(
         startError(id, "the log is empty. Set `members`, with this node, to start a cluster, or `join` to join one")

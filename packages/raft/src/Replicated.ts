@@ -48,7 +48,7 @@ import { ObjectInstance } from "./replicated/ObjectInstance.ts"
 
 export type { Codec, Command, Commands, Definition, Draft, Options, SnapshotCodec } from "./replicated/Definition.ts"
 
-export { inPieces } from "./replicated/snapshots.ts"
+export { inChunks } from "./replicated/snapshots.ts"
 
 /** Defines a kind of object. Use it for as many objects as you like. */
 export const define = <State, const C extends Commands>(options: Options<State, C>): Definition<State, C> => ({

@@ -12,10 +12,10 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
-import type { ArrivedPiece, IndexRange, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
-import { pieceTooLarge, workRefusal } from "./storage/logExtent.ts"
+import type { ArrivedChunk, IndexRange, Install, PersistWork, Restored, SnapshotMeta } from "./core/Types.ts"
+import { chunkTooLarge, workRefusal } from "./storage/logExtent.ts"
 import type { FailureReason } from "./storage/FailureReason.ts"
-import { type Command, encodePiece, encodeWork, type CommandResult } from "./storage/sqliteCommands.ts"
+import { type Command, encodeChunk, encodeWork, type CommandResult } from "./storage/sqliteCommands.ts"
 import { failureOf } from "./storage/sqliteFile.ts"
 import { openOnThisThread, type LogThread, openInWorker } from "./storage/sqliteThreads.ts"
 import { type FilePorts, nodePorts } from "./storage/sqlitePorts.ts"
@@ -31,7 +31,7 @@ import {
   LogStorageError,
   LogStorageFactory,
   type Operation,
-  type PieceRequest,
+  type ChunkRequest,
   reasonOf,
   type Stage,
   type StorageLimits
@@ -114,9 +114,9 @@ class Handle implements LogStorage {
     this.#submit<void>("persist", refusal, () => ({ op: "persist", works: works.map(encodeWork) }), done)
   }
 
-  storePiece(stage: Stage, piece: ArrivedPiece, done: Done<void>): void {
-    const refusal = pieceTooLarge(piece.data, this.limits)
-    this.#submit<void>("storePiece", refusal, () => encodePiece(stage, piece), done)
+  storeChunk(stage: Stage, chunk: ArrivedChunk, done: Done<void>): void {
+    const refusal = chunkTooLarge(chunk.data, this.limits)
+    this.#submit<void>("storeChunk", refusal, () => encodeChunk(stage, chunk), done)
   }
 
   install(install: Install, done: Done<void>): void {
@@ -127,8 +127,8 @@ class Handle implements LogStorage {
     this.#submit<void>("adopt", undefined, () => ({ op: "adopt", meta }), done)
   }
 
-  readPiece(request: PieceRequest, done: Done<Uint8Array | undefined>): void {
-    this.#submit("readPiece", undefined, () => ({ op: "readPiece", request }), done)
+  readChunk(request: ChunkRequest, done: Done<Uint8Array | undefined>): void {
+    this.#submit("readChunk", undefined, () => ({ op: "readChunk", request }), done)
   }
 
   readEntries(range: IndexRange, done: Done<EntriesRead>): void {

@@ -39,7 +39,7 @@ export interface Options {
   readonly certificates?: Certificates
   /** Accepts everybody who can reach the port. Whoever can connect can change all data. Default false. */
   readonly allowUnauthenticated?: boolean
-  /** Longest message in bytes. Must exceed `maxCommandBytes`, `maxAppendBytes`, `snapshotPieceBytes` and twice
+  /** Longest message in bytes. Must exceed `maxCommandBytes`, `maxAppendBytes`, `snapshotChunkBytes` and twice
    * `maxEntryBytes`. Default 65 MiB. */
   readonly maxFrameBytes?: number
   /** Bytes that may wait for each connection, then messages are dropped and requests refused. Default 64 MiB. */

@@ -86,7 +86,7 @@ export class RaftInvariants extends LogInvariants {
     this.acknowledged.recordInstall(node, install)
     const fits = raft.termOf(meta.index) === meta.term
     invariant(
-      keepLog ? fits : !fits || raft.lastIndex < meta.index || raft.snapshot().damaged.length > 0,
+      keepLog ? fits : !fits || raft.lastIndex < meta.index || raft.snapshot().corrupted.length > 0,
       "the log behind a snapshot stays if it holds the snapshot's last entry, and only then (paper, figure 13)",
       () => `${id} ${keepLog ? "keeps" : "drops"} it at ${meta.index} of term ${meta.term}`
     )
@@ -132,7 +132,7 @@ export class RaftInvariants extends LogInvariants {
       case "Append":
         for (const entry of message.entries) {
           invariant(
-            entry.kind !== "damaged",
+            entry.kind !== "corrupted",
             "an entry that the disk has lost is never sent (Alagappan 2018)",
             () => `${node.id} sends ${entry.index} to ${message.to}`
           )
@@ -158,7 +158,7 @@ export class RaftInvariants extends LogInvariants {
   /**
    * An entry must be on a majority of each set of voters in force (paper, 5.3; thesis 4.3). If the leader's
    * configuration changed after the decision in this turn, the previous one counts. A copy that was acknowledged and
-   * then damaged still counts: its node knows of the loss, and grants no vote by its log until it is repaired
+   * then corrupted still counts: its node knows of the loss, and grants no vote by its log until it is repaired
    * (Alagappan 2018).
    */
   private checkQuorum({ id, raft }: ObservedNode, seen: LastSeen): void {
@@ -195,7 +195,7 @@ export class RaftInvariants extends LogInvariants {
     )
     if (event._tag !== "RoleChanged" || event.role === "follower") return
     invariant(
-      node.raft.snapshot().damaged.length === 0,
+      node.raft.snapshot().corrupted.length === 0,
       "a node with unreadable entries does not campaign (Alagappan 2018)",
       () => `${node.id} becomes ${event.role} of term ${event.term}`
     )
@@ -264,7 +264,7 @@ export class RaftInvariants extends LogInvariants {
       () => `${id} in ${raft.term}: ${String(seen.vote)} to ${String(raft.vote)}`
     )
     invariant(
-      // Exception: a damaged log was given up for a snapshot. The node then casts no votes until it has the log again.
+      // Exception: a corrupted log was given up for a snapshot. The node then casts no votes until it has the log again.
       raft.commit >= seen.commit || (raft.recoverTo >= seen.commit && raft.commit === raft.lastIndex),
       "the commit index never falls (paper, 5.3)",
       () => `${id}: ${seen.commit} to ${raft.commit}`

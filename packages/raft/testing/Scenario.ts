@@ -16,9 +16,9 @@
  * - `cut a b ..`: the named nodes reach only each other; `oneway a b`: messages from a to b are lost; `heal`.
  * - `disk a hold|auto`: whether writes wait; `release a [n]`: n of them become durable. `crash a [n]`: a crash after n
  *   of them reached the disk. `restart a`.
- * - `backup a`, `rollback a`, `lose a`, `damage a from..to`, `damage-snapshot a`, `forget-tail a`: change a crashed
+ * - `backup a`, `rollback a`, `lose a`, `corruption a from..to`, `corruption-snapshot a`, `forget-tail a`: change a crashed
  *   node's disk.
- * - `scrub a from..to`: a running node finds damage. `fail a`: a failed sync. `unreachable a b`. `hold-snapshots a`.
+ * - `scrub a from..to`: a running node finds corruption. `fail a`: a failed sync. `unreachable a b`. `hold-snapshots a`.
  * - `status [a]`, `log [a]`.
  */
 import { encodeNumber } from "../src/core/membership/Configurations.ts"
@@ -233,12 +233,12 @@ const diskCommands: Record<string, (node: ScenarioNode, word: string) => void> =
   backup: (node) => node.backUp(),
   rollback: (node) => node.restoreBackup(),
   lose: (node) => node.loseDisk(),
-  damage: (node, word) => node.damage(...rangeOf(word)),
-  "damage-snapshot": (node) => node.damageSnapshot(),
+  corruption: (node, word) => node.corruption(...rangeOf(word)),
+  "corruption-snapshot": (node) => node.corruptSnapshot(),
   "forget-tail": (node) => node.forgetTail(),
   scrub: (node, word) => {
     const [from, to] = rangeOf(word)
-    node.step({ _tag: "DamageFound", from, to })
+    node.step({ _tag: "CorruptionFound", from, to })
   },
   fail: (node) => node.step({ _tag: "DiskFailed", reason: "sync failed" }),
   unreachable: (node, peer) => node.step({ _tag: "Unreachable", peer }),

@@ -1,5 +1,5 @@
 /**
- * Judges every hand-over of a space by the log of its store, commit by commit, for a space of which all takes have one
+ * Validates every hand-over of a space by the log of its store, commit by commit, for a space of which all takes have one
  * template: who was served was first in line, and what was given was the oldest there; whoever took at once passed nobody.
  *
  * One thing is left open on purpose: a tuple that comes *back* may find its place while a hand-over of a younger one is on

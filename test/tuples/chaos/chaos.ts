@@ -199,7 +199,7 @@ const run = (options: Options, file: string) =>
     // What came back from takes that were interrupted by the end.
     const drained = (yield* space.takeAll(["job", any])).map(([, n]) => n)
     const left = yield* space.count(["job", any])
-    const judged = judge(
+    const validated = validate(
       options,
       [...crew.diaries(), ...drained],
       new Map(yield* ledger.entries()),
@@ -213,11 +213,11 @@ const run = (options: Options, file: string) =>
       leasesDropped: crew.total("dropped"),
       audit: audit.counts,
       seconds: Math.round((performance.now() - begun) / 1000),
-      ...judged,
+      ...validated,
       wrong: [
         ...crew.failures,
         ...audit.wrong,
-        ...judged.wrong,
+        ...validated.wrong,
         ...(left === 0 ? [] : [`${left} tuples are left`]),
         ...(audit.counts.gaps === 0 ? [] : [`${audit.counts.gaps} gaps in the log`])
       ]
@@ -247,7 +247,7 @@ const follow = (audit: Audit) =>
 const until = (isSo: () => boolean): Effect.Effect<void> =>
   Effect.suspend(() => (isSo() ? Effect.void : Effect.andThen(Effect.sleep(2), until(isSo))))
 
-const judge = (
+const validate = (
   options: Options,
   diaries: ReadonlyArray<number>,
   inLedger: ReadonlyMap<number, number>,

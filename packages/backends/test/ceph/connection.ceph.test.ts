@@ -12,7 +12,7 @@ import { toCounter } from "@weft/domain/core/values/Value"
 import * as CephBackend from "../../src/CephBackend.ts"
 import { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
-import { notifiedObject } from "../../src/internal/ceph/Follower.ts"
+import { notifiedObject } from "../../src/internal/ceph/LogReader.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
 import { Client, nextChange } from "../redis/support.ts"
 import { until } from "../services/kit.ts"
@@ -115,14 +115,14 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
 
   it("a change stream that was interrupted before it waits does not go on reading", async () => {
     const store = await CephStore.open({ ...fresh(), limits: Limits.make() })
-    const { cluster, follower, replica } = store
+    const { cluster, logReader, localState } = store
     let reads = 0
     const read = cluster.read.bind(cluster)
     cluster.read = (...query) => {
       reads++
       return read(...query)
     }
-    assert.throws(() => void follower.waitForChange(replica.version, AbortSignal.abort()))
+    assert.throws(() => void logReader.waitForChange(localState.version, AbortSignal.abort()))
     await sleep(700)
     assert.strictEqual(reads, 0)
     await store.close()
@@ -130,7 +130,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
 
   it("a closed store does not watch for changes again, because that would crash the process", async () => {
     const store = await CephStore.open({ ...fresh(), limits: Limits.make() })
-    const { cluster, follower, replica } = store
+    const { cluster, logReader, localState } = store
     const watch = cluster.watch.bind(cluster)
     let watches = 0
     const lost = new Promise<() => void>((resolve) => {
@@ -139,7 +139,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
         return ++watches === 1 ? watch(object, onNotified, onWatchLost) : Promise.resolve(0)
       }
     })
-    void follower.waitForChange(replica.version, new AbortController().signal)
+    void logReader.waitForChange(localState.version, new AbortController().signal)
     const onWatchLost = await lost
     onWatchLost()
     await store.close()

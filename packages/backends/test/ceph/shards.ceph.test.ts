@@ -7,7 +7,7 @@ import * as CephBackend from "../../src/CephBackend.ts"
 import { CephStore } from "../../src/internal/ceph/CephStore.ts"
 import { type Cluster, locking } from "../../src/internal/ceph/Cluster.ts"
 import { cellName } from "../../src/internal/ceph/omapKeys.ts"
-import { Replica } from "../../src/internal/ceph/Replica.ts"
+import { LocalState } from "../../src/internal/ceph/LocalState.ts"
 import { codes } from "../../src/internal/ceph/radosError.ts"
 import { encodeCell } from "../../src/internal/ceph/shardCodec.ts"
 import { LogWriter } from "../../src/internal/shared/logCodec.ts"
@@ -39,7 +39,7 @@ const leaveFirstUnanswered = (cluster: Cluster): void => {
 /** Deletes all cells. Their objects are dropped, and nothing that a split has left behind comes back. */
 const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
   const store = yield* objectsOf(options)
-  const { head } = store.replica
+  const { head } = store.localState
   const { commit, set } = client({
     commit: (requests) =>
       Effect.callback((resume) =>
@@ -62,8 +62,8 @@ const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
       "one object",
       async () => {
         await Effect.runPromise(set("a", "1"))
-        await store.follower.catchUpSafely()
-        return store.replica.head.shards.length === 1 ? true : undefined
+        await store.logReader.catchUpSafely()
+        return store.localState.head.shards.length === 1 ? true : undefined
       },
       seconds
     )
@@ -86,34 +86,34 @@ const objectsOf = (options: CephBackend.Options) =>
   )
 
 it("a process notices that one object was dropped and another one split, although their number is the same", () => {
-  const replica = new Replica({ limits: Limits.make(), cacheBytes: 1e6, recentBytes: 1e6 })
+  const localState = new LocalState({ limits: Limits.make(), cacheBytes: 1e6, recentBytes: 1e6 })
   const body = new LogWriter().encode([]).slice()
   const first = { seq: 1, previous: "", tag: "1", version: 0, body }
   const shards = ["", "m"].map((start) => ({ start, object: `from ${start}` }))
   const head = { ...first, flushedTo: 1, first: 1, shards }
-  replica.loadLog({ from: 0, rows: [first], head })
-  const { shardState } = replica
+  localState.loadLog({ from: 0, rows: [first], head })
+  const { shardState } = localState
   const second = { ...first, seq: 2, previous: "1", tag: "2" }
   const changed = ["", "f"].map((start) => ({ start, object: `from ${start}` }))
-  assert.isTrue(replica.applyRows({ from: 1, rows: [second], head: { ...head, ...second, shards: changed } }, true))
-  assert.notStrictEqual(replica.shardState, shardState)
+  assert.isTrue(localState.applyRows({ from: 1, rows: [second], head: { ...head, ...second, shards: changed } }, true))
+  assert.notStrictEqual(localState.shardState, shardState)
 })
 
 it("a process does not keep all cells in memory that it ever wrote", () => {
-  const replica = new Replica({ limits: Limits.make(), cacheBytes: 10_000, recentBytes: 1e6 })
+  const localState = new LocalState({ limits: Limits.make(), cacheBytes: 10_000, recentBytes: 1e6 })
   const first = { seq: 1, previous: "", tag: "1", version: 1, body: new LogWriter().encode([]).slice() }
   const head = { ...first, flushedTo: 0, first: 1, shards: [{ start: "", object: "cells" }] }
   // Nothing was flushed yet, so it knows that there are no other cells.
-  replica.loadLog({ from: 0, rows: [first], head })
+  localState.loadLog({ from: 0, rows: [first], head })
   const keys = Array.from({ length: 500 }, (_, i) => keyAt(i))
   keys.forEach((key, i) => {
     const version = i + 2
     const changes = [{ key, before: undefined, after: { version, value: value("new") } }]
     const record = { _tag: "Commit", version, id: { session: "s", sequence: i }, atMillis: 0, changes } as const
     const next = { ...head, seq: version, version, flushedTo: version }
-    replica.applyOwnCommit({ version, commits: [record], outcomes: [], cells: new Map() }, next, 100)
+    localState.applyOwnCommit({ version, commits: [record], outcomes: [], cells: new Map() }, next, 100)
   })
-  assert.isBelow(keys.filter((key) => replica.has(key)).length, 100)
+  assert.isBelow(keys.filter((key) => localState.has(key)).length, 100)
 })
 
 onCeph("cells in several objects", ({ fresh }) => {
@@ -123,8 +123,8 @@ onCeph("cells in several objects", ({ fresh }) => {
         const options = { ...fresh(), flushRows: 3, limits: { recentCommits: 3 } }
         for (let i = 0; i < 15; i++)
           yield* Effect.scoped(Effect.flatMap(CephBackend.make(options), (store) => client(store).set("a", `${i}`)))
-        const { replica } = yield* objectsOf(options)
-        assert.isBelow(replica.seq - replica.head.first, 12)
+        const { localState } = yield* objectsOf(options)
+        assert.isBelow(localState.seq - localState.head.first, 12)
       })
     )
   )
@@ -151,8 +151,8 @@ onCeph("cells in several objects", ({ fresh }) => {
                 "four objects",
                 async () => {
                   await Effect.runPromise(set("a", "1"))
-                  await other.follower.catchUpSafely()
-                  return other.replica.head.shards.length >= 4 ? true : undefined
+                  await other.logReader.catchUpSafely()
+                  return other.localState.head.shards.length >= 4 ? true : undefined
                 },
                 seconds
               )

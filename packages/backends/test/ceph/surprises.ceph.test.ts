@@ -245,9 +245,9 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     Effect.promise(async () => {
       const limits = Limits.make(CephBackend.limitsDefault)
       const store = await CephStore.open({ ...fresh(), limits })
-      const { committer, follower, replica } = store
+      const { committer, logReader, localState } = store
       for (let sequence = 1; sequence <= 300; sequence++) {
-        const before = replica.version
+        const before = localState.version
         const writes = [{ _tag: "Set" as const, key: "a", value: value(`${sequence}`) }]
         const id = { session: "one", sequence }
         let isAnswered = false
@@ -256,8 +256,8 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
           () => (isAnswered = true)
         )
         while (!isAnswered) {
-          await follower.catchUp()
-          assert.ok(isAnswered || replica.version === before, "a read has shown a commit that was not answered")
+          await logReader.catchUp()
+          assert.ok(isAnswered || localState.version === before, "a read has shown a commit that was not answered")
         }
       }
       await store.close()

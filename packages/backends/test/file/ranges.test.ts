@@ -23,8 +23,8 @@ describe("ranges match the version before the commit", () => {
           const first = yield* open
           const others = yield* Effect.replicateEffect(open, stores - 1)
           const options = { prng: Prng.make(seed), clients: 8, transactions: 100 }
-          const judged = yield* RangeHistories.run([first, ...others], options)
-          assert.isAbove(judged, 500, `seed ${seed}`)
+          const validated = yield* RangeHistories.run([first, ...others], options)
+          assert.isAbove(validated, 500, `seed ${seed}`)
         })
       )
     )

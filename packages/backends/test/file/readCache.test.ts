@@ -64,7 +64,7 @@ const onTwo = (name: string, body: (first: On, second: On) => Effect.Effect<void
     )
   )
 
-describe("the mirror of a store", () => {
+describe("the read cache of a store", () => {
   for (const who of ["another process", "this one"] as const) {
     it.live(`a cached cell is gone when ${who} deletes it`, () =>
       Effect.scoped(

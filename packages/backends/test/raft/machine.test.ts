@@ -24,25 +24,25 @@ const commit = (replica: StoreMachine, batch: ReadonlyArray<CommitRequest>): Rea
 
 /** A snapshot that is written while its replica continues. */
 class Saving {
-  private readonly pieces: Iterator<Uint8Array>
+  private readonly chunks: Iterator<Uint8Array>
   private readonly written: Array<Uint8Array> = []
   private readonly later: Array<ReadonlyArray<CommitRequest>> = []
 
   constructor(replica: StoreMachine) {
-    this.pieces = replica.snapshot()[Symbol.iterator]()
+    this.chunks = replica.snapshot()[Symbol.iterator]()
   }
 
   add(batch: ReadonlyArray<CommitRequest>): void {
     this.later.push(batch)
   }
 
-  /** Writes a piece. Returns a new replica if it was the last one. */
+  /** Writes a chunk. Returns a new replica if it was the last one. */
   step(): StoreMachine | undefined {
-    const { done, value } = this.pieces.next()
+    const { done, value } = this.chunks.next()
     if (done !== true) return void this.written.push(value)
     const replica = new StoreMachine()
-    const restore = replica.restorePieces()
-    for (const piece of this.written) restore.add(piece)
+    const restore = replica.restoreChunks()
+    for (const chunk of this.written) restore.add(chunk)
     restore.finish()
     for (const batch of this.later) commit(replica, batch)
     return replica

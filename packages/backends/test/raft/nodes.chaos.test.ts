@@ -28,7 +28,7 @@ const readBehind = async (directory: string): Promise<ReadonlyArray<string>> => 
     const load = new Load(new Prng(seed))
     for (let i = 0; i < 100; i++) await load.step(others[i % others.length]!)
     for (let i = 0; i < 100; i++) await load.read(behind!)
-    return load.judge()
+    return load.validate()
   } finally {
     await cluster.stop()
   }

@@ -30,7 +30,7 @@ const blocked = (server: RedisServer, count: number) =>
   )
 
 onRedis("surprises of the client", ({ fresh, server: shared }) => {
-  it.live("a blocked reader holds up its connection: the store's follower has one of its own", () =>
+  it.live("a blocked reader holds up its connection: the store's change reader has one of its own", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()
@@ -45,7 +45,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
         yield* client.set("a", "1")
         const next = yield* Effect.forkChild(nextChange(client, yield* client.version))
         yield* blocked(one, 1)
-        // Behind the follower, each would wait for up to a second.
+        // Behind the change reader, each would wait for up to a second.
         for (let i = 0; i < 200; i++) yield* client.get("a")
         yield* client.set("a", "2")
         assert.strictEqual((yield* Fiber.join(next))._tag, "Commit")
@@ -53,25 +53,27 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a lost connection ends a process that does not listen to errors: the store and its followers go on", () =>
-    Effect.scoped(
-      Effect.gen(function* () {
-        const one = yield* serverOf()
-        const client = yield* open({ url: one.url })
-        yield* client.set("a", "1")
-        const next = yield* Effect.forkChild(nextChange(client, yield* client.version))
-        const script = `import { createClient } from "redis"
+  it.live(
+    "a lost connection ends a process that does not listen to errors: the store and its change readers go on",
+    () =>
+      Effect.scoped(
+        Effect.gen(function* () {
+          const one = yield* serverOf()
+          const client = yield* open({ url: one.url })
+          yield* client.set("a", "1")
+          const next = yield* Effect.forkChild(nextChange(client, yield* client.version))
+          const script = `import { createClient } from "redis"
           const client = await createClient({ url: "${one.url}" }).connect()
           await client.blPop("none", 0)`
-        const process = promisify(execFile)(globalThis.process.execPath, ["--input-type=module", "-e", script])
-        const ended = process.then(() => "ended", String)
-        yield* blocked(one, 2)
-        yield* ask(one, "CLIENT", "KILL", "TYPE", "normal")
-        assert.include(yield* Effect.promise(() => ended), "Socket closed unexpectedly")
-        yield* client.set("a", "2")
-        assert.strictEqual((yield* Fiber.join(next))._tag, "Commit")
-      })
-    )
+          const process = promisify(execFile)(globalThis.process.execPath, ["--input-type=module", "-e", script])
+          const ended = process.then(() => "ended", String)
+          yield* blocked(one, 2)
+          yield* ask(one, "CLIENT", "KILL", "TYPE", "normal")
+          assert.include(yield* Effect.promise(() => ended), "Socket closed unexpectedly")
+          yield* client.set("a", "2")
+          assert.strictEqual((yield* Fiber.join(next))._tag, "Commit")
+        })
+      )
   )
 
   it.live("a server turns away clients when it has too many: a store waits for its turn to connect", () =>
@@ -134,7 +136,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("replies that nobody has read fill the server: a follower asks for little at a time", () =>
+  it.live("replies that nobody has read fill the server: a change reader asks for little at a time", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf({ "client-output-buffer-limit": "normal 6mb 0 0" })
@@ -151,7 +153,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a reader that is ahead of its stream hears nothing: a follower looks, and tells of a gap", () =>
+  it.live("a reader that is ahead of its stream hears nothing: a change reader looks, and tells of a gap", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()

@@ -69,7 +69,7 @@ describeUnless(without, "a Redis Cluster", () => {
     })
   )
 
-  it.live("a blocked reader does not hear that its stream moves to another node: a follower asks again", () =>
+  it.live("a blocked reader does not hear that its stream moves to another node: a change reader asks again", () =>
     Effect.gen(function* () {
       const namespace = "reader"
       const keys = keysOf(namespace)

@@ -5,9 +5,9 @@ import { onRedis } from "../services/onRedis.ts"
 import { textOf } from "../file/support.ts"
 import { type Client, open } from "./support.ts"
 
-/** What the mirror tells of a key; `unknown` where it tells nothing. */
-const told = ({ store: { mirror } }: Client, key: string): string | undefined => {
-  const cell = mirror!.version() >= 0 ? mirror!.cell(key) : "unknown"
+/** What the read cache tells of a key; `unknown` where it tells nothing. */
+const told = ({ store: { readCache } }: Client, key: string): string | undefined => {
+  const cell = readCache!.version() >= 0 ? readCache!.cell(key) : "unknown"
   return cell === "unknown" ? cell : textOf(cell?.value)
 }
 

@@ -2,7 +2,7 @@
 import { assert, it } from "vitest"
 import { Reader } from "../../src/internal/shared/msgpack.ts"
 import type { Connection } from "../../src/internal/redis/Connection.ts"
-import { Follower } from "../../src/internal/redis/Follower.ts"
+import { ChangeReader } from "../../src/internal/redis/ChangeReader.ts"
 import { Health } from "../../src/internal/redis/Health.ts"
 
 const never = () => new Promise<never>(() => {})
@@ -18,12 +18,12 @@ const silent: Connection = {
 
 it("a stream that is interrupted while the store is quiet ends at once", async () => {
   const status = { history: "a", version: 5, kept: 0, isResent: false, rest: new Reader(Buffer.alloc(0)) }
-  const follower = new Follower(silent, () => Promise.resolve(status))
+  const changeReader = new ChangeReader(silent, () => Promise.resolve(status))
   const stop = new AbortController()
-  const next = follower.next({ from: 5, values: false }, 5, stop.signal)
+  const next = changeReader.next({ from: 5, values: false }, 5, stop.signal)
   setImmediate(() => stop.abort())
   assert.deepStrictEqual(await next, [])
-  follower.close()
+  changeReader.close()
 })
 
 it("a server that cannot rewrite its file is not asked to do it again and again", async () => {

@@ -115,7 +115,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("an emptied server begins anew: its followers hear of it, old versions are never given again", () =>
+  it.live("an emptied server begins anew: its change readers hear of it, old versions are never given again", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const one = yield* serverOf()

@@ -103,7 +103,7 @@ export const chaos = async (options: Options): Promise<Report> => {
     counts: load.counts,
     faults,
     newLeaderMillis: summary(context.leaderMillis),
-    wrong: [...cluster.errors, ...load.judge()].slice(0, 20),
+    wrong: [...cluster.errors, ...load.validate()].slice(0, 20),
     timeline: { seconds: load.timeline.seconds, faults: load.timeline.faults }
   }
 }

@@ -65,7 +65,7 @@ const logFiles = ({ log }: Member): ReadonlyArray<string> =>
   [log, `${log}-wal`, `${log}-mark`].filter((file) => fs.existsSync(file))
 
 /** Flips some bits of a file. */
-const damage = (file: string, prng: Prng): void => {
+const corruption = (file: string, prng: Prng): void => {
   const bytes = fs.readFileSync(file)
   for (let flips = prng.between(1, 8); flips > 0 && bytes.length > 0; flips--) {
     bytes[prng.below(bytes.length)]! ^= 1 << prng.below(8)
@@ -74,7 +74,7 @@ const damage = (file: string, prng: Prng): void => {
 }
 
 /**
- * Damages a file of one log while its node is down. The node must repair it from the others, or refuse to start. Then it gets
+ * Corrupts a file of one log while its node is down. The node must repair it from the others, or refuse to start. Then it gets
  * its files back, as from a backup made while it was down.
  */
 const flipBits: Fault = async (context) => {
@@ -83,7 +83,7 @@ const flipBits: Fault = async (context) => {
   await member.kill()
   const files = logFiles(member)
   const backup = files.map((file) => ({ file, bytes: fs.readFileSync(file) }))
-  damage(prng.pick(files), prng)
+  corruption(prng.pick(files), prng)
   cluster.mayStop.add(member.id)
   member.start()
   await cluster.until(`${member.id} has repaired its log`, async () => {
@@ -119,7 +119,7 @@ const separate = ({ network }: Cluster, some: ReadonlyArray<Member>, others: Rea
   }
 }
 
-/** `change` damages the network. It is healed after some time. */
+/** `change` corrupts the network. It is healed after some time. */
 const network =
   (change: (context: Context, shuffled: ReadonlyArray<Member>) => void | Promise<void>): Fault =>
   async (context) => {

@@ -204,7 +204,7 @@ export class Load {
   }
 
   /** Checks all histories. Returns what is wrong, and which histories could not be decided. */
-  judge(): ReadonlyArray<string> {
+  validate(): ReadonlyArray<string> {
     const verdicts = this.subjects.map((subject) => subject.verdict())
     const history = this.transactions.history()
     const verdict = Serializability.check(history)

@@ -19,7 +19,7 @@ export interface Request {
 export interface Status {
   readonly isLeader: boolean
   readonly term: number
-  /** False while parts of its log are damaged or missing. */
+  /** False while parts of its log are corrupted or missing. */
   readonly isWhole: boolean
 }
 
@@ -87,8 +87,11 @@ const main = Effect.gen(function* () {
   )
   const { node } = Context.get(backend, RaftBackend.Replica)
   const store = yield* Layer.build(Store.layer(Layer.succeedContext(backend)))
-  const status = Effect.map(node.status, ({ damaged, recoverTo, role, term }): Answer => {
-    return { _tag: "Status", status: { isLeader: role === "leader", term, isWhole: damaged.length + recoverTo === 0 } }
+  const status = Effect.map(node.status, ({ corrupted, recoverTo, role, term }): Answer => {
+    return {
+      _tag: "Status",
+      status: { isLeader: role === "leader", term, isWhole: corrupted.length + recoverTo === 0 }
+    }
   })
   const answer = (body: Request["body"]): Effect.Effect<Answer, never, Store> =>
     body === "status"

@@ -94,7 +94,7 @@ export interface SyncLane {
  * engine validates what it read here before it returns a result: with the commit, or with one read if there are no
  * writes.
  */
-export interface Mirror {
+export interface ReadCache {
   /** The version of the cached cells. -1 if the cache can't answer at the moment. */
   readonly version: () => Version
   /** Returns the cell of a key, `undefined` if it is absent, or `"unknown"` if the cache does not have it. */
@@ -130,7 +130,7 @@ export class Backend extends Context.Service<
      */
     readonly outcome: (id: CommitId) => Effect.Effect<Outcome, StoreError>
     readonly sync?: SyncLane | undefined
-    readonly mirror?: Mirror | undefined
+    readonly readCache?: ReadCache | undefined
     /**
      * Whether it is this process's turn to write, for stores whose processes take turns. Optional. During its turn no
      * other process can cause a conflict, so the engine retries immediately.

@@ -18,7 +18,7 @@ export interface Limits {
    * Ticks without progress of a write that mean a hung disk: a leader steps down, the node casts no votes. Default 20.
    */
   readonly diskHangTicks: number
-  /** Ticks after which an unanswered snapshot piece is sent again. Default 10. */
+  /** Ticks after which an unanswered snapshot chunk is sent again. Default 10. */
   readonly snapshotRetryTicks: number
 
   /** Bytes of entries in one append. A single larger entry is still sent. Default 256 KiB. */
@@ -64,8 +64,8 @@ export interface Limits {
   readonly keepEntries: number
   /** Bytes of entries below the snapshot that are kept for slow followers. Default 16 MiB. */
   readonly keepBytes: number
-  /** Bytes of one snapshot piece. Default 256 KiB. */
-  readonly snapshotPieceBytes: number
+  /** Bytes of one snapshot chunk. Default 256 KiB. */
+  readonly snapshotChunkBytes: number
 
   /** Members: voters of both sets and learners. More are refused with `BadConfiguration`. Default 64. */
   readonly maxMembers: number
@@ -110,7 +110,7 @@ export const defaultLimits: Limits = {
   snapshotBytes: 64 * 1024 * 1024,
   keepEntries: 20_000,
   keepBytes: 16 * 1024 * 1024,
-  snapshotPieceBytes: 256 * 1024,
+  snapshotChunkBytes: 256 * 1024,
   maxMembers: 64,
   maxCatchUpEntries: 1000,
   maxSessions: 10_000,

@@ -18,14 +18,14 @@ export type Index = number
 /**
  * The meaning of an entry.
  * - `command`: bytes for the state machine, after those of the `part` entries before it, if any.
- * - `part`: a piece of a command longer than `maxEntryBytes`. Parts come directly before their `command`, all in one
+ * - `part`: a chunk of a command longer than `maxEntryBytes`. Parts come directly before their `command`, all in one
  *   term. If another entry interrupts them, their leader was deposed, and they are ignored.
  * - `noop`: a leader's first entry in its term. It commits the entries of earlier terms (paper, section 8).
  * - `configuration`: bytes of `encodeConfiguration`. In force from its append, until it is truncated.
  * - `version`: switches the code version of the commands after it (8 bytes, `encodeNumber`).
  * - `openSession`, `closeSession`, `expireSessions`: client sessions (thesis 6.3). A session's id is the index of the
  *   entry that opened it. `expireSessions` (8 bytes, `encodeNumber`) ends all sessions last used below that index.
- * - `damaged`: placeholder in memory for an entry that the disk has lost. Never sent or stored.
+ * - `corrupted`: placeholder in memory for an entry that the disk has lost. Never sent or stored.
  */
 export type EntryKind =
   | "command"
@@ -36,7 +36,7 @@ export type EntryKind =
   | "openSession"
   | "closeSession"
   | "expireSessions"
-  | "damaged"
+  | "corrupted"
 
 /**
  * One log entry. Immutable: the log, the storage's queue and messages within a process share one object. Storage and
@@ -117,7 +117,7 @@ export interface IndexRange {
 }
 
 /** Entries that are unreadable. */
-export type DamagedRange = IndexRange
+export type CorruptedRange = IndexRange
 
 /** The contents of the storage when it was opened. `emptyRestored` for an empty disk. */
 export interface Restored {
@@ -125,20 +125,20 @@ export interface Restored {
   /** The newest snapshot, made here or received. */
   readonly snapshot: SnapshotMeta | undefined
   /** The snapshot's description is readable but its bytes are not. The node requests another one from the leader. */
-  readonly snapshotDamaged: boolean
+  readonly snapshotCorrupted: boolean
   /**
-   * Entries after the snapshot in order of index, without gaps except for `damaged`. May include entries at or below
+   * Entries after the snapshot in order of index, without gaps except for `corrupted`. May include entries at or below
    * the snapshot, which are kept for slow followers. These must reach up to the snapshot.
    */
   readonly entries: ReadonlyArray<Entry>
   /**
    * Unreadable entries that are known to have been durable. An incomplete write at the end was never acknowledged, so
-   * it is not damage: the storage removes it.
+   * it is not corruption: the storage removes it.
    */
-  readonly damaged: ReadonlyArray<DamagedRange>
+  readonly corrupted: ReadonlyArray<CorruptedRange>
   /**
-   * Index and term of the last entry, which the storage keeps in a second place. Needed if the last entry is damaged.
-   * Without it, the node grants no vote until a leader's entries have passed the damage.
+   * Index and term of the last entry, which the storage keeps in a second place. Needed if the last entry is corrupted.
+   * Without it, the node grants no vote until a leader's entries have passed the corruption.
    */
   readonly tail: { readonly index: Index; readonly term: Term } | undefined
 }
@@ -147,9 +147,9 @@ export interface Restored {
 export const emptyRestored: Restored = {
   hardState: { term: 0, vote: undefined, commit: 0, recoverTo: 0 },
   snapshot: undefined,
-  snapshotDamaged: false,
+  snapshotCorrupted: false,
   entries: [],
-  damaged: [],
+  corrupted: [],
   tail: undefined
 }
 

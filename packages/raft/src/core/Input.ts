@@ -100,9 +100,9 @@ export interface SnapshotFailed {
   readonly _tag: "SnapshotFailed"
 }
 
-/** The storage has taken or refused a piece of `Output.pieces`, up to byte `end` of its snapshot. */
-export interface PieceStored {
-  readonly _tag: "PieceStored"
+/** The storage has taken or refused a chunk of `Output.chunks`, up to byte `end` of its snapshot. */
+export interface ChunkStored {
+  readonly _tag: "ChunkStored"
   readonly index: Index
   readonly end: number
 }
@@ -113,15 +113,15 @@ export interface SnapshotInstalled {
   readonly index: Index
 }
 
-/** `Output.install` was refused because the bytes are incomplete or damaged. The transfer starts again. */
+/** `Output.install` was refused because the bytes are incomplete or corrupted. The transfer starts again. */
 export interface InstallFailed {
   readonly _tag: "InstallFailed"
   readonly index: Index
 }
 
-/** Answers `Output.pieceReads`. `data` undefined: the snapshot no longer exists; the newest is sent instead. */
-export interface PieceRead {
-  readonly _tag: "PieceRead"
+/** Answers `Output.chunkReads`. `data` undefined: the snapshot no longer exists; the newest is sent instead. */
+export interface ChunkRead {
+  readonly _tag: "ChunkRead"
   readonly to: NodeId
   readonly index: Index
   readonly offset: number
@@ -134,8 +134,8 @@ export interface Compact {
 }
 
 /** A running node found unreadable entries (by scrubbing, or in a failed read). */
-export interface DamageFound {
-  readonly _tag: "DamageFound"
+export interface CorruptionFound {
+  readonly _tag: "CorruptionFound"
   readonly from: Index
   readonly to: Index
 }
@@ -173,12 +173,12 @@ export type Input =
   | Persisted
   | SnapshotMade
   | SnapshotFailed
-  | PieceStored
+  | ChunkStored
   | SnapshotInstalled
   | InstallFailed
-  | PieceRead
+  | ChunkRead
   | Compact
-  | DamageFound
+  | CorruptionFound
   | DiskFailed
   | Unreachable
   | Dropped

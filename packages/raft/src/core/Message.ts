@@ -61,14 +61,14 @@ export interface AppendReply extends Envelope {
   readonly ok: boolean
   /**
    * ok: the log is durable and equal to the leader's up to this index. Refused: the `prevIndex` of the refused append,
-   * or with `damaged` the last index that is durable and confirmed.
+   * or with `corrupted` the last index that is durable and confirmed.
    */
   readonly index: Index
   /** Refused: the receiver's last index (at most `index`) whose term is at most that of the append, and its term. */
   readonly hintIndex: Index
   readonly hintTerm: Term
   /** The disk has lost entries after `index`, perhaps acknowledged ones. The leader continues after `hintIndex`. */
-  readonly damaged: boolean
+  readonly corrupted: boolean
   /** The snapshot's bytes are lost. Only a new snapshot of at least `hintIndex` helps. */
   readonly wantsSnapshot: boolean
   readonly sentAt: number
@@ -115,14 +115,14 @@ export interface HeartbeatReply extends Envelope {
   readonly recovering: boolean
 }
 
-/** A piece of a log snapshot, in order (paper, section 7). */
-export interface SnapshotPiece extends Envelope {
-  readonly _tag: "SnapshotPiece"
+/** A chunk of a log snapshot, in order (paper, section 7). */
+export interface SnapshotChunk extends Envelope {
+  readonly _tag: "SnapshotChunk"
   readonly meta: SnapshotMeta
   /** Position of `data` in the snapshot's bytes. */
   readonly offset: number
   readonly data: Uint8Array
-  /** The last piece. */
+  /** The last chunk. */
   readonly done: boolean
   readonly sentAt: number
 }
@@ -189,8 +189,8 @@ export interface ReadIndexReply extends Envelope {
 }
 
 /**
- * A node with damaged entries and no leader asks all members. With a leader, its appends repair them
- * (`AppendReply.damaged`).
+ * A node with corrupted entries and no leader asks all members. With a leader, its appends repair them
+ * (`AppendReply.corrupted`).
  */
 export interface EntriesWanted extends Envelope {
   readonly _tag: "EntriesWanted"
@@ -219,7 +219,7 @@ export type Message =
   | AppendReply
   | Heartbeat
   | HeartbeatReply
-  | SnapshotPiece
+  | SnapshotChunk
   | SnapshotReply
   | TimeoutNow
   | Forward

@@ -3,11 +3,11 @@
  * driver calls `step` for every input that has arrived, then `ready()` once. Then it does the work in this order:
  * 1. Send `messages` and flush the sockets. Do this before a blocking disk call, so that the nodes' disks work in
  *    parallel.
- * 2. Store `pieces`, then step `PieceStored` for each. Perform `persist` as ONE atomic durable write, then step
+ * 2. Store `chunks`, then step `ChunkStored` for each. Perform `persist` as ONE atomic durable write, then step
  *    `Persisted`.
  * 3. Perform `install`, then step `SnapshotInstalled` or `InstallFailed`.
  * 4. Apply `committed` in order, then deliver `replies` and `reads`.
- * 5. Make the snapshot of `snapshotWanted` and answer `pieceReads`. Both may take a while.
+ * 5. Make the snapshot of `snapshotWanted` and answer `chunkReads`. Both may take a while.
  *
  * Call `ready()` again while `hasWork()`, because `Persisted` releases messages. With an asynchronous disk, step 2
  * overlaps with the next turns. Writes must stay in the order of their numbers.
@@ -18,7 +18,7 @@ import type { Message, RefusedReason } from "./Message.ts"
 import type {
   Configuration,
   ConfigurationAt,
-  DamagedRange,
+  CorruptedRange,
   Entry,
   HardState,
   Index,
@@ -40,14 +40,14 @@ export interface PersistWork {
   readonly hardState: HardState | undefined
   /** Delete all entries from this index on; 0: none. */
   readonly truncateFrom: Index
-  /** Entries to store, with contiguous indexes. In the middle of the log they may replace damaged entries only. */
+  /** Entries to store, with contiguous indexes. In the middle of the log they may replace corrupted entries only. */
   readonly entries: ReadonlyArray<Entry>
   /** Entries up to this index may be deleted when convenient, because a durable snapshot covers them; 0: none. */
   readonly compactTo: Index
 }
 
-/** A piece of a snapshot that is being received, in order. Offset 0 discards earlier ones. Need not be durable yet. */
-export interface ArrivedPiece {
+/** A chunk of a snapshot that is being received, in order. Offset 0 discards earlier ones. Need not be durable yet. */
+export interface ArrivedChunk {
   readonly meta: SnapshotMeta
   readonly offset: number
   readonly data: Uint8Array
@@ -63,8 +63,8 @@ export interface Install {
   readonly keepLog: boolean
 }
 
-/** Bytes needed to send a snapshot. Answer with `PieceRead`. */
-export interface PieceReadWanted {
+/** Bytes needed to send a snapshot. Answer with `ChunkRead`. */
+export interface ChunkReadWanted {
   readonly to: NodeId
   readonly meta: SnapshotMeta
   readonly offset: number
@@ -122,13 +122,13 @@ export type RaftEvent =
   | { readonly _tag: "DiskHung"; readonly hung: boolean; readonly ticks: number }
   | { readonly _tag: "DiskFailed"; readonly reason: string }
   /** Entries are unreadable and are requested from other nodes. `from` above `to`: all found, not yet confirmed. */
-  | { readonly _tag: "DamageFound"; readonly from: Index; readonly to: Index }
-  | { readonly _tag: "DamageRepaired" }
+  | { readonly _tag: "CorruptionFound"; readonly from: Index; readonly to: Index }
+  | { readonly _tag: "CorruptionRepaired" }
   /**
-   * There is no leader, and no peer has the damaged entries as committed ones. A majority is damaged or unreachable.
+   * There is no leader, and no peer has the corrupted entries as committed ones. A majority is corrupted or unreachable.
    * The cluster stops rather than lose a committed entry, and continues when a peer with intact entries returns.
    */
-  | { readonly _tag: "DamageOnMajority"; readonly from: Index; readonly to: Index }
+  | { readonly _tag: "CorruptionOnMajority"; readonly from: Index; readonly to: Index }
   /** This node lacks entries that it had acknowledged (an old disk was restored). No votes before `recoverTo`. */
   | { readonly _tag: "LogLost"; readonly recoverTo: Index }
   | { readonly _tag: "Recovered" }
@@ -140,11 +140,11 @@ export interface Output {
   readonly committed: ReadonlyArray<Entry>
   readonly replies: ReadonlyArray<Reply>
   readonly reads: ReadonlyArray<ReadReady>
-  readonly pieces: ReadonlyArray<ArrivedPiece>
+  readonly chunks: ReadonlyArray<ArrivedChunk>
   readonly install: Install | undefined
   /** Make a snapshot of at least this index from the applied state; 0: none. One request at a time. */
   readonly snapshotWanted: Index
-  readonly pieceReads: ReadonlyArray<PieceReadWanted>
+  readonly chunkReads: ReadonlyArray<ChunkReadWanted>
   readonly events: ReadonlyArray<RaftEvent>
 }
 
@@ -163,7 +163,7 @@ export interface RaftView {
   readonly durableIndex: Index
   readonly recoverTo: Index
   readonly snapshot: SnapshotMeta | undefined
-  readonly damaged: ReadonlyArray<DamagedRange>
+  readonly corrupted: ReadonlyArray<CorruptedRange>
   readonly configuration: ConfigurationAt
   /** The configurations that a truncation or a snapshot may still need, oldest first. The last one is in force. */
   readonly configurations: ReadonlyArray<ConfigurationAt>

@@ -29,12 +29,12 @@ import {
   answerAppliedReads
 } from "./clients/ReadIndex.ts"
 import { receive } from "./Receive.ts"
-import { rewriteDamaged } from "./replication/Repair.ts"
+import { rewriteCorrupted } from "./replication/Repair.ts"
 import { replicateAll } from "./replication/Replication.ts"
 import { commandKey, endAllRequests, forwardDropped, propose, answerCommitted } from "./clients/Requests.ts"
 import { restore } from "./Restore.ts"
-import { installFailed, pieceStored, snapshotInstalled } from "./snapshots/SnapshotReceive.ts"
-import { resendDropped, sendPiece, resendPieces } from "./snapshots/SnapshotSend.ts"
+import { installFailed, chunkStored, snapshotInstalled } from "./snapshots/SnapshotReceive.ts"
+import { resendDropped, sendChunk, resendChunks } from "./snapshots/SnapshotSend.ts"
 import { isActive, waitingRequests, type State } from "./State.ts"
 import { tick } from "./Timers.ts"
 import { transferAndStepDown, transferLeadership } from "./election/Transfer.ts"
@@ -110,9 +110,9 @@ export class Raft {
       !s.events.isEmpty ||
       s.readsToForward.length > 0 ||
       (s.newReads.length > 0 && s.role === "leader" && s.commit >= s.termStart) ||
-      !s.pieces.isEmpty ||
+      !s.chunks.isEmpty ||
       s.install !== undefined ||
-      !s.pieceReads.isEmpty ||
+      !s.chunkReads.isEmpty ||
       isSnapshotDue(s) ||
       (s.confirmedReads.length > 0 && s.confirmedReads.some((one) => one.index <= s.applied))
     )
@@ -139,10 +139,10 @@ export class Raft {
       committed,
       replies: s.replies.take(),
       reads: s.reads.take(),
-      pieces: s.pieces.take(),
+      chunks: s.chunks.take(),
       install,
       snapshotWanted,
-      pieceReads: s.pieceReads.take(),
+      chunkReads: s.chunkReads.take(),
       events: s.events.take()
     }
   }
@@ -206,7 +206,7 @@ export class Raft {
     return this.state.log.range(from, to)
   }
 
-  /** The entry, if it is in memory. Kind "damaged" marks an entry that the disk has lost. */
+  /** The entry, if it is in memory. Kind "corrupted" marks an entry that the disk has lost. */
   entry(index: Index): Entry | undefined {
     return this.state.log.get(index)
   }
@@ -234,7 +234,7 @@ export class Raft {
       durableIndex: s.durable,
       recoverTo: s.recoverTo,
       snapshot: s.snapshot,
-      damaged: s.holes.map(({ firstMissing: from, lastMissing: to }) => ({ from, to })),
+      corrupted: s.holes.map(({ firstMissing: from, lastMissing: to }) => ({ from, to })),
       configuration: s.configurations.inForce,
       configurations: [...s.configurations.all],
       installing: s.installing?.meta.index ?? 0,
@@ -270,19 +270,19 @@ const handleRare = (s: State, input: Input): void => {
       return snapshotMade(s, input.index, input.bytes)
     case "SnapshotFailed":
       return snapshotFailed(s)
-    case "PieceStored":
-      return pieceStored(s, input)
+    case "ChunkStored":
+      return chunkStored(s, input)
     case "SnapshotInstalled":
       return snapshotInstalled(s, input.index)
     case "InstallFailed":
       return installFailed(s, input.index)
-    case "PieceRead":
-      return sendPiece(s, input)
+    case "ChunkRead":
+      return sendChunk(s, input)
     case "Compact":
       s.isCompactionRequested = true
       return compactLog(s)
-    case "DamageFound":
-      return rewriteDamaged(s, input.from, input.to)
+    case "CorruptionFound":
+      return rewriteCorrupted(s, input.from, input.to)
     case "DiskFailed":
       return diskFailed(s, input.reason)
     case "Unreachable":
@@ -324,7 +324,7 @@ const unreachable = (s: State, id: NodeId): void => {
   const peer = s.progress.get(id)
   if (peer === undefined || peer === s.self) return
   if (peer.state === "replicate") peer.becomeProbe(peer.match + 1)
-  else resendPieces(s, peer)
+  else resendChunks(s, peer)
 }
 
 /** The transport had no room for a message. All others are sent again anyway, or their requests time out. */
@@ -332,11 +332,14 @@ const dropped = (s: State, message: Message): void => {
   if (message._tag === "Append") unreachable(s, message.to)
   else if (message._tag === "Forward") forwardDropped(s, message)
   else if (message._tag === "ReadIndex") refuseBatch(s, message.batch)
-  else if (message._tag === "SnapshotPiece") resendDropped(s, message)
+  else if (message._tag === "SnapshotChunk") resendDropped(s, message)
 }
 
 const hasCommitted = (s: State): boolean =>
-  s.applied < s.commit && !s.needsSnapshot && s.installing === undefined && s.log.get(s.applied + 1)?.kind !== "damaged"
+  s.applied < s.commit &&
+  !s.needsSnapshot &&
+  s.installing === undefined &&
+  s.log.get(s.applied + 1)?.kind !== "corrupted"
 
 /** Returns committed entries, a limited number per turn, and answers the requests that waited for them. */
 const takeCommittedEntries = (s: State): ReadonlyArray<Entry> => {
@@ -348,7 +351,7 @@ const takeCommittedEntries = (s: State): ReadonlyArray<Entry> => {
   let bytes = 0
   while (s.applied < most) {
     const entry = log.at(s.applied + 1)
-    if (entry.kind === "damaged") break
+    if (entry.kind === "corrupted") break
     const size = entryBytes(entry)
     if (bytes > 0 && bytes + size > maxApplyBytes) break
     bytes += size

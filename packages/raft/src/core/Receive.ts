@@ -21,7 +21,7 @@ import { receiveAppendReply, receiveHeartbeatReply } from "./replication/Replica
 import { receiveForward, receiveForwardReply } from "./clients/Requests.ts"
 import { becomeFollower } from "./election/Role.ts"
 import { invariant } from "./invariant.ts"
-import { receiveSnapshotPiece } from "./snapshots/SnapshotReceive.ts"
+import { receiveSnapshotChunk } from "./snapshots/SnapshotReceive.ts"
 import { receiveSnapshotReply } from "./snapshots/SnapshotSend.ts"
 import type { State } from "./State.ts"
 import type {
@@ -32,7 +32,7 @@ import type {
   HeartbeatReply,
   Message,
   PreVoteReply,
-  SnapshotPiece,
+  SnapshotChunk,
   SnapshotReply,
   Term,
   TimeoutNow,
@@ -61,7 +61,7 @@ const handleOther = (s: State, message: Exclude<Message, Append | AppendReply>):
   switch (message._tag) {
     case "Heartbeat":
     case "Commit":
-    case "SnapshotPiece":
+    case "SnapshotChunk":
       return handleFromLeader(s, message)
     case "HeartbeatReply":
     case "SnapshotReply":
@@ -122,7 +122,7 @@ const handleElection = (s: State, message: PreVoteReply | Vote | VoteReply | Tim
   }
 }
 
-const handleFromLeader = (s: State, message: Append | Heartbeat | Commit | SnapshotPiece): void => {
+const handleFromLeader = (s: State, message: Append | Heartbeat | Commit | SnapshotChunk): void => {
   if (message.term < s.term) return informStaleLeader(s, message)
   invariant(
     s.role !== "leader" || message.term > s.term,
@@ -136,11 +136,11 @@ const handleFromLeader = (s: State, message: Append | Heartbeat | Commit | Snaps
   if (message._tag === "Append") receiveAppend(s, message)
   else if (message._tag === "Heartbeat") receiveHeartbeat(s, message)
   else if (message._tag === "Commit") receiveCommit(s, message)
-  else receiveSnapshotPiece(s, message)
+  else receiveSnapshotChunk(s, message)
 }
 
 /** Tells a deposed leader the new term. Otherwise pre-vote could exclude a node with a higher term forever. */
-const informStaleLeader = (s: State, message: Append | Heartbeat | Commit | SnapshotPiece): void => {
+const informStaleLeader = (s: State, message: Append | Heartbeat | Commit | SnapshotChunk): void => {
   sendOnceVoteDurable(s, {
     _tag: "HeartbeatReply",
     from: s.id,

@@ -8,7 +8,7 @@ import {
 } from "./membership/Configurations.ts"
 import { appendToLog } from "./replication/Persistence.ts"
 import { invariant } from "./invariant.ts"
-import { damagedEntry, entryBytes, Log, makeEntry, TERM_UNKNOWN } from "./replication/Log.ts"
+import { corruptedEntry, entryBytes, Log, makeEntry, TERM_UNKNOWN } from "./replication/Log.ts"
 import { resetElectionTimer } from "./election/Role.ts"
 import { State } from "./State.ts"
 import { RECOVER_UNKNOWN, type RaftOptions, type Restored } from "./Types.ts"
@@ -19,7 +19,7 @@ const isEmpty = (restored: Restored): boolean =>
   restored.hardState.recoverTo === 0 &&
   restored.snapshot === undefined &&
   restored.entries.length === 0 &&
-  restored.damaged.length === 0
+  restored.corrupted.length === 0
 
 export const restore = (options: RaftOptions, restored: Restored): State => {
   const s = new State(options)
@@ -66,21 +66,21 @@ const startFromDisk = (s: State, restored: Restored): void => {
   } else s.configurations = new Configurations({ index: 0, configuration: emptyConfiguration })
   fillLog(s, restored)
   const snapshotIndex = snapshot?.index ?? 0
-  s.needsSnapshot = restored.snapshotDamaged
-  s.applied = restored.snapshotDamaged ? 0 : snapshotIndex
+  s.needsSnapshot = restored.snapshotCorrupted
+  s.applied = restored.snapshotCorrupted ? 0 : snapshotIndex
   s.commit = Math.max(snapshotIndex, Math.min(hardState.commit, s.log.lastIndex))
   s.commitStored = s.commit
   s.durable = (s.holes[0]?.firstLost ?? s.log.lastIndex + 1) - 1
   s.submittedIndex = s.log.lastIndex
-  for (const { from, to } of restored.damaged) s.events.push({ _tag: "DamageFound", from, to })
+  for (const { from, to } of restored.corrupted) s.events.push({ _tag: "CorruptionFound", from, to })
   s.isRepairing = s.holes.length > 0
 }
 
-/** Rebuilds the log, with placeholders for damaged entries, in order of index. */
+/** Rebuilds the log, with placeholders for corrupted entries, in order of index. */
 const fillLog = (s: State, restored: Restored): void => {
-  const { damaged, entries, snapshot, tail } = restored
+  const { corrupted, entries, snapshot, tail } = restored
   const snapshotIndex = snapshot?.index ?? 0
-  const holes = damaged
+  const holes = corrupted
     .map(({ from, to }) => ({ from: Math.max(from, snapshotIndex + 1), to }))
     .filter(({ from, to }) => from <= to)
     .sort((a, b) => a.from - b.from)
@@ -88,8 +88,8 @@ const fillLog = (s: State, restored: Restored): void => {
   let start = snapshotIndex
   for (let at = entries.findLastIndex(({ index }) => index <= snapshotIndex); entries[at]?.index === start; at--)
     start--
-  // Delete from the disk what is not used here, above all if it is damaged.
-  if (start > 0 && ((entries[0]?.index ?? Infinity) <= start || damaged.some(({ from }) => from <= start))) {
+  // Delete from the disk what is not used here, above all if it is corrupted.
+  if (start > 0 && ((entries[0]?.index ?? Infinity) <= start || corrupted.some(({ from }) => from <= start))) {
     s.compactPending = start
   }
   s.log = new Log(start, start === snapshotIndex ? (snapshot?.term ?? 0) : TERM_UNKNOWN)
@@ -104,7 +104,7 @@ const fillLog = (s: State, restored: Restored): void => {
   if (s.holes.length > 0 && tail !== undefined && tail.index === s.log.lastIndex) s.log.lastTerm = tail.term
   invariant(
     tail === undefined || tail.index <= s.log.lastIndex,
-    "the storage gives its whole log or names the damage",
+    "the storage gives its whole log or names the corruption",
     () => `tail ${tail?.index}, last entry ${s.log.lastIndex}`
   )
 }
@@ -113,7 +113,7 @@ const fillLog = (s: State, restored: Restored): void => {
 const addHoles = (s: State, holes: Array<{ from: number; to: number }>, until: number): void => {
   while (holes.length > 0 && (holes[0] as { from: number }).from === s.log.lastIndex + 1 && s.log.lastIndex < until) {
     const { from, to } = holes.shift() as { from: number; to: number }
-    for (let index = from; index <= Math.min(to, until); index++) s.log.append(damagedEntry(index))
+    for (let index = from; index <= Math.min(to, until); index++) s.log.append(corruptedEntry(index))
     const previous = s.holes[s.holes.length - 1]
     const end = Math.min(to, until)
     if (previous !== undefined && previous.lastMissing + 1 === from) previous.lastMissing = previous.lastLost = end

@@ -12,13 +12,13 @@ import { Log } from "./replication/Log.ts"
 import type { Progress } from "./replication/Progress.ts"
 import { makeRandom, type Random } from "./Random.ts"
 import type {
-  ArrivedPiece,
+  ArrivedChunk,
   Entry,
   Index,
   Install,
   Message,
   NodeId,
-  PieceReadWanted,
+  ChunkReadWanted,
   RaftEvent,
   ReadReady,
   Reply,
@@ -76,11 +76,11 @@ export interface ReadRound {
 export interface IncomingSnapshot {
   readonly meta: SnapshotMeta
   readonly from: NodeId
-  /** The next piece begins here. */
+  /** The next chunk begins here. */
   offset: number
   /** The leader was told that everything before this has arrived. */
   reportedOffset: number
-  /** Leader's clock when it sent the latest piece. */
+  /** Leader's clock when it sent the latest chunk. */
   sentAt: number
 }
 
@@ -231,7 +231,7 @@ export class State {
   holes: Array<Hole> = []
   /** The term found on the disk at the start. No lost entry can have a later one. */
   restoredTerm: Term = 0
-  /** Damage was found, and its repair has not been reported yet. */
+  /** Corruption was found, and its repair has not been reported yet. */
   isRepairing = false
   /** The snapshot on the disk is unreadable, so the leader must send a new one. */
   needsSnapshot = false
@@ -247,9 +247,9 @@ export class State {
   readonly messages = new Outbox<Message>()
   readonly replies = new Outbox<Reply>()
   readonly reads = new Outbox<ReadReady>()
-  readonly pieces = new Outbox<ArrivedPiece>()
+  readonly chunks = new Outbox<ArrivedChunk>()
   install: Install | undefined = undefined
-  readonly pieceReads = new Outbox<PieceReadWanted>()
+  readonly chunkReads = new Outbox<ChunkReadWanted>()
   readonly events = new Outbox<RaftEvent>()
 
   constructor(options: RaftOptions) {

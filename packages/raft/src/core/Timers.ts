@@ -11,7 +11,7 @@ import { requestMissingEntries } from "./replication/Repair.ts"
 import { sendHeartbeats } from "./replication/Heartbeats.ts"
 import { expireForwards } from "./clients/Requests.ts"
 import { becomeFollower, mayCampaign } from "./election/Role.ts"
-import { resendLatePieces } from "./snapshots/SnapshotSend.ts"
+import { resendLateChunks } from "./snapshots/SnapshotSend.ts"
 import { isActive, type State } from "./State.ts"
 import { expireTransfers, transferAndStepDown, continueTransfer } from "./election/Transfer.ts"
 
@@ -40,7 +40,7 @@ const leaderTick = (s: State): void => {
   if (s.transfer !== undefined) s.transfer.sent = false
   continueTransfer(s)
   sendHeartbeats(s, "all")
-  resendLatePieces(s)
+  resendLateChunks(s)
   forgetRemovedPeers(s)
   s.isReplicationDue = true
 }

@@ -2,12 +2,12 @@
  * Writes and reads the disk for the driver of a Raft node: log entries and votes, the snapshots that the node makes,
  * and those that it receives. Combines the operations of a log storage (`LogStorage.ts`) for that.
  *
- * Snapshots may be larger than the memory. They pass in pieces, and the process does all other due work between two of
+ * Snapshots may be larger than the memory. They pass in chunks, and the process does all other due work between two of
  * them. The storage keeps the order and combines waiting calls into one sync. A disk failure is final. An incomplete
  * snapshot is not a disk failure: the transfer starts again.
  */
 import * as Result from "effect/Result"
-import type { ArrivedPiece, Index, Install, PersistWork, PieceRestore, SnapshotMeta } from "../core/Types.ts"
+import type { ArrivedChunk, Index, Install, PersistWork, ChunkRestore, SnapshotMeta } from "../core/Types.ts"
 import type { Replica } from "../core/clients/Replica.ts"
 import { isFinal, type LogStorage, LogStorageError } from "../LogStorage.ts"
 import type { DeferPort } from "./Ports.ts"
@@ -15,9 +15,9 @@ import type { DeferPort } from "./Ports.ts"
 /** Callbacks for the results of disk operations. */
 export interface DiskListener {
   readonly persisted: (write: number) => void
-  /** The storage has taken or refused a piece that ends at byte `end`. */
-  readonly pieceStored: (index: Index, end: number) => void
-  /** `stored` false: the received pieces are not the complete snapshot. */
+  /** The storage has taken or refused a chunk that ends at byte `end`. */
+  readonly chunkStored: (index: Index, end: number) => void
+  /** `stored` false: the received chunks are not the complete snapshot. */
   readonly installed: (install: Install, stored: boolean) => void
   readonly snapshotSaved: (meta: SnapshotMeta) => void
   /** `thrown`: the error of the state machine. `undefined`: a newer snapshot has replaced this one. */
@@ -32,8 +32,8 @@ const readBytes = 256 * 1024
 const turnBytes = 16 * 1024
 
 /**
- * Restores `replica` from a stored snapshot, piece by piece, and then calls `done`: with `true`, with `false` if the
- * snapshot is gone or damaged, or with the error of the storage or of the state machine.
+ * Restores `replica` from a stored snapshot, chunk by chunk, and then calls `done`: with `true`, with `false` if the
+ * snapshot is gone or corrupted, or with the error of the storage or of the state machine.
  */
 export const restoreSnapshot = (
   { defer, storage }: { readonly defer: DeferPort; readonly storage: LogStorage },
@@ -52,46 +52,46 @@ export const restoreSnapshot = (
       return false
     }
   }
-  const readInto = (restore: PieceRestore, offset: number): void => {
+  const readInto = (restore: ChunkRestore, offset: number): void => {
     if (isOver()) return
     if (offset >= meta.bytes) {
       if (attempt(() => restore.finish())) done(true)
       return
     }
-    const length = Math.min(readBytes, storage.limits.maxPieceBytes)
-    storage.readPiece({ index: meta.index, offset, length }, (result) => {
+    const length = Math.min(readBytes, storage.limits.maxChunkBytes)
+    storage.readChunk({ index: meta.index, offset, length }, (result) => {
       if (isOver()) return
       if (Result.isFailure(result)) return done(result.failure)
-      const piece = result.success
-      if (piece === undefined || piece.length === 0) return done(false)
-      add(restore, offset, piece)
+      const chunk = result.success
+      if (chunk === undefined || chunk.length === 0) return done(false)
+      add(restore, offset, chunk)
     })
   }
-  const add = (restore: PieceRestore, offset: number, piece: Uint8Array): void => {
-    if (piece.length === 0) return readInto(restore, offset)
-    const part = piece.subarray(0, turnBytes)
+  const add = (restore: ChunkRestore, offset: number, chunk: Uint8Array): void => {
+    if (chunk.length === 0) return readInto(restore, offset)
+    const part = chunk.subarray(0, turnBytes)
     if (isOver() || !attempt(() => restore.add(part))) return
-    defer(() => add(restore, offset + part.length, piece.subarray(part.length)))
+    defer(() => add(restore, offset + part.length, chunk.subarray(part.length)))
   }
-  attempt(() => readInto(replica.restorePieces(meta.index), 0))
+  attempt(() => readInto(replica.restoreChunks(meta.index), 0))
 }
 
 /**
- * Joins or cuts pieces into portions of `size` bytes. Only the last one may be shorter. Yields `undefined` where the
+ * Joins or cuts chunks into portions of `size` bytes. Only the last one may be shorter. Yields `undefined` where the
  * caller should let others run before it takes the next portion.
  */
-function* portions(pieces: Iterable<Uint8Array>, size: number): Generator<Uint8Array | undefined> {
+function* portions(chunks: Iterable<Uint8Array>, size: number): Generator<Uint8Array | undefined> {
   let parts: Array<Uint8Array> = []
   let length = 0
   let bytesInTurn = 0
-  for (const piece of pieces) {
-    bytesInTurn += piece.length
+  for (const chunk of chunks) {
+    bytesInTurn += chunk.length
     if (bytesInTurn > turnBytes) {
       bytesInTurn = 0
       yield undefined
     }
-    for (let at = 0; at < piece.length;) {
-      const part = piece.subarray(at, at + size - length)
+    for (let at = 0; at < chunk.length;) {
+      const part = chunk.subarray(at, at + size - length)
       at += part.length
       length += part.length
       parts.push(part)
@@ -127,12 +127,12 @@ export class Disk {
     })
   }
 
-  storePiece(piece: ArrivedPiece): void {
-    const { index } = piece.meta
-    const end = piece.offset + piece.data.length
-    this.storage.storePiece("arrived", piece, (result) => {
-      // If a piece was refused, the install fails, which starts the transfer again.
-      if (!this.hasEndedAfter(result)) this.listener.pieceStored(index, end)
+  storeChunk(chunk: ArrivedChunk): void {
+    const { index } = chunk.meta
+    const end = chunk.offset + chunk.data.length
+    this.storage.storeChunk("arrived", chunk, (result) => {
+      // If a chunk was refused, the install fails, which starts the transfer again.
+      if (!this.hasEndedAfter(result)) this.listener.chunkStored(index, end)
     })
   }
 
@@ -146,9 +146,9 @@ export class Disk {
    * Saves a snapshot made on this node, in portions of `size` bytes. Takes the next one when the disk has stored the
    * last, so neither the process nor other writes wait long. The length in `meta` is corrected at the end.
    */
-  save(meta: SnapshotMeta, pieces: Iterable<Uint8Array>, size: number): void {
+  save(meta: SnapshotMeta, chunks: Iterable<Uint8Array>, size: number): void {
     const save = ++this.lastSave
-    const rest = portions(pieces, size)
+    const rest = portions(chunks, size)
     const isOver = (): boolean => this.ended || save !== this.lastSave
     const storeFrom = (offset: number): void => {
       if (isOver()) return void rest.return(undefined)
@@ -161,7 +161,7 @@ export class Disk {
       if (next.done === true) return this.adopt({ ...meta, bytes: offset }, isOver)
       const data = next.value
       if (data === undefined) return this.defer(() => storeFrom(offset))
-      this.storage.storePiece("made", { meta, offset, data }, (result) => {
+      this.storage.storeChunk("made", { meta, offset, data }, (result) => {
         if (this.hasEndedAfter(result) || isOver()) return
         if (Result.isSuccess(result)) return this.defer(() => storeFrom(offset + data.length))
         rest.return(undefined)
@@ -189,8 +189,8 @@ export class Disk {
     restoreSnapshot(this, meta, replica, finish, () => this.ended)
   }
 
-  readPiece(index: Index, offset: number, length: number, done: (data: Uint8Array | undefined) => void): void {
-    this.storage.readPiece({ index, offset, length }, (result) => {
+  readChunk(index: Index, offset: number, length: number, done: (data: Uint8Array | undefined) => void): void {
+    this.storage.readChunk({ index, offset, length }, (result) => {
       if (!this.ended && !this.hasEndedAfter(result)) done(Result.isSuccess(result) ? result.success : undefined)
     })
   }

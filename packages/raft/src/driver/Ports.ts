@@ -79,8 +79,8 @@ export interface Probe {
   readonly ready?: (output: Output) => void
   readonly event?: (event: RaftEvent) => void
   readonly applied?: (entry: Entry, applied: Applied) => void
-  /** A piece of a snapshot of this node's state is about to be stored, in order. `undefined`: there are no more. */
-  readonly saving?: (meta: SnapshotMeta, piece: Uint8Array | undefined) => void
+  /** A chunk of a snapshot of this node's state is about to be stored, in order. `undefined`: there are no more. */
+  readonly saving?: (meta: SnapshotMeta, chunk: Uint8Array | undefined) => void
   /** A snapshot has replaced the state, at the start or by an install. */
   readonly restored?: (index: Index) => void
   /** The node must stop: its disk has failed, or an invariant of the core is broken. */

@@ -21,7 +21,7 @@ const isValid = (name: string, value: number): boolean => {
   return value === Infinity || (Number.isInteger(value) && value >= (mayBeZero.has(name) ? 0 : 1))
 }
 
-/** Throws `BadOptions`. Entries and pieces come from any leader, so all nodes need the same limits for them. */
+/** Throws `BadOptions`. Entries and chunks come from any leader, so all nodes need the same limits for them. */
 export const checkOptions = (options: RaftOptions, storage: StorageLimits): void => {
   const { bootstrap, cluster, id, leaseDriftBound = 0, limits, supports = 0 } = options
   const all = { ...defaultLimits, ...limits }
@@ -33,7 +33,7 @@ export const checkOptions = (options: RaftOptions, storage: StorageLimits): void
   if (!Number.isSafeInteger(supports) || supports < 0) throw new BadOptions(`supports cannot be ${supports}`)
   for (const [name, bytes, limit] of [
     ["maxEntryBytes", all.maxEntryBytes, "maxEntryBytes"],
-    ["snapshotPieceBytes", all.snapshotPieceBytes, "maxPieceBytes"]
+    ["snapshotChunkBytes", all.snapshotChunkBytes, "maxChunkBytes"]
   ] as const) {
     if (bytes > storage[limit]) {
       throw new BadOptions(`${name} is ${bytes}, but the log storage accepts only ${storage[limit]} bytes (${limit})`)

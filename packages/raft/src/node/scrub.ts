@@ -1,5 +1,5 @@
 /**
- * Reads all data of a Raft node from its disk and reports damage, because a disk can damage data that nobody reads. The
+ * Reads all data of a Raft node from its disk and reports corruption, because a disk can corrupt data that nobody reads. The
  * node still has everything in memory and writes it again.
  */
 import * as Effect from "effect/Effect"
@@ -16,16 +16,16 @@ const bytesPerRead = 256 * 1024
 const read = <A>(start: (done: Done<A>) => void): Effect.Effect<A, LogStorageError> =>
   Effect.callback((resume) => start((result) => resume(Effect.fromResult(result))))
 
-/** Reports damaged entries to the driver, which writes them again. Returns their number. */
+/** Reports corrupted entries to the driver, which writes them again. Returns their number. */
 const scrubEntries = Effect.fnUntraced(function* (driver: Driver, storage: LogStorage) {
   let count = 0
   const last = driver.raft.durableIndex
   for (let from = driver.raft.firstIndex; from <= last; from += entriesPerRead) {
     const range = { from, to: Math.min(last, from + entriesPerRead - 1) }
-    const { damaged } = yield* read<EntriesRead>((done) => storage.readEntries(range, done))
-    for (const { from, to } of damaged) {
+    const { corrupted } = yield* read<EntriesRead>((done) => storage.readEntries(range, done))
+    for (const { from, to } of corrupted) {
       count += to - from + 1
-      driver.hint({ _tag: "DamageFound", from, to })
+      driver.hint({ _tag: "CorruptionFound", from, to })
     }
   }
   return count
@@ -34,14 +34,14 @@ const scrubEntries = Effect.fnUntraced(function* (driver: Driver, storage: LogSt
 /** Lets the driver handle what the disk has reported before. */
 const nextTurn = Effect.callback<void>((resume) => void setImmediate(() => resume(Effect.void)))
 
-const isSnapshotDamaged = Effect.fnUntraced(function* (driver: Driver, storage: LogStorage) {
+const isSnapshotCorrupted = Effect.fnUntraced(function* (driver: Driver, storage: LogStorage) {
   const { snapshot } = driver.raft.snapshot()
   if (snapshot === undefined) return false
   const { bytes, index } = snapshot
-  const length = Math.min(bytesPerRead, storage.limits.maxPieceBytes)
+  const length = Math.min(bytesPerRead, storage.limits.maxChunkBytes)
   for (let offset = 0; offset < bytes; offset += length) {
-    const piece = yield* read<Uint8Array | undefined>((done) => storage.readPiece({ index, offset, length }, done))
-    if (piece !== undefined) continue
+    const chunk = yield* read<Uint8Array | undefined>((done) => storage.readChunk({ index, offset, length }, done))
+    if (chunk !== undefined) continue
     yield* nextTurn
     // Otherwise a newer snapshot has replaced it.
     return driver.raft.snapshotIndex === index && driver.raft.snapshot().installing === 0
@@ -56,14 +56,14 @@ const replaceSnapshot = (driver: Driver): Effect.Effect<void> =>
     // Without a leader this is refused. Then the first entry of the next leader is enough.
     driver.propose({ kind: "closeSession", ...withoutSession, data: new Uint8Array(0) }, () => {})
     return Effect.logWarning(
-      `raft node "${driver.raft.id}": the snapshot on its disk is damaged. The node makes another one. Check the disk`
+      `raft node "${driver.raft.id}": the snapshot on its disk is corrupted. The node makes another one. Check the disk`
     )
   })
 
-/** Returns how many entries were damaged. A damaged snapshot counts as one. */
+/** Returns how many entries were corrupted. A corrupted snapshot counts as one. */
 export const scrub = Effect.fnUntraced(function* (driver: Driver, storage: LogStorage) {
   const entries = yield* scrubEntries(driver, storage)
-  if (!(yield* isSnapshotDamaged(driver, storage))) return entries
+  if (!(yield* isSnapshotCorrupted(driver, storage))) return entries
   yield* replaceSnapshot(driver)
   return entries + 1
 })

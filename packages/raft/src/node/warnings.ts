@@ -9,13 +9,13 @@ export const warningFor = (event: RaftEvent): string | undefined => {
       return "it led, but cannot reach a majority any more. Commands have to wait until a majority is connected"
     case "DiskHung":
       return event.hung ? "its disk does not answer. Until it does, the node neither leads nor votes" : undefined
-    case "DamageFound":
+    case "CorruptionFound":
       return event.from > event.to
         ? undefined
-        : `entries ${event.from} to ${event.to} on its disk are damaged. They are repaired. Check the disk`
-    case "DamageOnMajority":
+        : `entries ${event.from} to ${event.to} on its disk are corrupted. They are repaired. Check the disk`
+    case "CorruptionOnMajority":
       return (
-        `entries ${event.from} to ${event.to} are damaged, and no node that can be reached has them. ` +
+        `entries ${event.from} to ${event.to} are corrupted, and no node that can be reached has them. ` +
         "The cluster stops until a node with these entries returns"
       )
     case "LogLost":

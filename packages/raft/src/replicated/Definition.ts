@@ -4,7 +4,7 @@
  */
 import * as Schema from "effect/Schema"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
-import type { PieceRestore } from "../core/Types.ts"
+import type { ChunkRestore } from "../core/Types.ts"
 
 /** A Schema that needs no services. */
 export type Codec<A = unknown> = Schema.ConstraintCodec<A, unknown>
@@ -48,16 +48,16 @@ export interface Draft<State, Error = never> {
 }
 
 /**
- * Encodes a state for snapshots piece by piece, so that the node can do other work in between. Use it for states of
+ * Encodes a state for snapshots chunk by chunk, so that the node can do other work in between. Use it for states of
  * more than some 100,000 values.
  */
 export interface SnapshotCodec<State> {
-  /** Returns pieces of any length, best some 100 KB. */
+  /** Returns chunks of any length, best some 100 KB. */
   readonly encode: (state: State) => Iterable<Uint8Array>
-  /** Adds the next piece to a state, at first to `empty`, or else to the initial one. */
-  readonly decode: (state: State, piece: Uint8Array) => State
+  /** Adds the next chunk to a state, at first to `empty`, or else to the initial one. */
+  readonly decode: (state: State, chunk: Uint8Array) => State
   readonly empty?: State | undefined
-  /** Whether a state has no elements. If this is set, the one to which `decode` adds the first piece must have none. */
+  /** Whether a state has no elements. If this is set, the one to which `decode` adds the first chunk must have none. */
   readonly isEmpty?: (state: State) => boolean
 }
 
@@ -95,9 +95,9 @@ export interface Instance<out State = unknown> {
   readonly state: State
   /** Applies a command. Returns its encoded `Outcome`, and never throws. */
   readonly apply: (command: string, payload: Uint8Array, decided: CommandContext) => Uint8Array
-  /** Returns the present state in pieces. Later commands do not change them. */
+  /** Returns the present state in chunks. Later commands do not change them. */
   readonly snapshot: () => Iterable<Uint8Array>
-  readonly restore: () => PieceRestore
+  readonly restore: () => ChunkRestore
 }
 
 /** The first byte of an encoded outcome. The rest is the result, the error, or the text of what was thrown. */

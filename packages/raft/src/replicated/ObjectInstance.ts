@@ -6,7 +6,7 @@
  * Payloads and results cross as bytes, so no object is shared with the caller.
  */
 import { errorText } from "../core/clients/Replica.ts"
-import type { PieceRestore } from "../core/Types.ts"
+import type { ChunkRestore } from "../core/Types.ts"
 import {
   commandCodecs,
   type Commands,
@@ -19,7 +19,7 @@ import {
   type SnapshotCodec,
   encodeThrown
 } from "./Definition.ts"
-import { asOnePiece, freeze } from "./snapshots.ts"
+import { asOneChunk, freeze } from "./snapshots.ts"
 
 /** Thrown by `Draft.fail`. */
 class CommandError {
@@ -45,12 +45,12 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
 
   constructor({ apply, commands, initial, state }: Options<State, C>) {
     this.state = freeze(initial)
-    this.codec = "encode" in state ? state : asOnePiece(state)
+    this.codec = "encode" in state ? state : asOneChunk(state)
     this.empty = freeze(this.codec.empty ?? initial)
     if (this.codec.isEmpty?.(this.empty) === false)
       throw new Error(
-        "the initial state of an object with `inPieces` is not empty, and a snapshot is restored by adding to it. " +
-          "Pass an empty state as the third argument of `inPieces`"
+        "the initial state of an object with `inChunks` is not empty, and a snapshot is restored by adding to it. " +
+          "Pass an empty state as the third argument of `inChunks`"
       )
     this.commands = new Map(Object.entries(commands).map(([name, command]) => [name, commandCodecs(command)]))
     // The type of the options says that each function fits the Schemas of its command.
@@ -78,10 +78,10 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
     return this.codec.encode(this.state)
   }
 
-  restore(): PieceRestore {
+  restore(): ChunkRestore {
     let state = this.empty
     return {
-      add: (piece) => void (state = this.codec.decode(state, piece)),
+      add: (chunk) => void (state = this.codec.decode(state, chunk)),
       finish: () => void (this.state = freeze(state, "exceptElements"))
     }
   }

@@ -8,7 +8,7 @@
 import { MalformedBytes, Reader, Writer } from "../core/encoding/Bytes.ts"
 import { nextRandom, makeRandom } from "../core/Random.ts"
 import { ProgramTooOld } from "../core/clients/Replica.ts"
-import type { ApplyContext, PieceRestore, StateMachine } from "../core/Types.ts"
+import type { ApplyContext, ChunkRestore, StateMachine } from "../core/Types.ts"
 import {
   type Commands,
   type CommandContext,
@@ -159,36 +159,36 @@ export class ObjectsMachine implements StateMachine {
     return new Map(names.map((name) => [name, this.programCommands.get(name)!]))
   }
 
-  /** The first piece has what all objects share. Then each piece of an object follows the name of the object. */
+  /** The first chunk has what all objects share. Then each chunk of an object follows the name of the object. */
   snapshot(): Iterable<Uint8Array> {
     const head = new Writer()
     head.uint(SNAPSHOT_FORMAT)
     head.uint(this.commandCount)
     head.uint(this.declaredVersion + 1)
     for (const name of this.clusterCommands.keys()) head.text(name)
-    return allPieces(
+    return allChunks(
       head.done(),
       Array.from(objectsOf(this.clusterCommands), (name) => [name, this.instances.get(name)!.snapshot()])
     )
   }
 
-  restorePieces(): PieceRestore {
-    const objects = new Map<string, PieceRestore>()
+  restoreChunks(): ChunkRestore {
+    const objects = new Map<string, ChunkRestore>()
     let install: (() => void) | undefined
-    let object: PieceRestore | undefined
+    let object: ChunkRestore | undefined
     return {
-      add: (piece) => {
+      add: (chunk) => {
         if (install === undefined) {
-          const { known, ...head } = this.readHead(new Reader(piece))
+          const { known, ...head } = this.readHead(new Reader(chunk))
           for (const name of objectsOf(known)) objects.set(name, this.instances.get(name)!.restore())
           install = () => {
             this.clusterCommands = known
             this.commandCount = head.count
             this.declaredVersion = head.declaredVersion
           }
-        } else if (object === undefined) object = objects.get(Buffer.from(piece).toString())
+        } else if (object === undefined) object = objects.get(Buffer.from(chunk).toString())
         else {
-          object.add(piece)
+          object.add(chunk)
           object = undefined
         }
       },
@@ -209,9 +209,9 @@ export class ObjectsMachine implements StateMachine {
     return { count, declaredVersion, known: this.commandsNamed(names, declaredVersion) }
   }
 
-  /** Never called, because snapshots are restored in pieces. */
+  /** Never called, because snapshots are restored in chunks. */
   restore(): never {
-    throw new Error("replicated objects are restored in pieces")
+    throw new Error("replicated objects are restored in chunks")
   }
 }
 
@@ -219,15 +219,15 @@ export class ObjectsMachine implements StateMachine {
 const objectsOf = (known: ReadonlyMap<string, KnownCommand>): ReadonlySet<string> =>
   new Set(Array.from(known.values(), ({ object }) => object))
 
-function* allPieces(
+function* allChunks(
   head: Uint8Array,
   objects: ReadonlyArray<readonly [string, Iterable<Uint8Array>]>
 ): Generator<Uint8Array> {
   yield head
-  for (const [name, pieces] of objects) {
-    for (const piece of pieces) {
+  for (const [name, chunks] of objects) {
+    for (const chunk of chunks) {
       yield Buffer.from(name)
-      yield piece
+      yield chunk
     }
   }
 }

@@ -2,33 +2,33 @@
 import * as Schema from "effect/Schema"
 import { byteCodec, type Codec, type SnapshotCodec } from "./Definition.ts"
 
-/** A piece of a snapshot ends at these limits. Then encoding or decoding one takes a few milliseconds. */
+/** A chunk of a snapshot ends at these limits. Then encoding or decoding one takes a few milliseconds. */
 const MAX_PIECE_BYTES = 100 * 1024
 const MAX_PIECE_ELEMENTS = 1024
 
-/** Encodes a whole state as one piece. */
-export const asOnePiece = <State>(schema: Codec<State>): SnapshotCodec<State> => {
+/** Encodes a whole state as one chunk. */
+export const asOneChunk = <State>(schema: Codec<State>): SnapshotCodec<State> => {
   const { decode, encode } = byteCodec(schema)
-  return { encode: (state) => [encode(state)], decode: (_before, piece) => freeze(decode(piece)) }
+  return { encode: (state) => [encode(state)], decode: (_before, chunk) => freeze(decode(chunk)) }
 }
 
-/** Splits elements and encodes them. Begins with small pieces, because elements may have any length. */
-export function* encodePieces<A>(
+/** Splits elements and encodes them. Begins with small chunks, because elements may have any length. */
+export function* encodeChunks<A>(
   elements: Iterable<A>,
-  encode: (piece: ReadonlyArray<A>) => Uint8Array
+  encode: (chunk: ReadonlyArray<A>) => Uint8Array
 ): Generator<Uint8Array> {
-  let piece: Array<A> = []
+  let chunk: Array<A> = []
   let count = 1
   for (const element of elements) {
-    piece.push(element)
-    if (piece.length < count) continue
-    const bytes = encode(piece)
+    chunk.push(element)
+    if (chunk.length < count) continue
+    const bytes = encode(chunk)
     yield bytes
     const fitting = Math.floor((count * MAX_PIECE_BYTES) / bytes.length)
     count = Math.max(1, Math.min(fitting, 2 * count, MAX_PIECE_ELEMENTS))
-    piece = []
+    chunk = []
   }
-  yield encode(piece)
+  yield encode(chunk)
 }
 
 /**
@@ -37,15 +37,15 @@ export function* encodePieces<A>(
  * earlier call has returned. A snapshot is restored by adding to `empty`, which you need only if the initial state has
  * elements.
  */
-export const inPieces = <State extends Iterable<A>, A>(
+export const inChunks = <State extends Iterable<A>, A>(
   element: Codec<A>,
   add: (state: State, elements: ReadonlyArray<A>) => State,
   empty?: State
 ): SnapshotCodec<State> => {
   const { decode, encode } = byteCodec(Schema.Array(element))
   return {
-    encode: (state) => encodePieces(state, encode),
-    decode: (state, piece) => add(state, freeze(decode(piece))),
+    encode: (state) => encodeChunks(state, encode),
+    decode: (state, chunk) => add(state, freeze(decode(chunk))),
     empty,
     isEmpty: (state) => state[Symbol.iterator]().next().done === true
   }

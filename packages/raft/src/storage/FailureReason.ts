@@ -10,18 +10,18 @@ export type FailureReason =
   | { readonly _tag: "AlreadyOpen" | "Closed" }
   | { readonly _tag: "Ended"; readonly because: string }
   | { readonly _tag: "FormatNewer"; readonly found: number; readonly supported: number }
-  | { readonly _tag: "HardStateDamaged"; readonly detail: string }
+  | { readonly _tag: "HardStateCorrupted"; readonly detail: string }
   | {
       readonly _tag: "IoFailed"
       readonly kind: "write" | "sync" | "full" | "read" | "open"
       readonly detail: string
     }
   | { readonly _tag: "NotALog"; readonly detail: string }
-  | { readonly _tag: "PiecesMismatch"; readonly index: Index; readonly detail: string }
+  | { readonly _tag: "ChunksMismatch"; readonly index: Index; readonly detail: string }
   | { readonly _tag: "Refused"; readonly rule: string; readonly detail: string }
   | {
       readonly _tag: "TooLarge"
-      readonly limit: "maxEntryBytes" | "maxPieceBytes"
+      readonly limit: "maxEntryBytes" | "maxChunkBytes"
       readonly bytes: number
       readonly maxBytes: number
     }
@@ -30,4 +30,4 @@ export type IoKind = Extract<FailureReason, { readonly _tag: "IoFailed" }>["kind
 
 /** True if the handle can no longer be used and the node must stop. Other reasons changed nothing. */
 export const isFinalReason = ({ _tag }: Pick<FailureReason, "_tag">): boolean =>
-  _tag !== "Refused" && _tag !== "TooLarge" && _tag !== "PiecesMismatch"
+  _tag !== "Refused" && _tag !== "TooLarge" && _tag !== "ChunksMismatch"

@@ -8,8 +8,8 @@
  *
  * Flag 1: the three session fields are present. Without it they are 0.
  *
- * The header has its own checksum, so one damaged record does not affect the others. A record's checksum includes its
- * index, so a record in the wrong place counts as damaged.
+ * The header has its own checksum, so one corrupted record does not affect the others. A record's checksum includes its
+ * index, so a record in the wrong place counts as corrupted.
  */
 import { crc32 } from "node:zlib"
 import type { Entry, EntryKind, Index } from "../core/Types.ts"
@@ -18,7 +18,7 @@ export const batchFormat = 1
 
 /** Kinds by their number on the disk. Only append, never renumber. Number 0 is never written. */
 const kinds: ReadonlyArray<EntryKind> = [
-  "damaged",
+  "corrupted",
   "command",
   "part",
   "noop",
@@ -78,11 +78,11 @@ export interface DecodedBatch {
   readonly first: Index
   /** Number of entries that the batch was written with. */
   readonly count: number
-  /** `entries[i]` has index `first + i`, or is `undefined` if damaged. The data are views of the given bytes. */
+  /** `entries[i]` has index `first + i`, or is `undefined` if corrupted. The data are views of the given bytes. */
   readonly entries: ReadonlyArray<Entry | undefined>
 }
 
-/** Decodes a batch. `undefined` if its header is damaged or it does not start with entry `first`. */
+/** Decodes a batch. `undefined` if its header is corrupted or it does not start with entry `first`. */
 export const decodeBatch = (bytes: Uint8Array, first: Index): DecodedBatch | undefined => {
   if (bytes.length < fixedHeaderBytes + 4) return undefined
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
@@ -120,5 +120,5 @@ const readRecord = (bytes: Buffer, at: number, size: number, index: Index): Entr
 }
 
 /** Checksum of a chunk of a snapshot. It includes the position, so chunks in the wrong place count as corrupt. */
-export const pieceCrc32 = (bytes: Uint8Array, index: number, offset: number): number =>
+export const chunkCrc32 = (bytes: Uint8Array, index: number, offset: number): number =>
   crc32(bytes, (Math.imul(index, 0x9e3779b1) ^ offset) >>> 0)

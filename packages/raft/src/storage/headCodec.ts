@@ -6,7 +6,7 @@
  * Format: JSON text, then its CRC-32 (u32, little endian). JSON, so that people can read it when something went wrong.
  */
 import { crc32 } from "node:zlib"
-import type { DamagedRange, HardState, Index, Term } from "../core/Types.ts"
+import type { CorruptedRange, HardState, Index, Term } from "../core/Types.ts"
 
 /** Number of truncations in the head. Older ones are merged, which may report too much as lost, never too little. */
 const truncationsMax = 16
@@ -24,12 +24,12 @@ export interface Head {
   readonly tail: { readonly index: Index; readonly term: Term } | null
   /** Row of the current snapshot and the index that it covers; 0 for none. */
   readonly snapshot: { readonly row: number; readonly index: Index }
-  readonly damaged: ReadonlyArray<DamagedRange>
+  readonly corrupted: ReadonlyArray<CorruptedRange>
   /** The latest truncations, oldest first: number of the write, and first index removed. */
   readonly truncations: ReadonlyArray<{ readonly seq: number; readonly from: Index }>
 }
 
-/** What the bytes contain. It is part of the checksum, so a page in the wrong place counts as damaged. */
+/** What the bytes contain. It is part of the checksum, so a page in the wrong place counts as corrupted. */
 export type ContentKind = "head" | "headCopy" | "snapshot" | "snapshotCopy" | "mark"
 
 const seeds: Record<ContentKind, number> = { head: 1, headCopy: 2, snapshot: 3, snapshotCopy: 4, mark: 5 }

@@ -1,11 +1,11 @@
 /**
  * Tracks which indexes a Raft log contains, and checks which writes are allowed. All log storages share these rules.
  *
- * Invariants: `first <= last + 1`. `damaged` is sorted, disjoint, not adjacent, and within `[first, last]`. Once there
+ * Invariants: `first <= last + 1`. `corrupted` is sorted, disjoint, not adjacent, and within `[first, last]`. Once there
  * is a snapshot, `snapshot <= last`, so the log never ends before it.
  */
 import { maxNameChars } from "../core/membership/Configurations.ts"
-import type { DamagedRange, IndexRange, Index, Install, PersistWork, SnapshotMeta } from "../core/Types.ts"
+import type { CorruptedRange, IndexRange, Index, Install, PersistWork, SnapshotMeta } from "../core/Types.ts"
 import type { Stage, StorageLimits } from "../LogStorage.ts"
 import type { FailureReason } from "./FailureReason.ts"
 
@@ -39,10 +39,10 @@ export interface ExtentFields {
   readonly first: Index
   readonly last: Index
   readonly snapshot: Index
-  readonly damaged: ReadonlyArray<DamagedRange>
+  readonly corrupted: ReadonlyArray<CorruptedRange>
 }
 
-export const emptyExtent: ExtentFields = { first: 1, last: 0, snapshot: 0, damaged: [] }
+export const emptyExtent: ExtentFields = { first: 1, last: 0, snapshot: 0, corrupted: [] }
 
 /** The indexes that a work affects. `runs`: the index ranges of its entries, both ends included, in order. */
 export interface AffectedIndexes {
@@ -66,7 +66,7 @@ export const affectedIndexes = ({ compactTo, entries, truncateFrom }: PersistWor
 export const workRefusal = (works: ReadonlyArray<PersistWork>, limits: StorageLimits): FailureReason | undefined => {
   for (const { entries, hardState } of works) {
     for (const { data, index, kind } of entries) {
-      if (kind === "damaged") return refuse("placeholders of damaged entries are not stored", `index ${index}`)
+      if (kind === "corrupted") return refuse("placeholders of corrupted entries are not stored", `index ${index}`)
       // The core limits a configuration by its members and the length of their names.
       if (data.length > limits.maxEntryBytes && kind !== "configuration") {
         return { _tag: "TooLarge", limit: "maxEntryBytes", bytes: data.length, maxBytes: limits.maxEntryBytes }
@@ -87,13 +87,13 @@ export class LogExtent {
   last: Index
   /** Index of the current snapshot, 0 for none. */
   snapshot: Index
-  damaged: ReadonlyArray<DamagedRange>
+  corrupted: ReadonlyArray<CorruptedRange>
 
   constructor(fields: ExtentFields) {
     this.first = fields.first
     this.last = fields.last
     this.snapshot = fields.snapshot
-    this.damaged = fields.damaged
+    this.corrupted = fields.corrupted
   }
 
   /** Returns why `work` is not allowed, or `undefined`. Changes nothing. Cost: O(runs). */
@@ -122,10 +122,13 @@ export class LogExtent {
         return refuse("the indexes of a write are contiguous", `${from} follows ${runs[at - 1]!.to}`)
       }
       const known = Math.min(to, last)
-      if (from > last + 1 || (from <= last && !this.damaged.some((range) => range.from <= from && known <= range.to))) {
+      if (
+        from > last + 1 ||
+        (from <= last && !this.corrupted.some((range) => range.from <= from && known <= range.to))
+      ) {
         const note = from <= last ? " and an entry there is intact" : ""
         return refuse(
-          "entries continue the log or replace damaged ones",
+          "entries continue the log or replace corrupted ones",
           `indexes ${from} to ${to}, the log ends at ${last}${note}`
         )
       }
@@ -149,11 +152,11 @@ export class LogExtent {
   /** Updates the extent for a work that has passed `refusal`. */
   persist({ compactTo, runs, truncateFrom }: AffectedIndexes): void {
     if (truncateFrom > 0 && truncateFrom <= this.last) {
-      this.damaged = removeRange(this.damaged, truncateFrom, this.last)
+      this.corrupted = removeRange(this.corrupted, truncateFrom, this.last)
       this.last = truncateFrom - 1
     }
     for (const { from, to } of runs) {
-      this.damaged = removeRange(this.damaged, from, to)
+      this.corrupted = removeRange(this.corrupted, from, to)
       this.last = Math.max(this.last, to)
     }
     if (compactTo >= this.first) this.dropTo(Math.min(compactTo, this.last))
@@ -164,7 +167,7 @@ export class LogExtent {
     else {
       this.first = meta.index + 1
       this.last = meta.index
-      this.damaged = []
+      this.corrupted = []
     }
     this.snapshot = meta.index
   }
@@ -173,7 +176,7 @@ export class LogExtent {
     this.snapshot = meta.index
   }
 
-  /** Returns why `meta` may not become the current snapshot, or `undefined`. Does not check its pieces. */
+  /** Returns why `meta` may not become the current snapshot, or `undefined`. Does not check its chunks. */
   snapshotRefusal(meta: SnapshotMeta, stage: Stage): FailureReason | undefined {
     if (meta.index < this.snapshot) {
       return refuse("a snapshot is not older than the one before", `${meta.index} after ${this.snapshot}`)
@@ -186,36 +189,36 @@ export class LogExtent {
   private dropTo(index: Index): void {
     if (index < this.first) return
     this.first = index + 1
-    this.damaged = removeRange(this.damaged, 0, index)
+    this.corrupted = removeRange(this.corrupted, 0, index)
   }
 }
 
-/** The pieces stored so far for a snapshot that is not complete yet. */
+/** The chunks stored so far for a snapshot that is not complete yet. */
 export interface StagedSnapshot {
   readonly meta: SnapshotMeta
   /** Number of bytes stored so far, from 0 on without gaps. */
   readonly length: number
 }
 
-/** Returns why a piece does not continue the stored ones, or `undefined`. */
-export const pieceRefusal = (
+/** Returns why a chunk does not continue the stored ones, or `undefined`. */
+export const chunkRefusal = (
   staged: StagedSnapshot | undefined,
-  piece: { readonly meta: SnapshotMeta; readonly offset: number; readonly data: Uint8Array }
+  chunk: { readonly meta: SnapshotMeta; readonly offset: number; readonly data: Uint8Array }
 ): FailureReason | undefined => {
-  const { data, meta, offset } = piece
+  const { data, meta, offset } = chunk
   const isSame = staged !== undefined && staged.meta.index === meta.index && staged.meta.term === meta.term
   const length = offset === 0 ? 0 : isSame ? staged.length : 0
   if (offset !== length) {
     const detail = `offset ${offset} of snapshot ${meta.index}, stored ${length}`
-    return refuse("a piece begins where the one before ended", detail)
+    return refuse("a chunk begins where the one before ended", detail)
   }
   return offset + data.length > meta.bytes
-    ? refuse("pieces stay within the length of their snapshot", `${offset + data.length} of ${meta.bytes} bytes`)
+    ? refuse("chunks stay within the length of their snapshot", `${offset + data.length} of ${meta.bytes} bytes`)
     : undefined
 }
 
-/** Returns an error if the piece exceeds `maxPieceBytes`. */
-export const pieceTooLarge = (data: Uint8Array, { maxPieceBytes }: StorageLimits): FailureReason | undefined =>
-  data.length > maxPieceBytes
-    ? { _tag: "TooLarge", limit: "maxPieceBytes", bytes: data.length, maxBytes: maxPieceBytes }
+/** Returns an error if the chunk exceeds `maxChunkBytes`. */
+export const chunkTooLarge = (data: Uint8Array, { maxChunkBytes }: StorageLimits): FailureReason | undefined =>
+  data.length > maxChunkBytes
+    ? { _tag: "TooLarge", limit: "maxChunkBytes", bytes: data.length, maxBytes: maxChunkBytes }
     : undefined

@@ -12,7 +12,7 @@ import {
 
 export interface StoredSnapshot {
   readonly meta: SnapshotMeta
-  readonly pieces: ReadonlyArray<Uint8Array>
+  readonly chunks: ReadonlyArray<Uint8Array>
 }
 
 /** Everything that survives a crash. Only `entries` is changed in place: `entries[i]` has index `offset + i`. */
@@ -24,8 +24,8 @@ export interface Image {
   /** Index and term of the last entry, if they are known. */
   tail: { readonly index: Index; readonly term: number } | undefined
   snapshot: StoredSnapshot | undefined
-  snapshotDamaged: boolean
-  hardStateDamaged: boolean
+  snapshotCorrupted: boolean
+  hardStateCorrupted: boolean
   /** Snapshots that are being received or made. */
   staged: { readonly arrived: StoredSnapshot | undefined; readonly made: StoredSnapshot | undefined }
 }
@@ -37,16 +37,16 @@ export const emptyImage = (): Image => ({
   entries: [],
   tail: undefined,
   snapshot: undefined,
-  snapshotDamaged: false,
-  hardStateDamaged: false,
+  snapshotCorrupted: false,
+  hardStateCorrupted: false,
   staged: { arrived: undefined, made: undefined }
 })
 
 /** Returns a snapshot's description, and how many of its bytes are stored. */
 export const stagedSnapshot = (stored: StoredSnapshot | undefined): StagedSnapshot | undefined =>
-  stored && { meta: stored.meta, length: stored.pieces.reduce((sum, piece) => sum + piece.length, 0) }
+  stored && { meta: stored.meta, length: stored.chunks.reduce((sum, chunk) => sum + chunk.length, 0) }
 
-/** Bytes of the entries and pieces that are still needed. Cost: O(entries). */
+/** Bytes of the entries and chunks that are still needed. Cost: O(entries). */
 export const storedBytes = ({ entries, extent, offset, snapshot, staged }: Image): number => {
   let bytes = 0
   for (const { data } of entries.slice(extent.first - offset)) bytes += data.length
@@ -54,20 +54,20 @@ export const storedBytes = ({ entries, extent, offset, snapshot, staged }: Image
   return bytes
 }
 
-/** Returns the entries from `from` to `to`, both included, without the damaged ones. */
+/** Returns the entries from `from` to `to`, both included, without the corrupted ones. */
 export const readableEntries = (image: Image, from: Index, to: Index): ReadonlyArray<Entry> => {
-  const { damaged } = image.extent
+  const { corrupted } = image.extent
   const entries = image.entries.slice(from - image.offset, to + 1 - image.offset)
-  return damaged.length === 0 ? entries : entries.filter(({ index }) => !contains(damaged, index))
+  return corrupted.length === 0 ? entries : entries.filter(({ index }) => !contains(corrupted, index))
 }
 
 /** Returns what a node reads when it starts. */
 export const restoredFrom = (image: Image): Restored => ({
   hardState: image.hardState,
   snapshot: image.snapshot?.meta,
-  snapshotDamaged: image.snapshotDamaged,
+  snapshotCorrupted: image.snapshotCorrupted,
   entries: readableEntries(image, image.extent.first, image.extent.last),
-  damaged: image.extent.damaged,
+  corrupted: image.extent.corrupted,
   tail: image.tail
 })
 
@@ -84,7 +84,7 @@ export const appendWork = (image: Image, { compactTo, entries, hardState, trunca
   for (const entry of entries) image.entries[entry.index - offset] = entry
   const newest = entries.at(-1)
   if (newest !== undefined) image.tail = { index: last, term: newest.term }
-  image.extent = { first: extent.first, last, snapshot: extent.snapshot, damaged: extent.damaged }
+  image.extent = { first: extent.first, last, snapshot: extent.snapshot, corrupted: extent.corrupted }
   return true
 }
 
@@ -95,14 +95,14 @@ export const applyWork = (image: Image, work: PersistWork): void => {
   if (work.truncateFrom > 0 && work.truncateFrom <= extent.last) {
     image.entries.length = work.truncateFrom - image.offset
     const last = image.entries.at(-1)
-    const known = last !== undefined && !contains(extent.damaged, last.index)
+    const known = last !== undefined && !contains(extent.corrupted, last.index)
     image.tail = known ? { index: last.index, term: last.term } : undefined
   }
   for (const entry of work.entries) image.entries[entry.index - image.offset] = entry
   extent.persist(affectedIndexes(work))
   const last = work.entries.at(-1)
   if (last !== undefined && last.index === extent.last) image.tail = { index: last.index, term: last.term }
-  image.extent = { first: extent.first, last: extent.last, snapshot: extent.snapshot, damaged: extent.damaged }
+  image.extent = { first: extent.first, last: extent.last, snapshot: extent.snapshot, corrupted: extent.corrupted }
   dropPrefix(image)
 }
 
@@ -118,7 +118,7 @@ export const dropPrefix = (image: Image): void => {
 
 /** Makes the received or newly made snapshot the current one. */
 export const installStaged = (image: Image, stage: Stage, meta: SnapshotMeta): void => {
-  image.snapshot = { meta, pieces: image.staged[stage]?.pieces ?? [] }
-  image.snapshotDamaged = false
+  image.snapshot = { meta, chunks: image.staged[stage]?.chunks ?? [] }
+  image.snapshotCorrupted = false
   image.staged = { ...image.staged, [stage]: undefined }
 }

@@ -4,8 +4,8 @@
  * are moved instead of copied.
  */
 import type { IndexRange, Entry, HardState, Index, Install, PersistWork, SnapshotMeta, Term } from "../core/Types.ts"
-import type { EntriesRead, PieceRequest, Stage } from "../LogStorage.ts"
-import { encodeBatch, pieceCrc32 } from "./batchCodec.ts"
+import type { EntriesRead, ChunkRequest, Stage } from "../LogStorage.ts"
+import { encodeBatch, chunkCrc32 } from "./batchCodec.ts"
 import type { FailureReason } from "./FailureReason.ts"
 
 /** Longest batch in bytes; one larger entry is allowed. Small, because a truncation may have to rewrite a batch. */
@@ -30,7 +30,7 @@ export interface EncodedWork {
 export type Command =
   | { readonly op: "persist"; readonly works: ReadonlyArray<EncodedWork> }
   | {
-      readonly op: "storePiece"
+      readonly op: "storeChunk"
       readonly stage: Stage
       readonly meta: SnapshotMeta
       readonly offset: number
@@ -39,7 +39,7 @@ export type Command =
     }
   | { readonly op: "install"; readonly install: Install }
   | { readonly op: "adopt"; readonly meta: SnapshotMeta }
-  | { readonly op: "readPiece"; readonly request: PieceRequest }
+  | { readonly op: "readChunk"; readonly request: ChunkRequest }
   | { readonly op: "readEntries"; readonly range: IndexRange }
   | { readonly op: "close" }
 
@@ -77,24 +77,24 @@ export const encodeWork = ({ compactTo, entries, hardState, truncateFrom }: Pers
   batches: encodeEntries(entries)
 })
 
-/** Encodes a piece with its checksum. Copies the bytes, because the caller may reuse them. */
-export const encodePiece = (
+/** Encodes a chunk with its checksum. Copies the bytes, because the caller may reuse them. */
+export const encodeChunk = (
   stage: Stage,
-  piece: { readonly meta: SnapshotMeta; readonly offset: number; readonly data: Uint8Array }
-): Command & { readonly op: "storePiece" } => {
-  const data = new Uint8Array(piece.data)
+  chunk: { readonly meta: SnapshotMeta; readonly offset: number; readonly data: Uint8Array }
+): Command & { readonly op: "storeChunk" } => {
+  const data = new Uint8Array(chunk.data)
   return {
-    op: "storePiece",
+    op: "storeChunk",
     stage,
-    meta: piece.meta,
-    offset: piece.offset,
+    meta: chunk.meta,
+    offset: chunk.offset,
     data,
-    crc: pieceCrc32(data, piece.meta.index, piece.offset)
+    crc: chunkCrc32(data, chunk.meta.index, chunk.offset)
   }
 }
 
 /** Buffers that can be moved to the worker together with the command. */
 export const buffersOf = (command: Command): Array<ArrayBuffer> => {
-  if (command.op === "storePiece") return [command.data.buffer]
+  if (command.op === "storeChunk") return [command.data.buffer]
   return command.op === "persist" ? command.works.flatMap(({ batches }) => batches.map(({ body }) => body.buffer)) : []
 }

@@ -4,10 +4,10 @@
  *
  * Each row of entries is a batch. One more row, the head, has the term, the vote and the first and last index. After
  * each transaction, batches do not overlap. They contain exactly the entries `[head.first, head.last]` without the
- * damaged ranges, plus entries below `first` that are not deleted yet.
+ * corrupted ranges, plus entries below `first` that are not deleted yet.
  */
 import type {
-  DamagedRange,
+  CorruptedRange,
   IndexRange,
   Entry,
   HardState,
@@ -16,12 +16,12 @@ import type {
   Restored,
   SnapshotMeta
 } from "../core/Types.ts"
-import type { EntriesRead, PieceRequest, Stage } from "../LogStorage.ts"
-import { decodeBatch, pieceCrc32 } from "./batchCodec.ts"
+import type { EntriesRead, ChunkRequest, Stage } from "../LogStorage.ts"
+import { decodeBatch, chunkCrc32 } from "./batchCodec.ts"
 import { encodeChecked, type Head, withTruncation } from "./headCodec.ts"
 import {
   LogExtent,
-  pieceRefusal,
+  chunkRefusal,
   type StagedSnapshot,
   removeRange,
   addRange,
@@ -35,7 +35,7 @@ import type { DatabasePort, FilePorts, StatementPort } from "./sqlitePorts.ts"
 
 /** Rows of compacted data that one write deletes. A small number, so that no write waits long. */
 const maxDeletedBatches = 64
-const maxDeletedPieces = 4
+const maxDeletedChunks = 4
 /** Size of the write-ahead log in bytes at which it is copied into the file. Each copy takes some milliseconds. */
 const checkpointBytes = 4 * 1024 * 1024
 const pageBytes = 4096
@@ -50,9 +50,9 @@ const sql = {
   deleteBatchesBefore: `DELETE FROM batch WHERE first IN (SELECT first FROM batch WHERE first < ? ORDER BY first LIMIT ${maxDeletedBatches})`,
   head: "UPDATE head SET body = ? WHERE id = 1",
   headCopy: "UPDATE head_copy SET body = ? WHERE id = 1",
-  piece: "INSERT INTO piece (snapshot, start, length, crc, body) VALUES (?, ?, ?, ?, ?)",
-  pieceAt: "SELECT start, length, crc, body FROM piece WHERE snapshot = ? AND start <= ? ORDER BY start DESC LIMIT 1",
-  deletePieces: `DELETE FROM piece WHERE no IN (SELECT no FROM piece WHERE snapshot = ? LIMIT ${maxDeletedPieces})`,
+  chunk: "INSERT INTO chunk (snapshot, start, length, crc, body) VALUES (?, ?, ?, ?, ?)",
+  chunkAt: "SELECT start, length, crc, body FROM chunk WHERE snapshot = ? AND start <= ? ORDER BY start DESC LIMIT 1",
+  deleteChunks: `DELETE FROM chunk WHERE no IN (SELECT no FROM chunk WHERE snapshot = ? LIMIT ${maxDeletedChunks})`,
   dropped: "SELECT id FROM snapshot WHERE stage = 'dropped' LIMIT 1",
   snapshot: "INSERT INTO snapshot (id, stage, body) VALUES (?, ?, ?)",
   snapshotCopy: "INSERT INTO snapshot_copy (id, body) VALUES (?, ?)",
@@ -78,13 +78,13 @@ export const openEngine = (
   file: string
 ): { readonly engine: SqliteEngine; readonly restored: Restored } => {
   const opened = openLog(ports, file)
-  const { damaged, entries, head, currentSnapshot } = opened
+  const { corrupted, entries, head, currentSnapshot } = opened
   const restored = {
     hardState: head.hardState,
     snapshot: currentSnapshot?.meta,
-    snapshotDamaged: currentSnapshot !== undefined && !currentSnapshot.isComplete,
+    snapshotCorrupted: currentSnapshot !== undefined && !currentSnapshot.isComplete,
     entries,
-    damaged,
+    corrupted,
     tail: head.tail ?? undefined
   }
   return { engine: new SqliteEngine(opened), restored }
@@ -103,12 +103,12 @@ export class SqliteEngine {
   #isDeletionDue = true
   #walBytes = 0
 
-  constructor({ damaged, database, head, mark, currentSnapshot, staged }: OpenedLog) {
+  constructor({ corrupted, database, head, mark, currentSnapshot, staged }: OpenedLog) {
     this.#database = database
     this.#mark = mark
     this.#head = head
     const { first, last, snapshot } = head
-    this.#extent = new LogExtent({ first, last, snapshot: snapshot.index, damaged })
+    this.#extent = new LogExtent({ first, last, snapshot: snapshot.index, corrupted })
     this.#current = currentSnapshot && {
       row: currentSnapshot.row,
       index: currentSnapshot.meta.index,
@@ -124,14 +124,14 @@ export class SqliteEngine {
       switch (command.op) {
         case "persist":
           return this.#persist(command.works)
-        case "storePiece":
-          return this.#storePiece(command)
+        case "storeChunk":
+          return this.#storeChunk(command)
         case "install":
           return this.#install(command.install)
         case "adopt":
           return this.#adopt(command.meta)
-        case "readPiece":
-          return this.#readPiece(command.request)
+        case "readChunk":
+          return this.#readChunk(command.request)
         case "readEntries":
           return this.#readEntries(command.range)
       }
@@ -184,7 +184,7 @@ export class SqliteEngine {
     const last = truncateFrom > 0 ? Math.min(this.#extent.last, truncateFrom - 1) : this.#extent.last
     for (const batch of batches) {
       if (batch.first > last) this.#statement(sql.insert).run(batch.first, batch.body)
-      else this.#replaceDamaged(batch.first, batch.last, decodeBatch(batch.body, batch.first)?.entries ?? [])
+      else this.#replaceCorrupted(batch.first, batch.last, decodeBatch(batch.body, batch.first)?.entries ?? [])
       this.#walBytes += batch.body.length + pageBytes
     }
     this.#extent.persist(affected)
@@ -213,15 +213,15 @@ export class SqliteEngine {
     this.#updateHead({ tail, truncations: withTruncation(this.#head.truncations, this.#head.seq + 1, from) })
   }
 
-  /** Replaces damaged entries: rewrites the batches that contain them, with their readable entries. */
-  #replaceDamaged(from: Index, to: Index, entries: ReadonlyArray<Entry | undefined>): void {
+  /** Replaces corrupted entries: rewrites the batches that contain them, with their readable entries. */
+  #replaceCorrupted(from: Index, to: Index, entries: ReadonlyArray<Entry | undefined>): void {
     const before = this.#statement(sql.before).get(from)
     const rows = [...(before === undefined ? [] : [before]), ...this.#statement(sql.within).all(from, to)]
     const intact = new Map<Index, Entry | undefined>()
     for (const row of rows) {
       const first = Number(row["first"])
       const decoded = decodeBatch(row["body"] as Uint8Array, first)
-      // Keep an unreadable batch that begins earlier. The entries between it and `from` are still reported as damaged.
+      // Keep an unreadable batch that begins earlier. The entries between it and `from` are still reported as corrupted.
       if (first < from && (decoded === undefined || first + decoded.count <= from)) continue
       this.#statement(sql.deleteOne).run(first)
       for (const entry of decoded?.entries ?? []) if (entry !== undefined) intact.set(entry.index, entry)
@@ -242,8 +242,8 @@ export class SqliteEngine {
     this.#statement(sql.deleteBatchesBefore).run(firstKept)
     const dropped = this.#statement(sql.dropped).get()?.["id"]
     if (typeof dropped === "number") {
-      this.#statement(sql.deletePieces).run(dropped)
-      if (this.#statement("SELECT no FROM piece WHERE snapshot = ? LIMIT 1").get(dropped) === undefined) {
+      this.#statement(sql.deleteChunks).run(dropped)
+      if (this.#statement("SELECT no FROM chunk WHERE snapshot = ? LIMIT 1").get(dropped) === undefined) {
         this.#statement(sql.deleteSnapshot).run(dropped)
         this.#statement(sql.deleteSnapshotCopy).run(dropped)
       }
@@ -259,9 +259,9 @@ export class SqliteEngine {
 
   /** Writes the head last in the transaction. Writes the mark after the transaction is durable. */
   #commit(before: HardState): undefined {
-    const { damaged, first, last } = this.#extent
+    const { corrupted, first, last } = this.#extent
     const seq = this.#head.seq + 1
-    this.#updateHead({ seq, first, last, damaged, tail: last < first ? null : this.#head.tail })
+    this.#updateHead({ seq, first, last, corrupted, tail: last < first ? null : this.#head.tail })
     this.#statement(sql.head).run(encodeChecked("head", this.#head))
     // What decides whether this node may vote has a second copy. See `HardState`.
     const { recoverTo, term, vote } = this.#head.hardState
@@ -273,10 +273,10 @@ export class SqliteEngine {
     this.#mark.write(this.#head)
   }
 
-  #storePiece({ crc, data, meta, offset, stage }: Command & { op: "storePiece" }): undefined {
-    refuseIf(pieceRefusal(this.staged[stage], { meta, offset, data }))
-    if (pieceCrc32(data, meta.index, offset) !== crc)
-      throw new Failure({ _tag: "IoFailed", kind: "write", detail: "a piece was damaged in memory" })
+  #storeChunk({ crc, data, meta, offset, stage }: Command & { op: "storeChunk" }): undefined {
+    refuseIf(chunkRefusal(this.staged[stage], { meta, offset, data }))
+    if (chunkCrc32(data, meta.index, offset) !== crc)
+      throw new Failure({ _tag: "IoFailed", kind: "write", detail: "a chunk was corrupted in memory" })
     let staged = this.staged[stage]
     // Need not be durable yet: the sync of `install` or `adopt` includes it.
     this.#database.exec("PRAGMA synchronous = NORMAL")
@@ -289,7 +289,7 @@ export class SqliteEngine {
       this.#statement(sql.snapshotCopy).run(row, encodeChecked("snapshotCopy", meta))
       staged = { row, meta, length: 0 }
     }
-    if (data.length > 0) this.#statement(sql.piece).run(staged.row, offset, data.length, crc, data)
+    if (data.length > 0) this.#statement(sql.chunk).run(staged.row, offset, data.length, crc, data)
     // Otherwise, a node that makes large snapshots and writes little else would fill its disk with old ones.
     this.#deleteObsolete()
     this.#database.exec("COMMIT")
@@ -301,7 +301,7 @@ export class SqliteEngine {
   /** Replaces the log, or its beginning, by the received snapshot. */
   #install(install: Install): undefined {
     refuseIf(this.#extent.snapshotRefusal(install.meta, "arrived"))
-    const { row } = this.#verifyPieces("arrived", install.meta)
+    const { row } = this.#verifyChunks("arrived", install.meta)
     const before = this.#head.hardState
     const keepsLog = install.keepLog && this.#extent.last >= install.meta.index
     this.#database.exec("BEGIN IMMEDIATE")
@@ -317,11 +317,11 @@ export class SqliteEngine {
   /** Makes a snapshot of this node's own state the current one. */
   #adopt(meta: SnapshotMeta): undefined {
     refuseIf(this.#extent.snapshotRefusal(meta, "made"))
-    const { row } = this.#verifyPieces("made", meta)
+    const { row } = this.#verifyChunks("made", meta)
     const before = this.#head.hardState
     this.#database.exec("BEGIN IMMEDIATE")
     this.#extent.adopt(meta)
-    // The length was not known when the first piece was stored.
+    // The length was not known when the first chunk was stored.
     this.#statement(sql.describe).run(encodeChecked("snapshot", meta), row)
     this.#statement(sql.describeCopy).run(encodeChecked("snapshotCopy", meta), row)
     this.#makeCurrent("made", row, meta)
@@ -338,38 +338,38 @@ export class SqliteEngine {
   }
 
   /**
-   * Reads back and verifies all received pieces, so that only a readable snapshot is installed. For a snapshot made
+   * Reads back and verifies all received chunks, so that only a readable snapshot is installed. For a snapshot made
    * here their length is enough: a leader cannot wait while gigabytes are read.
    */
-  #verifyPieces(stage: Stage, meta: SnapshotMeta): StagedRow {
+  #verifyChunks(stage: Stage, meta: SnapshotMeta): StagedRow {
     const staged = this.staged[stage]
-    const mismatch = (detail: string) => new Failure({ _tag: "PiecesMismatch", index: meta.index, detail })
-    if (staged === undefined || staged.meta.index !== meta.index) throw mismatch("no piece of it is stored")
+    const mismatch = (detail: string) => new Failure({ _tag: "ChunksMismatch", index: meta.index, detail })
+    if (staged === undefined || staged.meta.index !== meta.index) throw mismatch("no chunk of it is stored")
     if (stage === "made") {
       if (staged.length === meta.bytes) return staged
       throw mismatch(`${staged.length} of ${meta.bytes} bytes are stored`)
     }
     for (let at = 0; at < meta.bytes;) {
-      const piece = this.#statement(sql.pieceAt).get(staged.row, at)
-      const body = piece?.["body"]
-      if (!(body instanceof Uint8Array) || piece!["start"] !== at)
+      const chunk = this.#statement(sql.chunkAt).get(staged.row, at)
+      const body = chunk?.["body"]
+      if (!(body instanceof Uint8Array) || chunk!["start"] !== at)
         throw mismatch(`${at} of ${meta.bytes} bytes are stored`)
-      if (pieceCrc32(body, meta.index, at) !== piece!["crc"]) throw mismatch(`the piece at ${at} fails its checksum`)
+      if (chunkCrc32(body, meta.index, at) !== chunk!["crc"]) throw mismatch(`the chunk at ${at} fails its checksum`)
       at += body.length
     }
     return staged
   }
 
-  #readPiece({ index, length, offset }: PieceRequest): Uint8Array | undefined {
+  #readChunk({ index, length, offset }: ChunkRequest): Uint8Array | undefined {
     const current = this.#current
     if (current === undefined || current.index !== index) return undefined
     const end = Math.min(offset + length, current.bytes)
     const parts: Array<Uint8Array> = []
     for (let at = offset; at < end;) {
-      const piece = this.#statement(sql.pieceAt).get(current.row, at)
-      const body = piece?.["body"]
-      const start = Number(piece?.["start"])
-      if (!(body instanceof Uint8Array) || pieceCrc32(body, index, start) !== piece!["crc"]) return undefined
+      const chunk = this.#statement(sql.chunkAt).get(current.row, at)
+      const body = chunk?.["body"]
+      const start = Number(chunk?.["start"])
+      if (!(body instanceof Uint8Array) || chunkCrc32(body, index, start) !== chunk!["crc"]) return undefined
       if (at >= start + body.length) return undefined
       parts.push(body.subarray(at - start, end - start))
       at = start + body.length
@@ -380,19 +380,19 @@ export class SqliteEngine {
   #readEntries({ from, to }: IndexRange): EntriesRead {
     const low = Math.max(from, this.#extent.first)
     const high = Math.min(to, this.#extent.last)
-    if (low > high) return { entries: [], damaged: [] }
+    if (low > high) return { entries: [], corrupted: [] }
     const before = this.#statement(sql.before).get(low)
     const rows = [...(before === undefined ? [] : [before]), ...this.#statement(sql.within).all(low, high)]
     const entries: Array<Entry> = []
-    let damaged: ReadonlyArray<DamagedRange> = addRange([], low, high)
+    let corrupted: ReadonlyArray<CorruptedRange> = addRange([], low, high)
     for (const row of rows) {
       const decoded = decodeBatch(row["body"] as Uint8Array, Number(row["first"]))
       for (const entry of decoded?.entries ?? []) {
         if (entry === undefined || entry.index < low || entry.index > high) continue
         entries.push(entry)
-        damaged = removeRange(damaged, entry.index, entry.index)
+        corrupted = removeRange(corrupted, entry.index, entry.index)
       }
     }
-    return { entries, damaged }
+    return { entries, corrupted }
   }
 }

@@ -3,19 +3,19 @@
  *
  * Format 1. `application_id` "WFTR", `user_version` 1. Tables:
  * - `head(id = 1, body)`: the `Head`, rewritten by every write.
- * - `head_copy(id = 1, body)`: a copy, rewritten whenever term, vote or `recoverTo` change. So one damaged page does
+ * - `head_copy(id = 1, body)`: a copy, rewritten whenever term, vote or `recoverTo` change. So one corrupted page does
  *   not lose the vote.
  * - `batch(first, body)`: consecutive entries, see `batchCodec.ts`.
  * - `snapshot(id, stage, body)` and `snapshot_copy(id, body)`: snapshot descriptions. The stage is `arrived` (from
  *   another node) or `made` (by this node) until the snapshot is complete. Then it is `own`, and `dropped` when it is
  *   obsolete.
- * - `piece(no, snapshot, start, length, crc, body)`: snapshot bytes.
+ * - `chunk(no, snapshot, start, length, crc, body)`: snapshot bytes.
  *
  * Files: `<path>`, SQLite's `<path>-wal`, and `<path>-mark`. The mark has two slots that are written alternately. Each
  * holds the head of an acknowledged write. It is written after that write's sync and never synced itself.
  *
- * The mark distinguishes incomplete writes from damage. SQLite ends its write-ahead log at the first frame with a wrong
- * checksum, whatever the cause. If the mark has a newer write than SQLite recovers, acknowledged data was damaged.
+ * The mark distinguishes incomplete writes from corruption. SQLite ends its write-ahead log at the first frame with a wrong
+ * checksum, whatever the cause. If the mark has a newer write than SQLite recovers, acknowledged data was corrupted.
  */
 import * as fs from "node:fs"
 import { decodeHead, encodeChecked, type Head } from "./headCodec.ts"
@@ -35,11 +35,11 @@ CREATE TABLE head_copy (id INTEGER PRIMARY KEY CHECK (id = 1), body BLOB NOT NUL
 CREATE TABLE batch (first INTEGER PRIMARY KEY, body BLOB NOT NULL) STRICT;
 CREATE TABLE snapshot (id INTEGER PRIMARY KEY, stage TEXT NOT NULL, body BLOB NOT NULL) STRICT;
 CREATE TABLE snapshot_copy (id INTEGER PRIMARY KEY, body BLOB NOT NULL) STRICT;
-CREATE TABLE piece (
+CREATE TABLE chunk (
   no INTEGER PRIMARY KEY, snapshot INTEGER NOT NULL, start INTEGER NOT NULL,
   length INTEGER NOT NULL, crc INTEGER NOT NULL, body BLOB NOT NULL
 ) STRICT;
-CREATE INDEX piece_at ON piece (snapshot, start);
+CREATE INDEX chunk_at ON chunk (snapshot, start);
 `
 
 /** Carries a reason through the synchronous engine code. Callers turn it into a `LogStorageError`. */
@@ -57,10 +57,10 @@ export const sqliteCode = (error: unknown): number =>
     ? error.errcode
     : 0
 
-/** True if the file's structure is damaged (SQLITE_CORRUPT or SQLITE_NOTADB). */
+/** True if the file's structure is corrupted (SQLITE_CORRUPT or SQLITE_NOTADB). */
 export const isCorrupt = (error: unknown): boolean => [11, 26].includes(sqliteCode(error) & 0xff)
 
-/** True if the tables are defined as this program creates them. Anything else is damage, not another schema. */
+/** True if the tables are defined as this program creates them. Anything else is corruption, not another schema. */
 export const hasSchema = (database: DatabasePort): boolean => {
   const rows = database.prepare("SELECT sql FROM sqlite_schema ORDER BY rowid").all()
   return rows.map(({ sql }) => `${sql};`).join("\n") === schema.trim()
@@ -184,8 +184,8 @@ export class Mark {
 
   /** Call it after the write is durable. Cost: some microseconds, no sync. */
   write(head: Head): void {
-    // Omit the damaged ranges: they are known from the log itself and could be long.
-    const body = encodeChecked("mark", { ...head, damaged: [] })
+    // Omit the corrupted ranges: they are known from the log itself and could be long.
+    const body = encodeChecked("mark", { ...head, corrupted: [] })
     const bytes = Buffer.alloc(4 + body.length)
     bytes.writeUInt32LE(body.length, 0)
     bytes.set(body, 4)

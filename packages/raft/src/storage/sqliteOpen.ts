@@ -1,10 +1,10 @@
 /**
  * Opens the SQLite file of a Raft log when its node starts: creates it if it is new, reads all of it, repairs what it
- * can without losing anything, and reports the damage. Synchronous I/O; throws `Failure`.
+ * can without losing anything, and reports the corruption. Synchronous I/O; throws `Failure`.
  */
 import { randomUUID } from "node:crypto"
 import * as fs from "node:fs"
-import type { DamagedRange, Entry } from "../core/Types.ts"
+import type { CorruptedRange, Entry } from "../core/Types.ts"
 import { encodeChecked, type Head, firstLostIndex } from "./headCodec.ts"
 import { removeRange, addRange } from "./logExtent.ts"
 import { encodeEntries } from "./sqliteCommands.ts"
@@ -31,7 +31,7 @@ export interface OpenedLog {
   readonly mark: Mark
   readonly head: Head
   readonly entries: ReadonlyArray<Entry>
-  readonly damaged: ReadonlyArray<DamagedRange>
+  readonly corrupted: ReadonlyArray<CorruptedRange>
   /** The snapshot that the log continues. */
   readonly currentSnapshot: FoundSnapshot | undefined
   /** Snapshots that were being received or made when the node stopped. */
@@ -46,17 +46,17 @@ const newHead = (): Head => ({
   last: 0,
   tail: null,
   snapshot: { row: 0, index: 0 },
-  damaged: [],
+  corrupted: [],
   truncations: []
 })
 
 const scanOrFail = (database: DatabasePort): ScannedLog => {
   try {
     if (hasSchema(database)) return scan(database)
-    throw new Failure({ _tag: "HardStateDamaged", detail: "the description of the tables is damaged" })
+    throw new Failure({ _tag: "HardStateCorrupted", detail: "the description of the tables is corrupted" })
   } catch (error) {
     if (!isCorrupt(error)) throw error
-    throw new Failure({ _tag: "HardStateDamaged", detail: "SQLite cannot read the file at all" }, { cause: error })
+    throw new Failure({ _tag: "HardStateCorrupted", detail: "SQLite cannot read the file at all" }, { cause: error })
   }
 }
 
@@ -65,24 +65,24 @@ const openDatabase = (ports: FilePorts, file: string): DatabasePort => {
     return openExclusive(ports, file)
   } catch (error) {
     if (!isCorrupt(error)) throw failureOf(error, "open")
-    throw new Failure({ _tag: "HardStateDamaged", detail: "SQLite cannot open the file" }, { cause: error })
+    throw new Failure({ _tag: "HardStateCorrupted", detail: "SQLite cannot open the file" }, { cause: error })
   }
 }
 
 /** Copies everything readable into a new file. The old file is kept next to it for inspection. */
 const rebuild = (ports: FilePorts, file: string, old: DatabasePort, found: ScannedLog): DatabasePort => {
   const fresh = createFile(ports, file, (database) => {
-    writeHead(database, { ...found.head, damaged: found.damaged })
+    writeHead(database, { ...found.head, corrupted: found.corrupted })
     const insert = database.prepare("INSERT INTO batch (first, body) VALUES (?, ?)")
     for (const { body, first } of encodeEntries(found.entries)) insert.run(first, body)
     if (found.currentSnapshot !== undefined) copySnapshot(old, database, found.currentSnapshot)
   })
   old.close()
-  const kept = `${file}.damaged-${found.head.seq}`
+  const kept = `${file}.corrupted-${found.head.seq}`
   fs.copyFileSync(file, kept, fs.constants.COPYFILE_FICLONE)
   // `close` normally removes this file. If it stayed, SQLite would replay it into the new file. If the process ends
   // between the two renames, the mark shows at the next opening that writes are missing, and they are reported as
-  // damaged.
+  // corrupted.
   if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${kept}-wal`)
   replaceFile(fresh, file)
   return openDatabase(ports, file)
@@ -96,24 +96,24 @@ const copySnapshot = (from: DatabasePort, to: DatabasePort, { meta, row, isCompl
   )
   to.prepare("INSERT INTO snapshot_copy (id, body) VALUES (?, ?)").run(row, encodeChecked("snapshotCopy", meta))
   if (!isComplete) return
-  const read = from.prepare("SELECT length, crc, body FROM piece WHERE snapshot = ? AND start = ?")
-  const insert = to.prepare("INSERT INTO piece (snapshot, start, length, crc, body) VALUES (?, ?, ?, ?, ?)")
+  const read = from.prepare("SELECT length, crc, body FROM chunk WHERE snapshot = ? AND start = ?")
+  const insert = to.prepare("INSERT INTO chunk (snapshot, start, length, crc, body) VALUES (?, ?, ?, ?, ?)")
   for (let start = 0; start < meta.bytes;) {
-    const piece = read.get(row, start)!
-    insert.run(row, start, piece["length"]!, piece["crc"]!, piece["body"]!)
-    start += Number(piece["length"])
+    const chunk = read.get(row, start)!
+    insert.run(row, start, chunk["length"]!, chunk["crc"]!, chunk["body"]!)
+    start += Number(chunk["length"])
   }
 }
 
 /**
- * The mark has a newer write than the file, so acknowledged writes are lost (a damaged write-ahead log, or an old copy
- * of the file). Takes term and vote from the mark. Reports the missing entries as damaged, up to the end of the log in
+ * The mark has a newer write than the file, so acknowledged writes are lost (a corrupted write-ahead log, or an old copy
+ * of the file). Takes term and vote from the mark. Reports the missing entries as corrupted, up to the end of the log in
  * the mark.
  */
 const withLostWrites = (found: ScannedLog, mark: Head): ScannedLog => {
   const from = firstLostIndex(found.head, mark)
   const last = Math.max(mark.last, found.head.first - 1)
-  const kept = removeRange(found.damaged, Math.min(from, last + 1), Number.MAX_SAFE_INTEGER)
+  const kept = removeRange(found.corrupted, Math.min(from, last + 1), Number.MAX_SAFE_INTEGER)
   const head: Head = {
     ...found.head,
     seq: mark.seq,
@@ -126,13 +126,13 @@ const withLostWrites = (found: ScannedLog, mark: Head): ScannedLog => {
     ...found,
     head,
     entries: found.entries.filter(({ index }) => index < from && index <= last),
-    damaged: addRange(kept, from, last)
+    corrupted: addRange(kept, from, last)
   }
 }
 
 /** Updates the file to match the recovered state, in one transaction. Rows that were truncated or lost are removed. */
 const writeRecovered = (database: DatabasePort, found: ScannedLog): Head => {
-  const head: Head = { ...found.head, seq: found.head.seq + 1, damaged: found.damaged }
+  const head: Head = { ...found.head, seq: found.head.seq + 1, corrupted: found.corrupted }
   database.exec("BEGIN IMMEDIATE")
   database.exec("DELETE FROM batch")
   const insert = database.prepare("INSERT INTO batch (first, body) VALUES (?, ?)")
@@ -146,9 +146,9 @@ const openExisting = (ports: FilePorts, file: string, mark: Mark): OpenedLog => 
   let database = openDatabase(ports, file)
   try {
     let found = scanOrFail(database)
-    if (found.isStructureDamaged) {
+    if (found.isStructureCorrupted) {
       database = rebuild(ports, file, database, found)
-      found = { ...found, staged: [], isStructureDamaged: false }
+      found = { ...found, staged: [], isStructureCorrupted: false }
     }
     const markedHead = mark.read()
     if (markedHead !== undefined && markedHead.log !== found.head.log) {
@@ -157,11 +157,11 @@ const openExisting = (ports: FilePorts, file: string, mark: Mark): OpenedLog => 
     const isDataLost = markedHead !== undefined && markedHead.seq > found.head.seq
     if (isDataLost) found = withLostWrites(found, markedHead)
     const head =
-      isDataLost || found.headRebuilt ? writeRecovered(database, found) : { ...found.head, damaged: found.damaged }
+      isDataLost || found.headRebuilt ? writeRecovered(database, found) : { ...found.head, corrupted: found.corrupted }
     mark.write(head)
     mark.sync()
-    const { damaged, entries, currentSnapshot, staged } = found
-    return { database, mark, head, entries, damaged, currentSnapshot, staged }
+    const { corrupted, entries, currentSnapshot, staged } = found
+    return { database, mark, head, entries, corrupted, currentSnapshot, staged }
   } catch (error) {
     database.close()
     throw error
@@ -177,11 +177,11 @@ export const openLog = (ports: FilePorts, file: string): OpenedLog => {
       const markedHead = mark.read()
       if (missing && markedHead !== undefined) {
         const detail = `${file} is missing, but its mark shows that it voted in term ${markedHead.hardState.term}`
-        throw new Failure({ _tag: "HardStateDamaged", detail })
+        throw new Failure({ _tag: "HardStateCorrupted", detail })
       }
       if (missing && fs.existsSync(`${file}-wal`)) {
         throw new Failure({
-          _tag: "HardStateDamaged",
+          _tag: "HardStateCorrupted",
           detail: `${file} is missing, but its write-ahead log still exists`
         })
       }

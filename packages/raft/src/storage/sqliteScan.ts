@@ -1,15 +1,15 @@
 /**
  * Reads the whole SQLite file of a Raft log when it is opened, and determines which parts are readable. Never writes.
  *
- * Possible damage, from least to most severe:
- * - A record or a batch header has a wrong checksum. That range is damaged.
- * - SQLite cannot read some pages. The table is read from both ends, the entries in between are damaged, and the file
- *   must be rewritten (`isStructureDamaged`).
+ * Possible corruption, from least to most severe:
+ * - A record or a batch header has a wrong checksum. That range is corrupted.
+ * - SQLite cannot read some pages. The table is read from both ends, the entries in between are corrupted, and the file
+ *   must be rewritten (`isStructureCorrupted`).
  * - The head is unreadable. Its copy has term and vote.
- * - Both are unreadable: `HardStateDamaged`.
+ * - Both are unreadable: `HardStateCorrupted`.
  */
-import type { DamagedRange, Entry, Index, SnapshotMeta } from "../core/Types.ts"
-import { decodeBatch, type DecodedBatch, pieceCrc32 } from "./batchCodec.ts"
+import type { CorruptedRange, Entry, Index, SnapshotMeta } from "../core/Types.ts"
+import { decodeBatch, type DecodedBatch, chunkCrc32 } from "./batchCodec.ts"
 import { decodeChecked, decodeHead, type Head } from "./headCodec.ts"
 import { addRange } from "./logExtent.ts"
 import { currentStage, Failure, isCorrupt } from "./sqliteFile.ts"
@@ -29,20 +29,20 @@ export interface ScannedLog {
   /** The head was unreadable, so the log's extent was derived from the rows. */
   readonly headRebuilt: boolean
   readonly entries: ReadonlyArray<Entry>
-  readonly damaged: ReadonlyArray<DamagedRange>
+  readonly corrupted: ReadonlyArray<CorruptedRange>
   readonly currentSnapshot: FoundSnapshot | undefined
   readonly staged: ReadonlyArray<FoundSnapshot>
-  /** SQLite found damage in the file's structure. Copy what is readable into a new file. */
-  readonly isStructureDamaged: boolean
+  /** SQLite found corruption in the file's structure. Copy what is readable into a new file. */
+  readonly isStructureCorrupted: boolean
 }
 
 const rowsAtOnce = 64
 
-/** Runs queries. If the file's structure is damaged, sets `isStructureDamaged` and returns `undefined`. */
+/** Runs queries. If the file's structure is corrupted, sets `isStructureCorrupted` and returns `undefined`. */
 class Reader {
   readonly #database: DatabasePort
   readonly #statements = new Map<string, StatementPort>()
-  isStructureDamaged = false
+  isStructureCorrupted = false
 
   constructor(database: DatabasePort) {
     this.#database = database
@@ -55,7 +55,7 @@ class Reader {
       return statement.all(...parameters)
     } catch (error) {
       if (!isCorrupt(error)) throw error
-      this.isStructureDamaged = true
+      this.isStructureCorrupted = true
       return undefined
     }
   }
@@ -74,7 +74,7 @@ const readHead = (reader: Reader): { readonly head: Head; readonly rebuilt: bool
   const head = decodeHead("head", bytesOf(reader.row("SELECT body FROM head WHERE id = 1"), "body"))
   const copy = decodeHead("headCopy", bytesOf(reader.row("SELECT body FROM head_copy WHERE id = 1"), "body"))
   if (head === undefined && copy === undefined) {
-    throw new Failure({ _tag: "HardStateDamaged", detail: "the head and its copy fail their checksums" })
+    throw new Failure({ _tag: "HardStateCorrupted", detail: "the head and its copy fail their checksums" })
   }
   return { head: head ?? copy!, rebuilt: head === undefined }
 }
@@ -94,7 +94,7 @@ const readBatches = (reader: Reader): ReadonlyArray<StoredBatch> => {
     const some = readNextBatches(reader, "SELECT first, body FROM batch WHERE first > ? ORDER BY first", after, 1)
     front.push(...some.batches)
     if (some.ended === "end") return front
-    if (some.ended === "damage") break
+    if (some.ended === "corruption") break
   }
   const reached = front.at(-1)?.first ?? -1
   const back: Array<StoredBatch> = []
@@ -117,25 +117,25 @@ const readNextBatches = (
   sql: string,
   from: number,
   direction: 1 | -1
-): { readonly batches: ReadonlyArray<StoredBatch>; readonly ended: "more" | "end" | "damage" } => {
+): { readonly batches: ReadonlyArray<StoredBatch>; readonly ended: "more" | "end" | "corruption" } => {
   for (let limit = rowsAtOnce; limit >= 1; limit = limit >>> 1) {
     // A number in the text, because SQLite compiles a statement with `LIMIT ?` again for each call.
     const rows = reader.rows(`${sql} LIMIT ${limit}`, from)
     if (rows === undefined) continue
     const batches = batchesOf(rows)
-    // Damaged pages can form a loop. Stop at the first row that is out of order.
+    // Corrupted pages can form a loop. Stop at the first row that is out of order.
     const wrong = batches.findIndex(({ first }, at) => (first - (batches[at - 1]?.first ?? from)) * direction <= 0)
     if (wrong === -1) return { batches, ended: rows.length < limit ? "end" : "more" }
-    reader.isStructureDamaged = true
-    return { batches: batches.slice(0, wrong), ended: "damage" }
+    reader.isStructureCorrupted = true
+    return { batches: batches.slice(0, wrong), ended: "corruption" }
   }
-  return { batches: [], ended: "damage" }
+  return { batches: [], ended: "corruption" }
 }
 
 /** What was read so far. `next`: the lowest index that was not reached yet. */
 interface Collected {
   readonly entries: Array<Entry>
-  damaged: ReadonlyArray<DamagedRange>
+  corrupted: ReadonlyArray<CorruptedRange>
   next: Index
 }
 
@@ -144,7 +144,7 @@ const collect = (collected: Collected, batch: DecodedBatch, first: Index, last: 
   for (const [position, entry] of batch.entries.entries()) {
     const index = batch.first + position
     if (index < Math.max(first, collected.next) || index > last) continue
-    if (entry === undefined) collected.damaged = addRange(collected.damaged, index, index)
+    if (entry === undefined) collected.corrupted = addRange(collected.corrupted, index, index)
     else collected.entries.push(entry)
   }
 }
@@ -159,15 +159,15 @@ const readEntries = (reader: Reader, head: Head, rebuilt: boolean) => {
   const begin = Math.min(rows[0]?.first ?? Infinity, head.snapshot.index + 1)
   const first = rebuilt ? Math.max(head.first, begin) : head.first
   const last = rebuilt ? Math.max(end, first - 1, head.snapshot.index) : head.last
-  const collected: Collected = { entries: [], damaged: [], next: first }
+  const collected: Collected = { entries: [], corrupted: [], next: first }
   for (const { decoded } of batches) {
     if (decoded === undefined) continue
     if (decoded.first > collected.next)
-      collected.damaged = addRange(collected.damaged, collected.next, Math.min(decoded.first - 1, last))
+      collected.corrupted = addRange(collected.corrupted, collected.next, Math.min(decoded.first - 1, last))
     collect(collected, decoded, first, last)
     collected.next = Math.max(collected.next, decoded.first + decoded.count)
   }
-  return { first, last, entries: collected.entries, damaged: addRange(collected.damaged, collected.next, last) }
+  return { first, last, entries: collected.entries, corrupted: addRange(collected.corrupted, collected.next, last) }
 }
 
 const readSnapshot = (
@@ -182,13 +182,13 @@ const readSnapshot = (
   let length = 0
   let isIntact = true
   for (;;) {
-    // Read one piece at a time, because a snapshot may be too large for memory.
-    const sql = "SELECT length, crc, body FROM piece WHERE snapshot = ? AND start = ?"
-    const piece = reader.row(sql, row, length)
-    const data = bytesOf(piece, "body")
-    if (piece === undefined || data === undefined) break
+    // Read one chunk at a time, because a snapshot may be too large for memory.
+    const sql = "SELECT length, crc, body FROM chunk WHERE snapshot = ? AND start = ?"
+    const chunk = reader.row(sql, row, length)
+    const data = bytesOf(chunk, "body")
+    if (chunk === undefined || data === undefined) break
     if (data.length === 0) break
-    if (data.length !== piece["length"] || pieceCrc32(data, meta.index, length) !== piece["crc"]) isIntact = false
+    if (data.length !== chunk["length"] || chunkCrc32(data, meta.index, length) !== chunk["crc"]) isIntact = false
     length += data.length
   }
   return { row, stage, meta, isComplete: isIntact && length === meta.bytes, length }
@@ -205,7 +205,7 @@ export const scan = (database: DatabasePort): ScannedLog => {
   // The copy of the head may be older than the snapshot.
   const newest = rebuilt ? found.find(({ stage }) => stage === currentStage) : undefined
   const head = newest === undefined ? stored : { ...stored, snapshot: { row: newest.row, index: newest.meta.index } }
-  const { damaged, entries, first, last } = readEntries(reader, head, rebuilt)
+  const { corrupted, entries, first, last } = readEntries(reader, head, rebuilt)
   let current = found.find(({ row }) => row === head.snapshot.row)
   if (current === undefined && head.snapshot.row !== 0) {
     current = readSnapshot(reader, head.snapshot.row, currentStage, undefined)
@@ -213,22 +213,22 @@ export const scan = (database: DatabasePort): ScannedLog => {
   }
   if (current === undefined && head.snapshot.row !== 0) {
     throw new Failure({
-      _tag: "HardStateDamaged",
+      _tag: "HardStateCorrupted",
       detail: "the description of the snapshot and its copy fail their checksums: members unknown"
     })
   }
   const check = reader.row("PRAGMA quick_check(1)")
-  const structure = reader.isStructureDamaged || (check !== undefined && Object.values(check)[0] !== "ok")
+  const structure = reader.isStructureCorrupted || (check !== undefined && Object.values(check)[0] !== "ok")
   const ends = { ...head, first, last, tail: rebuilt ? tailOf(entries, last) : head.tail }
   const staged = found.filter(({ stage }) => stage === "arrived" || stage === "made")
   return {
     head: ends,
     headRebuilt: rebuilt,
     entries,
-    damaged,
+    corrupted,
     currentSnapshot: current,
     staged,
-    isStructureDamaged: structure
+    isStructureCorrupted: structure
   }
 }
 

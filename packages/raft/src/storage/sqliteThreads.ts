@@ -44,7 +44,7 @@ export class CommandRunner {
 
   /**
    * If a command meets a page that SQLite cannot read, opens the log again. That copies everything readable into a new
-   * file. In the old one, the node could not even replace the damaged entries, because SQLite reads a page to change it.
+   * file. In the old one, the node could not even replace the corrupted entries, because SQLite reads a page to change it.
    * A write that has failed has changed nothing, because it is a transaction.
    */
   #runOpen(command: Exclude<Command, { op: "close" }>): CommandResult {

@@ -94,7 +94,7 @@ const hasData = ({ _tag }: Message): boolean =>
   _tag === "Append" ||
   _tag === "Forward" ||
   _tag === "ForwardReply" ||
-  _tag === "SnapshotPiece" ||
+  _tag === "SnapshotChunk" ||
   _tag === "EntriesFound" ||
   _tag === "Commit"
 

@@ -8,7 +8,7 @@ import { crc32 } from "node:zlib"
 /** Length of the head of a frame. */
 export const headBytes = 8
 
-/** The bytes do not follow the protocol: damage, or another program. The connection must be closed. */
+/** The bytes do not follow the protocol: corruption, or another program. The connection must be closed. */
 export class BadFrame extends Error {
   override readonly name = "BadFrame"
 }

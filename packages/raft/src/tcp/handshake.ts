@@ -50,7 +50,7 @@ export const decodeHello = (bytes: Uint8Array): Hello => {
   const reader = new Reader(bytes)
   const min = reader.uint()
   const max = reader.uint()
-  // Later versions may have more purposes and fields. They are refused by their version, not as damage.
+  // Later versions may have more purposes and fields. They are refused by their version, not as corruption.
   const purpose = purposes[reader.byte()] ?? "control"
   const runId = reader.uint()
   const cluster = reader.text()

@@ -192,7 +192,7 @@ describe("driver", () => {
       index: 2,
       hintIndex: 0,
       hintTerm: 0,
-      damaged: false,
+      corrupted: false,
       wantsSnapshot: false,
       sentAt: first.sentAt,
       supports: 0,

@@ -72,9 +72,9 @@ describe("limits", () => {
     cluster.start("a", { raft: { id: "a", seed: 1, limits } })
   }
 
-  it("a node whose storage cannot hold the entries or pieces of its leaders does not start", () => {
+  it("a node whose storage cannot hold the entries or chunks of its leaders does not start", () => {
     assert.throws(start({}, { maxEntryBytes: 1000 }), BadOptions, /maxEntryBytes is 131072.*only 1000 bytes/)
-    assert.throws(start({}, { maxPieceBytes: 1000 }), BadOptions, /snapshotPieceBytes is 262144.*only 1000 bytes/)
+    assert.throws(start({}, { maxChunkBytes: 1000 }), BadOptions, /snapshotChunkBytes is 262144.*only 1000 bytes/)
     assert.doesNotThrow(start({ maxEntryBytes: 1000 }, { maxEntryBytes: 1000 }))
   })
 
@@ -235,7 +235,7 @@ describe("a state machine", () => {
     assert.isAbove(cluster.leader!.raft.snapshotIndex, 0)
   })
 
-  it("gives its state in pieces, which are taken one by one while the node works on", () => {
+  it("gives its state in chunks, which are taken one by one while the node works on", () => {
     let taken = 0
     let fails = false
     class Large extends Words {
@@ -243,14 +243,14 @@ describe("a state machine", () => {
         const bytes = Buffer.from(JSON.stringify(this.words))
         return (function* () {
           for (let at = 0; at < bytes.length; at++) {
-            if (fails && at === 5) throw new Error("no more pieces")
+            if (fails && at === 5) throw new Error("no more chunks")
             taken++
             yield bytes.subarray(at, at + 1)
           }
         })()
       }
     }
-    const cluster = new Cluster(() => new Large(), { snapshotPieceBytes: 4 })
+    const cluster = new Cluster(() => new Large(), { snapshotChunkBytes: 4 })
     const leader = cluster.leader!
     const { id } = leader.raft
     cluster.propose(leader, command("a long word"))
@@ -277,13 +277,13 @@ describe("a state machine", () => {
     assert.deepStrictEqual(restored.snapshot().bytes, bytes)
   })
 
-  it("whose later pieces are no bytes keeps its node, too", () => {
+  it("whose later chunks are no bytes keeps its node, too", () => {
     class Wrong extends Words {
       override snapshot(): Iterable<Uint8Array> {
         return [new Uint8Array(50), JSON.parse('"text"')]
       }
     }
-    const cluster = new Cluster(() => new Wrong(), { snapshotPieceBytes: 10 })
+    const cluster = new Cluster(() => new Wrong(), { snapshotChunkBytes: 10 })
     const leader = cluster.leader!
     const disk = cluster.disks.get(leader.raft.id)!
     disk.setManual(true)

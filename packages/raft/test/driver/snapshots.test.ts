@@ -1,11 +1,11 @@
-/** Large states: made, sent, installed and restored in pieces, while the nodes do their other work. */
+/** Large states: made, sent, installed and restored in chunks, while the nodes do their other work. */
 import { assert, describe, it } from "@effect/vitest"
-import type { PieceRestore } from "../../src/core/Types.ts"
+import type { ChunkRestore } from "../../src/core/Types.ts"
 import { Cluster, command, Words } from "../support/cluster.ts"
 
 /** Gives and takes its state word by word. */
-class Pieces extends Words {
-  /** For each piece taken: the steps that the cluster had done, and the words that a reader saw. */
+class Chunks extends Words {
+  /** For each chunk taken: the steps that the cluster had done, and the words that a reader saw. */
   readonly taken: Array<{ readonly step: number; readonly seen: number }> = []
   steps = (): number => 0
 
@@ -13,14 +13,14 @@ class Pieces extends Words {
     return this.words.map((word) => Buffer.from(word))
   }
   override restore(): void {
-    throw new Error("the pieces are not joined")
+    throw new Error("the chunks are not joined")
   }
-  restorePieces(): PieceRestore {
+  restoreChunks(): ChunkRestore {
     const words: Array<string> = []
     return {
-      add: (piece) => {
+      add: (chunk) => {
         this.taken.push({ step: this.steps(), seen: this.words.length })
-        words.push(Buffer.from(piece).toString())
+        words.push(Buffer.from(chunk).toString())
       },
       finish: () => {
         this.words = words
@@ -31,12 +31,12 @@ class Pieces extends Words {
 
 const long = (letter: string): string => letter.repeat(100_000)
 
-describe("a state machine that takes its state in pieces", () => {
+describe("a state machine that takes its state in chunks", () => {
   const expected = ["first", ..."bcdefghijkl"].map((word) => (word.length > 1 ? word : long(word)))
 
   /** A follower has missed most of the log, and gets a snapshot instead. */
   const make = () => {
-    const cluster = new Cluster(() => new Pieces(), { keepEntries: 0 })
+    const cluster = new Cluster(() => new Chunks(), { keepEntries: 0 })
     const { follower, leader } = cluster
     const { id } = follower.raft
     const machine = cluster.machines.get(id)!
@@ -52,7 +52,7 @@ describe("a state machine that takes its state in pieces", () => {
     return { cluster, id, machine }
   }
 
-  it("gets the pieces that it gave, one by one, and reads see the old state until the end", () => {
+  it("gets the chunks that it gave, one by one, and reads see the old state until the end", () => {
     const { cluster, id, machine } = make()
     cluster.cut.clear()
     cluster.tick(20)
@@ -64,7 +64,7 @@ describe("a state machine that takes its state in pieces", () => {
     assert.propertyVal(cluster.propose(cluster.drivers.get(id)!, command("after")), "_tag", "Applied")
   })
 
-  it("restarts from the snapshot on its disk, in pieces, too", () => {
+  it("restarts from the snapshot on its disk, in chunks, too", () => {
     const { cluster } = make()
     const { id } = cluster.leader!.raft
     cluster.start(id)

@@ -11,7 +11,7 @@ import { requestedChange } from "../../src/node/AdminRequest.ts"
 import type { NodeStatus } from "../../src/RaftNode.ts"
 import { openInline } from "../../src/SqliteLogStorage.ts"
 import { awaitEvent, awaitLeader, startNode, type TestNode, tickMillis } from "../support/nodes.ts"
-import { damagePageIn, damageRecordsIn, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
+import { corruptPageIn, corruptRecordsIn, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
 
 const members = { a: "a", b: "b", c: "c" }
 
@@ -132,39 +132,39 @@ describe("nodes", () => {
     })
   )
 
-  it.live("repair damage that they find on their disk", () =>
+  it.live("repair corruption that they find on their disk", () =>
     Effect.gen(function* () {
       const node = yield* startNode({ id: "a", transport: new LocalNetwork(), members: { a: "a" } })
       yield* node.add(1)
-      node.disk.damageEntries(2, 3)
+      node.disk.corruptEntries(2, 3)
       assert.strictEqual(yield* node.scrub, 2)
-      yield* Effect.repeat(node.scrub, { until: (damaged) => damaged === 0, schedule: Schedule.spaced(5) })
+      yield* Effect.repeat(node.scrub, { until: (corrupted) => corrupted === 0, schedule: Schedule.spaced(5) })
     })
   )
 
-  it.live("look for damage on their disk once a day", () =>
+  it.live("look for corruption on their disk once a day", () =>
     Effect.gen(function* () {
       const node = yield* startNode({ id: "a", transport: new LocalNetwork(), members: { a: "a" } })
       yield* node.add(1)
-      node.disk.damageEntries(2, 3)
-      const found = yield* Effect.forkChild(awaitEvent(node, "DamageFound"), { startImmediately: true })
+      node.disk.corruptEntries(2, 3)
+      const found = yield* Effect.forkChild(awaitEvent(node, "CorruptionFound"), { startImmediately: true })
       yield* TestClock.adjust("1 day")
       yield* Fiber.join(found)
     }).pipe(Effect.provide(TestClock.layer()))
   )
 
-  const damages = {
-    "damaged entries": (database: DatabasePort) => damageRecordsIn(database, 3, 3),
+  const corruptions = {
+    "corrupted entries": (database: DatabasePort) => corruptRecordsIn(database, 3, 3),
     "a page of entries that SQLite cannot read": (database: DatabasePort, file: string) =>
-      damagePageIn(database, file, "batch"),
+      corruptPageIn(database, file, "batch"),
     "a page of the snapshot that SQLite cannot read": (database: DatabasePort, file: string) =>
-      damagePageIn(database, file, "piece")
+      corruptPageIn(database, file, "chunk")
   }
-  const cases = Object.entries(damages).flatMap(([name, damage]) => [
-    { name, damage, isWrittenFirst: false },
-    { name: `${name}, after a write has met it,`, damage, isWrittenFirst: true }
+  const cases = Object.entries(corruptions).flatMap(([name, corruption]) => [
+    { name, corruption, isWrittenFirst: false },
+    { name: `${name}, after a write has met it,`, corruption, isWrittenFirst: true }
   ])
-  for (const { damage, isWrittenFirst, name } of cases)
+  for (const { corruption, isWrittenFirst, name } of cases)
     it.live(`repair ${name} in a SQLite file that is open`, () =>
       Effect.gen(function* () {
         const directory = yield* Effect.acquireRelease(Effect.sync(temporaryDirectory), (path) =>
@@ -187,10 +187,10 @@ describe("nodes", () => {
           yield* Effect.repeat(node.status, { until: ({ snapshot }) => snapshot !== undefined, schedule })
         }
         for (const sum of [1, 2, 3]) assert.strictEqual(yield* node.add(1), sum)
-        damage(database!, file)
+        corruption(database!, file)
         if (isWrittenFirst) yield* Effect.andThen(node.compact, node.add(0))
         else assert.isAbove(yield* node.scrub, 0)
-        yield* Effect.repeat(node.scrub, { until: (damaged) => damaged === 0, schedule })
+        yield* Effect.repeat(node.scrub, { until: (corrupted) => corrupted === 0, schedule })
         assert.strictEqual(yield* node.add(1), 4)
         yield* Scope.close(scope, Exit.void)
         const again = yield* start
@@ -198,7 +198,7 @@ describe("nodes", () => {
       })
     )
 
-  it.live("replace a damaged snapshot, although nothing was committed since", () =>
+  it.live("replace a corrupted snapshot, although nothing was committed since", () =>
     Effect.gen(function* () {
       const network = new LocalNetwork()
       const scope = yield* Scope.make()
@@ -207,9 +207,9 @@ describe("nodes", () => {
       yield* node.compact
       const schedule = Schedule.spaced(5)
       yield* Effect.repeat(node.status, { until: ({ snapshot }) => snapshot !== undefined, schedule })
-      node.disk.damageSnapshot()
+      node.disk.corruptSnapshot()
       assert.strictEqual(yield* node.scrub, 1)
-      yield* Effect.repeat(node.scrub, { until: (damaged) => damaged === 0, schedule })
+      yield* Effect.repeat(node.scrub, { until: (corrupted) => corrupted === 0, schedule })
       yield* Scope.close(scope, Exit.void)
       const again = yield* startNode({ id: "a", transport: network, members: { a: "a" } }, node.disk)
       assert.strictEqual(yield* again.add(1), 6)

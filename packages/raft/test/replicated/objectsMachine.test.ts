@@ -10,7 +10,7 @@ import * as Objects from "../../src/Objects.ts"
 import * as Replicated from "../../src/Replicated.ts"
 import { commandCodecs } from "../../src/replicated/Definition.ts"
 import { encodeCommands, nameOf, ObjectsMachine } from "../../src/replicated/ObjectsMachine.ts"
-import { encodePieces } from "../../src/replicated/snapshots.ts"
+import { encodeChunks } from "../../src/replicated/snapshots.ts"
 
 const seed = Number(process.env["WEFT_SEED"] ?? Math.floor(Math.random() * 2 ** 31))
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/objectsMachine.test.ts`
@@ -40,10 +40,10 @@ const samples = Effect.forEach(Object.entries(definitions), ([object, { commands
   })
 ).pipe(Effect.map((all) => all.flat()))
 
-const restored = (pieces: Iterable<Uint8Array>): ObjectsMachine => {
+const restored = (chunks: Iterable<Uint8Array>): ObjectsMachine => {
   const machine = new ObjectsMachine(definitions)
-  const restore = machine.restorePieces()
-  for (const piece of pieces) restore.add(piece)
+  const restore = machine.restoreChunks()
+  for (const chunk of chunks) restore.add(chunk)
   restore.finish()
   return machine
 }
@@ -52,14 +52,14 @@ describe("replicas of objects", () => {
   it("can't begin with elements that a snapshot would add again", () => {
     const begin = (initial: ReadonlyArray<number>, empty?: ReadonlyArray<number>) => {
       const add = (before: ReadonlyArray<number>, more: ReadonlyArray<number>) => [...before, ...more]
-      const state = Replicated.inPieces(Schema.Int, add, empty)
+      const state = Replicated.inChunks(Schema.Int, add, empty)
       return Replicated.define({ state, initial, commands: {}, apply: {} }).start()
     }
     assert.deepStrictEqual(begin([]).state, [])
     assert.throws(() => begin([1]), "is not empty")
     const object = begin([1], [])
     const restore = object.restore()
-    for (const piece of object.snapshot()) restore.add(piece)
+    for (const chunk of object.snapshot()) restore.add(chunk)
     restore.finish()
     assert.deepStrictEqual(object.state, [1])
   })
@@ -85,17 +85,17 @@ describe("replicas of objects", () => {
     })
   )
 
-  it("have snapshots in short pieces, so that a node can do other work in between", () => {
+  it("have snapshots in short chunks, so that a node can do other work in between", () => {
     const lengths = [...Array<number>(5000).fill(1), ...Array<number>(3000).fill(1000)]
     const taken: Array<ReadonlyArray<number>> = []
-    const encode = (piece: ReadonlyArray<number>) => {
-      taken.push(piece)
-      return new Uint8Array(piece.reduce((sum, length) => sum + length, 1))
+    const encode = (chunk: ReadonlyArray<number>) => {
+      taken.push(chunk)
+      return new Uint8Array(chunk.reduce((sum, length) => sum + length, 1))
     }
-    const bytes = [...encodePieces(lengths, encode)].map((piece) => piece.length)
+    const bytes = [...encodeChunks(lengths, encode)].map((chunk) => chunk.length)
     assert.deepStrictEqual(taken.flat(), lengths)
-    assert.isAtMost(Math.max(...taken.map((piece) => piece.length)), 1024)
-    // The length of the next elements is not known, so the first pieces with long ones are too long.
+    assert.isAtMost(Math.max(...taken.map((chunk) => chunk.length)), 1024)
+    // The length of the next elements is not known, so the first chunks with long ones are too long.
     assert.isAtMost(bytes.filter((length) => length > 110_000).length, 2)
   })
 })

@@ -348,7 +348,7 @@ describe("several objects", () => {
       const options = { transport, limits: { snapshotEntries: 10, keepEntries: 0 } }
       const [a] = yield* Effect.forEach(["a", "b"], (id) => startNode(id, objects, options))
       yield* a!.objects.second.set(7)
-      // More than one piece of a snapshot.
+      // More than one chunk of a snapshot.
       const many = Array.from({ length: 12_000 }, (_, at) => `name ${at}`)
       yield* a!.objects.names.reset(many)
       for (let at = 0; at < 30; at++) yield* a!.objects.first.inc()

@@ -32,7 +32,7 @@ describe("batches", () => {
     )
   })
 
-  it("every flipped bit of a batch is detected, and damages at most one record unless it is in the header", () => {
+  it("every flipped bit of a batch is detected, and corrupts at most one record unless it is in the header", () => {
     const bytes = encodeBatch([entry(7, 2, 30), sessions])
     const directory = 16 + 2 * 4 + 4
     for (let bit = 0; bit < bytes.length * 8; bit++) {
@@ -52,7 +52,7 @@ describe("batches", () => {
     }
   })
 
-  it("swapped records and swapped batches count as damage", () => {
+  it("swapped records and swapped batches count as corruption", () => {
     const bytes = encodeBatch(entries(7, 8))
     const directory = 16 + 2 * 4 + 4
     const size = (bytes.length - directory) / 2
@@ -88,7 +88,7 @@ describe("entries lost according to the mark", () => {
     last: 10,
     tail: null,
     snapshot: { row: 0, index: 0 },
-    damaged: [],
+    corrupted: [],
     truncations: [],
     ...fields
   })

@@ -1,7 +1,7 @@
 /**
- * Damages the files of the SQLite log, bit by bit and block by block: the main file, the write-ahead log and the mark.
+ * Corrupts the files of the SQLite log, bit by bit and block by block: the main file, the write-ahead log and the mark.
  *
- * A damaged log must either fail to open with a named error, or open with its last vote. Then it reports exactly which
+ * A corrupted log must either fail to open with a named error, or open with its last vote. Then it reports exactly which
  * acknowledged entries it cannot read, and returns all others unchanged. After those entries are stored again, the log
  * is complete. It never loses or changes anything silently (Jepsen NATS 2.12.1; CTRL, FAST 2018).
  *
@@ -40,15 +40,15 @@ const persist = (fields: Partial<PersistWork>): Step => ({ op: "persist", works:
 /** Creates a log with small and large batches, a truncation, a snapshot and a dropped prefix. */
 const history = (): ReadonlyArray<Step> => {
   const own = snapshot(12, 1, 700)
-  const piece = (offset: number): Step => {
-    return { op: "piece", stage: "made", meta: own.meta, offset, data: own.data.subarray(offset, offset + 350) }
+  const chunk = (offset: number): Step => {
+    return { op: "chunk", stage: "made", meta: own.meta, offset, data: own.data.subarray(offset, offset + 350) }
   }
   return [
     persist({ hardState: hardState(1, "a"), entries: entries(1, 20) }),
     ...Array.from({ length: 12 }, (_, at) => persist({ entries: entries(21 + at, 21 + at) })),
     persist({ hardState: hardState(2, "b"), truncateFrom: 28, entries: entries(28, 40, 2) }),
-    piece(0),
-    piece(350),
+    chunk(0),
+    chunk(350),
     { op: "adopt", meta: own.meta },
     persist({ compactTo: 9 }),
     persist({ entries: entries(41, 41, 2).map((one) => ({ ...one, data: Buffer.alloc(9000, 7) })) }),
@@ -68,13 +68,13 @@ const build = (file: string): Restored => {
 }
 
 const inRanges = (restored: Restored, index: number): boolean =>
-  restored.damaged.some(({ from, to }) => from <= index && index <= to)
+  restored.corrupted.some(({ from, to }) => from <= index && index <= to)
 
 /** All acknowledged entries, including those dropped by compaction: an older state may still have them. */
 const acknowledged: ReadonlyArray<Entry> = [...entries(1, 27), ...entries(28, 35, 2), ...entries(36, 46, 3)]
 
-/** Compares what a damaged log restores with what was acknowledged. */
-const judge = (found: Restored, truth: Restored): void => {
+/** Compares what a corrupted log restores with what was acknowledged. */
+const validate = (found: Restored, truth: Restored): void => {
   assert.deepEqual(found.hardState, truth.hardState)
   assert.deepEqual(found.tail, truth.tail)
   // The snapshot may be lost if the log that it covers is not. If its description is restored, it must be correct.
@@ -89,20 +89,20 @@ const judge = (found: Restored, truth: Restored): void => {
   }
   assert.deepEqual(Array.from(byIndex.keys()), [], "nothing is there that was not acknowledged")
   const last = truth.tail!.index
-  assert.ok(found.damaged.every(({ from, to }) => from <= to && from > 0 && to <= last))
+  assert.ok(found.corrupted.every(({ from, to }) => from <= to && from > 0 && to <= last))
 }
 
-/** Stores damaged entries again, as a leader's answers would. Then the log must be as before. */
+/** Stores corrupted entries again, as a leader's answers would. Then the log must be as before. */
 const repair = (file: string, found: Restored): void => {
   const log = openInline({ path: file })
   sameRestored(log.restored, found)
-  for (const { from, to } of found.damaged) {
+  for (const { from, to } of found.corrupted) {
     runNow(log, persist({ entries: acknowledged.slice(from - 1, to) }))
   }
   log.close(() => {})
   const healed = openInline({ path: file })
   healed.close(() => {})
-  assert.deepEqual(healed.restored.damaged, [])
+  assert.deepEqual(healed.restored.corrupted, [])
   const [first] = healed.restored.entries
   assert.ok(first!.index <= (found.snapshot?.index ?? 0) + 1)
   sameEntries(healed.restored.entries, acknowledged.slice(first!.index - 1))
@@ -115,25 +115,25 @@ interface Tally {
   refused: Record<string, number>
 }
 
-/** Damages a copy of `from`, opens it, and checks the result. */
-const strike = (from: string, truth: Restored, damage: (copy: string) => string, tally: Tally): void => {
+/** Corrupts a copy of `from`, opens it, and checks the result. */
+const strike = (from: string, truth: Restored, corruption: (copy: string) => string, tally: Tally): void => {
   const copy = path.join(directory, "struck")
   for (const name of fs.readdirSync(directory)) if (name.startsWith("struck")) fs.rmSync(path.join(directory, name))
   copyLog(from, copy)
-  const what = damage(copy)
+  const what = corruption(copy)
   try {
     const log = openInline({ path: copy })
     log.close(() => {})
-    judge(log.restored, truth)
-    if (log.restored.damaged.length === 0 && !log.restored.snapshotDamaged) tally.unharmed++
+    validate(log.restored, truth)
+    if (log.restored.corrupted.length === 0 && !log.restored.snapshotCorrupted) tally.unharmed++
     else tally.reported++
     repair(copy, log.restored)
   } catch (error) {
     if (!(error instanceof LogStorageError)) throw new Error(`${what}: ${String(error)}; ${replay}`, { cause: error })
     assert.ok(isFinal(error), `${what}: ${error.message}`)
     const tag = error.reason._tag
-    // A damaged log must never count as the file of another program, or as missing.
-    assert.ok(["HardStateDamaged", "NotALog", "FormatNewer"].includes(tag), `${what}: ${error.message}; ${replay}`)
+    // A corrupted log must never count as the file of another program, or as missing.
+    assert.ok(["HardStateCorrupted", "NotALog", "FormatNewer"].includes(tag), `${what}: ${error.message}; ${replay}`)
     tally.refused[tag] = (tally.refused[tag] ?? 0) + 1
   }
 }
@@ -145,7 +145,7 @@ const fileOf = (random: SeededRandom, log: string): string => {
   return files[random.below(files.length)]!
 }
 
-/** The used part of a file. SQLite's first 100 bytes are damaged as often as all the rest of their page. */
+/** The used part of a file. SQLite's first 100 bytes are corrupted as often as all the rest of their page. */
 const placeIn = (random: SeededRandom, bytes: Buffer): number => random.below(bytes.length)
 
 it(`a flipped bit anywhere is reported or refused, never silent (${replay})`, { timeout: 300_000 }, () => {
@@ -209,12 +209,12 @@ it("a truncated file is reported or refused, never silent", () => {
   for (const suffix of ["", "-wal"]) {
     const { size } = fs.statSync(`${file}-open${suffix}`)
     for (let kept = 0; kept < size; kept += suffix === "" ? 1024 : 4120) {
-      const damage = (copy: string): string => {
+      const corruption = (copy: string): string => {
         fs.truncateSync(copy + suffix, kept)
         return `${suffix} cut to ${kept}`
       }
-      strike(`${file}-open`, truth, damage, tally)
-      if (suffix === "") strike(file, truth, damage, tally)
+      strike(`${file}-open`, truth, corruption, tally)
+      if (suffix === "") strike(file, truth, corruption, tally)
     }
   }
   console.log(`cut files: ${JSON.stringify(tally)}`)
@@ -243,7 +243,7 @@ it("the copy of the head is enough, although snapshots were made since it was wr
     const log = openInline({ path: file })
     const save = (index: number): void => {
       const { data, meta } = snapshot(index)
-      runNow(log, { op: "piece", stage: "made", meta, offset: 0, data })
+      runNow(log, { op: "chunk", stage: "made", meta, offset: 0, data })
       runNow(log, { op: "adopt", meta })
     }
     runNow(log, persist({ entries: entries(1, 10) }))
@@ -263,7 +263,7 @@ it("the copy of the head is enough, although snapshots were made since it was wr
     for (const copy of [file, `${file}-unmarked`]) {
       const { restored } = openInline({ path: copy })
       assert.deepEqual([restored.hardState, restored.snapshot], [truth.restored.hardState, truth.restored.snapshot])
-      assert.deepEqual([restored.damaged, restored.tail], [[], truth.restored.tail])
+      assert.deepEqual([restored.corrupted, restored.tail], [[], truth.restored.tail])
       sameEntries(
         restored.entries.filter(({ index }) => index > 12),
         truth.restored.entries
@@ -289,10 +289,10 @@ it("an old copy of the file with the current mark is reported as lost entries", 
     fs.copyFileSync(`${file}-mark`, `${copy}-mark`)
     const back = openInline({ path: copy })
     back.close(() => {})
-    const { damaged, hardState: vote, tail } = back.restored
+    const { corrupted, hardState: vote, tail } = back.restored
     assert.deepEqual(vote, whole.restored.hardState)
     assert.deepEqual(tail, whole.restored.tail)
-    assert.ok(damaged.length > 0)
+    assert.ok(corrupted.length > 0)
     for (const entry of back.restored.entries) {
       const truth = whole.restored.entries.find(({ index }) => index === entry.index)
       if (truth !== undefined) sameEntries([entry], [truth])
@@ -306,14 +306,14 @@ it("an old copy from before an installed snapshot has none of the log that the s
   const { data, meta } = snapshot(6, 4)
   runNow(log, persist({ entries: entries(1, 9) }))
   copyLog(file, `${file}-old`)
-  runNow(log, { op: "piece", stage: "arrived", meta, offset: 0, data })
+  runNow(log, { op: "chunk", stage: "arrived", meta, offset: 0, data })
   runNow(log, { op: "install", meta, keepLog: false })
   runNow(log, persist({ entries: entries(7, 8, 4) }))
   log.close(() => {})
   fs.copyFileSync(`${file}-mark`, `${file}-old-mark`)
   const { restored } = openInline({ path: `${file}-old` })
   assert.deepEqual(restored.entries, [])
-  assert.deepEqual([restored.damaged, restored.tail], [[{ from: 1, to: 8 }], { index: 8, term: 4 }])
+  assert.deepEqual([restored.corrupted, restored.tail], [[{ from: 1, to: 8 }], { index: 8, term: 4 }])
 })
 
 it("a missing file with an existing mark is refused, because an empty log would vote again", () => {
@@ -322,13 +322,13 @@ it("a missing file with an existing mark is refused, because an empty log would 
   fs.rmSync(file)
   assert.throws(
     () => openInline({ path: file }),
-    (error) => error instanceof LogStorageError && error.reason._tag === "HardStateDamaged"
+    (error) => error instanceof LogStorageError && error.reason._tag === "HardStateCorrupted"
   )
   fs.rmSync(`${file}-mark`)
   fs.writeFileSync(`${file}-wal`, "left over")
   assert.throws(
     () => openInline({ path: file }),
-    (error) => error instanceof LogStorageError && error.reason._tag === "HardStateDamaged"
+    (error) => error instanceof LogStorageError && error.reason._tag === "HardStateCorrupted"
   )
 })
 

@@ -8,7 +8,7 @@
  *   checkpoint.
  * - A real SIGKILL of a process that writes through the worker thread.
  *
- * Not tested here: disks that lose synced bytes (damage, see corruption.test.ts), and directories that lose
+ * Not tested here: disks that lose synced bytes (corruption, see corruption.test.ts), and directories that lose
  * synced names.
  *
  * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/storage/crash.chaos.test.ts
@@ -140,7 +140,7 @@ const torn = function* (wal: Buffer, synced: number, old: Buffer, random: Seeded
   }
 }
 
-it(`a power failure during a write leaves it complete or absent, and nothing counts as damaged (${replay})`, () => {
+it(`a power failure during a write leaves it complete or absent, and nothing counts as corrupted (${replay})`, () => {
   const random = new SeededRandom(seed, "power")
   const steps = randomScript(random, full ? 30 : 9, 60)
   const states = expectations(steps)
@@ -207,7 +207,7 @@ it(`a power failure during a checkpoint loses nothing (${replay})`, () => {
   expect(checkpoints).toBeGreaterThan(0)
 })
 
-it("every write except that of a snapshot piece is committed with a full sync", () => {
+it("every write except that of a snapshot chunk is committed with a full sync", () => {
   const steps = randomScript(new SeededRandom(seed, "sync"), 40)
   let synchronous = ""
   const commits: Array<string> = []
@@ -221,7 +221,7 @@ it("every write except that of a snapshot piece is committed with a full sync", 
   for (const step of steps) {
     commits.length = 0
     runNow(log, step)
-    expect(commits).toEqual([step.op === "piece" ? "NORMAL" : "FULL"])
+    expect(commits).toEqual([step.op === "chunk" ? "NORMAL" : "FULL"])
   }
   log.close(() => {})
 })
@@ -241,7 +241,7 @@ it("a process killed while it writes through the worker thread loses no acknowle
     const { term } = restored.hardState
     expect(term).toBeGreaterThanOrEqual(reported)
     expect(restored.entries.length).toBe(2 * term)
-    expect(restored.damaged).toEqual([])
+    expect(restored.corrupted).toEqual([])
   }
 })
 

@@ -13,9 +13,9 @@ suite("in memory", {
       open: () => disk.open(),
       crash: () => disk.crash(),
       dispose: () => {},
-      damageEntries: ({ from, to }) => disk.damageEntries(from, to),
-      damageSnapshot: () => disk.damageSnapshot(),
-      damageHardState: () => disk.damageHardState(),
+      corruptEntries: ({ from, to }) => disk.corruptEntries(from, to),
+      corruptSnapshot: () => disk.corruptSnapshot(),
+      corruptHardState: () => disk.corruptHardState(),
       failNext: (kind) => disk.failNext(kind)
     }
   }

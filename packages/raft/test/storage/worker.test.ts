@@ -17,7 +17,7 @@ import {
   persist,
   sameEntries,
   snapshot,
-  stagePieces,
+  stageChunks,
   persistWork
 } from "../../testing/logStorage/support.ts"
 import { hookedPorts, removeDirectory, temporaryDirectory } from "../support/sqliteLog.ts"
@@ -149,7 +149,7 @@ it("new snapshots use the space of old ones, even if nothing else is written", a
   await persist(log, { entries: entries(1, 30) })
   for (let index = 1; index <= 30; index++) {
     const made = snapshot(index, 1, 100_000)
-    await stagePieces(log, "made", made, 10_000)
+    await stageChunks(log, "made", made, 10_000)
     await adopt(log, made.meta)
   }
   await close(log)

@@ -9,7 +9,7 @@ import type { SeededRandom } from "../../testing/sim/Random.ts"
 export type Step =
   | { readonly op: "persist"; readonly works: ReadonlyArray<PersistWork> }
   | {
-      readonly op: "piece"
+      readonly op: "chunk"
       readonly stage: "arrived" | "made"
       readonly meta: SnapshotMeta
       readonly offset: number
@@ -22,8 +22,8 @@ export const runStep = (log: LogStorage, step: Step, done: Done<void>): void => 
   switch (step.op) {
     case "persist":
       return log.persist(step.works, done)
-    case "piece":
-      return log.storePiece(step.stage, { meta: step.meta, offset: step.offset, data: step.data }, done)
+    case "chunk":
+      return log.storeChunk(step.stage, { meta: step.meta, offset: step.offset, data: step.data }, done)
     case "install":
       return log.install({ meta: step.meta, keepLog: step.keepLog }, done)
     case "adopt":
@@ -97,7 +97,7 @@ const randomSnapshot = (random: SeededRandom, shadow: Shadow): ReadonlyArray<Ste
   const steps: Array<Step> = []
   const stage = made ? "made" : "arrived"
   for (let offset = 0; offset === 0 || offset < data.length; offset += size) {
-    steps.push({ op: "piece", stage, meta, offset, data: data.subarray(offset, offset + size) })
+    steps.push({ op: "chunk", stage, meta, offset, data: data.subarray(offset, offset + size) })
   }
   // Sometimes the transfer is abandoned.
   if (random.below(6) === 0) return steps

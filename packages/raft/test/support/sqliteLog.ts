@@ -1,5 +1,5 @@
 /**
- * SQLite logs for tests: temporary directories, crashes as copies of the files, damage by editing rows, failures by a
+ * SQLite logs for tests: temporary directories, crashes as copies of the files, corruption by editing rows, failures by a
  * wrapped port. After a crash the old handle remains but is never used again, so it does not write.
  */
 import * as fs from "node:fs"
@@ -73,7 +73,7 @@ const flip = (bytes: Uint8Array, at: number): Uint8Array => {
 }
 
 /** Flips a bit in the stored bytes of the entries `from` to `to`, through a connection to the log. */
-export const damageRecordsIn = (database: Pick<DatabasePort, "prepare">, from: number, to: number): void => {
+export const corruptRecordsIn = (database: Pick<DatabasePort, "prepare">, from: number, to: number): void => {
   for (const row of database.prepare("SELECT first, body FROM batch").all()) {
     const first = Number(row["first"])
     let body = row["body"] as Uint8Array
@@ -86,7 +86,7 @@ export const damageRecordsIn = (database: Pick<DatabasePort, "prepare">, from: n
 }
 
 /** Overwrites the first page of a table in an open log, so that SQLite can read none of its rows. */
-export const damagePageIn = (database: DatabasePort, file: string, table: "batch" | "piece"): void => {
+export const corruptPageIn = (database: DatabasePort, file: string, table: "batch" | "chunk"): void => {
   const { rootpage } = database.prepare("SELECT rootpage FROM sqlite_schema WHERE name = ?").get(table)!
   database.exec("PRAGMA wal_checkpoint(TRUNCATE); PRAGMA shrink_memory")
   const handle = fs.openSync(file, "r+")
@@ -94,10 +94,10 @@ export const damagePageIn = (database: DatabasePort, file: string, table: "batch
   fs.closeSync(handle)
 }
 
-/** The same as `damageRecordsIn` for a log that is closed. */
-export const damageRecords = (file: string, from: number, to: number): void => {
+/** The same as `corruptRecordsIn` for a log that is closed. */
+export const corruptRecords = (file: string, from: number, to: number): void => {
   const database = nodePorts.openDatabase(file)
-  damageRecordsIn(database, from, to)
+  corruptRecordsIn(database, from, to)
   database.close()
 }
 
@@ -113,7 +113,7 @@ export const sqliteLog = (thread: "inline" | "worker"): LogUnderTest => {
     failing = undefined
     throw Object.assign(new Error("injected"), { errcode })
   })
-  const damageRow = (table: string, where: string): void =>
+  const corruptRow = (table: string, where: string): void =>
     edit(file, (database) => {
       const body = database.prepare(`SELECT body FROM ${table} WHERE ${where}`).get()!["body"] as Uint8Array
       database.prepare(`UPDATE ${table} SET body = ? WHERE ${where}`).run(flip(body, 5))
@@ -130,11 +130,11 @@ export const sqliteLog = (thread: "inline" | "worker"): LogUnderTest => {
       file = next
       failing = undefined
     },
-    damageEntries: ({ from, to }) => damageRecords(file, from, to),
-    damageSnapshot: () => damageRow("piece", "start = 100"),
-    damageHardState: () => {
-      damageRow("head", "id = 1")
-      damageRow("head_copy", "id = 1")
+    corruptEntries: ({ from, to }) => corruptRecords(file, from, to),
+    corruptSnapshot: () => corruptRow("chunk", "start = 100"),
+    corruptHardState: () => {
+      corruptRow("head", "id = 1")
+      corruptRow("head_copy", "id = 1")
     },
     ...(thread === "inline" ? { failNext: (kind: keyof typeof sqliteCodes) => void (failing = kind) } : {}),
     newerFormat: () => edit(file, (database) => database.exec("PRAGMA user_version = 2")),

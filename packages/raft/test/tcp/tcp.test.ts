@@ -66,12 +66,12 @@ describe("frames", () => {
     assert.deepStrictEqual(received, sent)
   })
 
-  it("that are too long or damaged are refused before they are complete", () => {
+  it("that are too long or corrupted are refused before they are complete", () => {
     const tooLong = new FrameReader(10, () => assert.fail())
     assert.throws(() => tooLong.push(frameOf(new Uint8Array(11)).subarray(0, 8)), "maxFrameBytes is 10")
-    const damaged = frameOf(Buffer.from("abc"))
-    damaged[9]! ^= 1
-    assert.throws(() => new FrameReader(10, () => assert.fail()).push(damaged), "checksum")
+    const corrupted = frameOf(Buffer.from("abc"))
+    corrupted[9]! ^= 1
+    assert.throws(() => new FrameReader(10, () => assert.fail()).push(corrupted), "checksum")
   })
 })
 

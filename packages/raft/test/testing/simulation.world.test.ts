@@ -196,7 +196,7 @@ describe("disk", () => {
   const make = () => {
     const kernel = new EventQueue()
     const tally = new Tally()
-    const options = { syncMinMicros: 100, syncMaxMicros: 100, bytesPerMicro: 100, piecesLost: 0 }
+    const options = { syncMinMicros: 100, syncMaxMicros: 100, bytesPerMicro: 100, chunksLost: 0 }
     return { kernel, tally, disk: new SimDisk("d", kernel, new SeededRandom(1), tally, options) }
   }
 
@@ -217,7 +217,7 @@ describe("disk", () => {
   it("a crash keeps synced calls and a prefix of the others", () => {
     for (let seed = 1; seed <= 20; seed++) {
       const kernel = new EventQueue()
-      const options = { syncMinMicros: 100, syncMaxMicros: 100, bytesPerMicro: 100, piecesLost: 0 }
+      const options = { syncMinMicros: 100, syncMaxMicros: 100, bytesPerMicro: 100, chunksLost: 0 }
       const disk = new SimDisk("d", kernel, new SeededRandom(seed), new Tally(), options)
       const { done, write } = persist(disk, kernel)
       write(1)

@@ -15,7 +15,7 @@ const voterSets = ({ outgoing, voters }: Configuration): ReadonlyArray<string> =
 export class ConfigurationRules {
   /** A new configuration is in force. `highestCommit`: the highest commit index of all nodes. */
   checkChange({ id, raft }: ObservedNode, highestCommit: Index): void {
-    const { configurations, damaged } = raft.snapshot()
+    const { configurations, corrupted } = raft.snapshot()
     const commit = Math.max(highestCommit, raft.commit)
     const open = configurations.filter(({ index }) => index > commit)
     invariant(
@@ -25,7 +25,7 @@ export class ConfigurationRules {
     )
     const [before, last] = configurations.slice(-2)
     // A hole in the log may hide a configuration between the two.
-    if (before === undefined || last === undefined || before.index === 0 || damaged.length > 0) return
+    if (before === undefined || last === undefined || before.index === 0 || corrupted.length > 0) return
     const known = voterSets(before.configuration)
     invariant(
       voterSets(last.configuration).some((voterSet) => known.includes(voterSet)),

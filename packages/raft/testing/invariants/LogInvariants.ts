@@ -72,7 +72,7 @@ export abstract class LogInvariants extends ReplicaInvariants {
   private checkEntry({ id, raft }: ObservedNode, entry: Entry): void {
     this.checks++
     invariant(
-      entry.kind !== "damaged",
+      entry.kind !== "corrupted",
       "an entry that the disk has lost is never stored (Alagappan 2018)",
       () => `${id}, index ${entry.index}`
     )
@@ -97,7 +97,7 @@ export abstract class LogInvariants extends ReplicaInvariants {
     this.checks++
     const { index, term } = entry
     invariant(
-      entry.kind !== "damaged",
+      entry.kind !== "corrupted",
       "an entry that the disk has lost is never applied (Alagappan 2018)",
       () => `${node.id}, index ${index}`
     )

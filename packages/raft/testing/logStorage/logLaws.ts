@@ -272,7 +272,7 @@ const refusalLaws: ReadonlyArray<Law> = [
   refusalLaw("replacing an intact entry is refused without a truncation", [5, 6]),
   refusalLaw("a hole within the entries of a write is refused", [6, 8]),
   refusalLaw("entries out of order are refused", [7, 6]),
-  refusalLaw("the placeholder of a damaged entry is refused", [6], "damaged"),
+  refusalLaw("the placeholder of a corrupted entry is refused", [6], "corrupted"),
   {
     name: "the first entry of a log is entry 1",
     run: async (testLog) => {

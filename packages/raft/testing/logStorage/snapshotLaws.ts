@@ -11,13 +11,13 @@ import {
   type Law,
   makeSnapshot,
   persist,
-  readPiece,
+  readChunk,
   reopen,
   sameBytes,
   sameEntries,
   snapshot,
-  stagePieces,
-  storePiece
+  stageChunks,
+  storeChunk
 } from "./support.ts"
 
 const compactionLaw = (name: string, to: number): Law => ({
@@ -33,7 +33,7 @@ const compactionLaw = (name: string, to: number): Law => ({
     await persist(log, { entries: entries(10, 11, 2) })
     const { restored } = await reopen(testLog, log)
     sameEntries(restored.entries, [...entries(to + 1, 9), ...entries(10, 11, 2)])
-    assert.deepEqual(restored.damaged, [])
+    assert.deepEqual(restored.corrupted, [])
   }
 })
 
@@ -78,26 +78,26 @@ const compactionLaws: ReadonlyArray<Law> = [
   }
 ]
 
-const pieceLaws: ReadonlyArray<Law> = [
+const chunkLaws: ReadonlyArray<Law> = [
   {
     name: "after install, a received snapshot is the current one, with its configuration and bytes",
     run: async (testLog) => {
       const log = await testLog.open()
       const arrived = snapshot(50, 3, 1000)
-      await stagePieces(log, "arrived", arrived, 300)
+      await stageChunks(log, "arrived", arrived, 300)
       await install(log, arrived.meta, false)
       const next = await reopen(testLog, log)
       assert.deepEqual(next.restored.snapshot, arrived.meta)
-      assert.equal(next.restored.snapshotDamaged, false)
-      sameBytes(await readPiece(next, 50, 0, 1000), arrived.data)
+      assert.equal(next.restored.snapshotCorrupted, false)
+      sameBytes(await readChunk(next, 50, 0, 1000), arrived.data)
     }
   },
   {
-    name: "pieces are read at any offset, across their borders, and cut at the end",
+    name: "chunks are read at any offset, across their borders, and cut at the end",
     run: async (testLog) => {
       const log = await testLog.open()
       const arrived = snapshot(50, 3, 1000)
-      await stagePieces(log, "arrived", arrived, 300)
+      await stageChunks(log, "arrived", arrived, 300)
       await install(log, arrived.meta, false)
       for (const [offset, length] of [
         [0, 1],
@@ -105,59 +105,59 @@ const pieceLaws: ReadonlyArray<Law> = [
         [250, 700],
         [900, 500]
       ] as const) {
-        sameBytes(await readPiece(log, 50, offset, length), arrived.data.subarray(offset, offset + length))
+        sameBytes(await readChunk(log, 50, offset, length), arrived.data.subarray(offset, offset + length))
       }
-      assert.equal(await readPiece(log, 49, 0, 10), undefined)
+      assert.equal(await readChunk(log, 49, 0, 10), undefined)
     }
   },
   {
-    name: "stored pieces change neither the log nor the current snapshot",
+    name: "stored chunks change neither the log nor the current snapshot",
     run: async (testLog) => {
       const log = await testLog.open()
       await persist(log, { entries: entries(1, 5) })
       const own = await makeSnapshot(log, 3)
-      await stagePieces(log, "arrived", snapshot(50, 3))
+      await stageChunks(log, "arrived", snapshot(50, 3))
       const { restored } = await reopen(testLog, log)
       assert.deepEqual(restored.snapshot, own)
       sameEntries(restored.entries, entries(1, 5))
     }
   },
   {
-    name: "a piece that does not follow the one before is refused",
+    name: "a chunk that does not follow the one before is refused",
     run: async (testLog) => {
       const log = await testLog.open()
       const { data, meta } = snapshot(50)
-      await fails(storePiece(log, "arrived", { meta, offset: 100, data: data.subarray(100) }), "Refused")
-      await storePiece(log, "arrived", { meta, offset: 0, data: data.subarray(0, 100) })
-      await fails(storePiece(log, "arrived", { meta, offset: 150, data: data.subarray(150) }), "Refused")
-      await fails(storePiece(log, "arrived", { meta, offset: 50, data: data.subarray(50) }), "Refused")
-      await storePiece(log, "arrived", { meta, offset: 100, data: data.subarray(100) })
+      await fails(storeChunk(log, "arrived", { meta, offset: 100, data: data.subarray(100) }), "Refused")
+      await storeChunk(log, "arrived", { meta, offset: 0, data: data.subarray(0, 100) })
+      await fails(storeChunk(log, "arrived", { meta, offset: 150, data: data.subarray(150) }), "Refused")
+      await fails(storeChunk(log, "arrived", { meta, offset: 50, data: data.subarray(50) }), "Refused")
+      await storeChunk(log, "arrived", { meta, offset: 100, data: data.subarray(100) })
       await install(log, meta, false)
-      sameBytes(await readPiece(log, 50, 0, 250), data)
+      sameBytes(await readChunk(log, 50, 0, 250), data)
     }
   },
   {
-    name: "pieces beyond the length of their snapshot are refused",
+    name: "chunks beyond the length of their snapshot are refused",
     run: async (testLog) => {
       const log = await testLog.open()
       const { meta } = snapshot(50)
-      await fails(storePiece(log, "arrived", { meta, offset: 0, data: new Uint8Array(251) }), "Refused")
+      await fails(storeChunk(log, "arrived", { meta, offset: 0, data: new Uint8Array(251) }), "Refused")
     }
   },
   {
-    name: "a piece at offset 0 starts again, also for another snapshot",
+    name: "a chunk at offset 0 starts again, also for another snapshot",
     run: async (testLog) => {
       const log = await testLog.open()
-      await stagePieces(log, "arrived", snapshot(40, 2, 500))
-      await storePiece(log, "arrived", { meta: snapshot(50).meta, offset: 0, data: snapshot(50).data.subarray(0, 99) })
+      await stageChunks(log, "arrived", snapshot(40, 2, 500))
+      await storeChunk(log, "arrived", { meta: snapshot(50).meta, offset: 0, data: snapshot(50).data.subarray(0, 99) })
       await fails(
-        storePiece(log, "arrived", { meta: snapshot(40, 2, 500).meta, offset: 99, data: new Uint8Array(1) }),
+        storeChunk(log, "arrived", { meta: snapshot(40, 2, 500).meta, offset: 99, data: new Uint8Array(1) }),
         "Refused"
       )
-      await stagePieces(log, "arrived", snapshot(50))
-      await fails(install(log, snapshot(40, 2, 500).meta, false), "PiecesMismatch")
+      await stageChunks(log, "arrived", snapshot(50))
+      await fails(install(log, snapshot(40, 2, 500).meta, false), "ChunksMismatch")
       await install(log, snapshot(50).meta, false)
-      sameBytes(await readPiece(log, 50, 0, 250), snapshot(50).data)
+      sameBytes(await readChunk(log, 50, 0, 250), snapshot(50).data)
     }
   },
   {
@@ -165,13 +165,13 @@ const pieceLaws: ReadonlyArray<Law> = [
     run: async (testLog) => {
       const log = await testLog.open()
       await persist(log, { entries: entries(1, 9) })
-      await stagePieces(log, "arrived", snapshot(50, 3, 300))
-      await stagePieces(log, "made", snapshot(9, 1, 200))
-      await fails(install(log, snapshot(9, 1, 200).meta, true), "PiecesMismatch")
+      await stageChunks(log, "arrived", snapshot(50, 3, 300))
+      await stageChunks(log, "made", snapshot(9, 1, 200))
+      await fails(install(log, snapshot(9, 1, 200).meta, true), "ChunksMismatch")
       await adopt(log, snapshot(9, 1, 200).meta)
-      sameBytes(await readPiece(log, 9, 0, 200), snapshot(9, 1, 200).data)
+      sameBytes(await readChunk(log, 9, 0, 200), snapshot(9, 1, 200).data)
       await install(log, snapshot(50, 3, 300).meta, false)
-      sameBytes(await readPiece(log, 50, 0, 300), snapshot(50, 3, 300).data)
+      sameBytes(await readChunk(log, 50, 0, 300), snapshot(50, 3, 300).data)
     }
   },
   {
@@ -180,12 +180,12 @@ const pieceLaws: ReadonlyArray<Law> = [
       let log = await testLog.open()
       await persist(log, { entries: entries(1, 9) })
       const { data, meta } = snapshot(9)
-      await stagePieces(log, "made", { data, meta: { ...meta, bytes: Number.MAX_SAFE_INTEGER } })
-      for (const bytes of [249, 251]) await fails(adopt(log, { ...meta, bytes }), "PiecesMismatch")
+      await stageChunks(log, "made", { data, meta: { ...meta, bytes: Number.MAX_SAFE_INTEGER } })
+      for (const bytes of [249, 251]) await fails(adopt(log, { ...meta, bytes }), "ChunksMismatch")
       await adopt(log, meta)
       log = await reopen(testLog, log)
-      assert.deepEqual([log.restored.snapshot, log.restored.snapshotDamaged], [meta, false])
-      sameBytes(await readPiece(log, 9, 0, 1000), data)
+      assert.deepEqual([log.restored.snapshot, log.restored.snapshotCorrupted], [meta, false])
+      sameBytes(await readChunk(log, 9, 0, 1000), data)
     }
   },
   {
@@ -193,25 +193,25 @@ const pieceLaws: ReadonlyArray<Law> = [
     run: async (testLog) => {
       const log = await testLog.open()
       await persist(log, { entries: entries(1, 2) })
-      await stagePieces(log, "made", snapshot(2, 1, 0))
+      await stageChunks(log, "made", snapshot(2, 1, 0))
       await adopt(log, snapshot(2, 1, 0).meta)
       const { restored } = await reopen(testLog, log)
       assert.equal(restored.snapshot?.index, 2)
-      assert.equal(restored.snapshotDamaged, false)
+      assert.equal(restored.snapshotCorrupted, false)
     }
   }
 ]
 
 const installLaws: ReadonlyArray<Law> = [
   {
-    name: "an install of a snapshot with missing pieces is refused and changes nothing",
+    name: "an install of a snapshot with missing chunks is refused and changes nothing",
     run: async (testLog) => {
       const log = await testLog.open()
       await persist(log, { entries: entries(1, 5) })
       const { data, meta } = snapshot(3)
-      await fails(install(log, meta, true), "PiecesMismatch")
-      await storePiece(log, "arrived", { meta, offset: 0, data: data.subarray(0, 249) })
-      await fails(install(log, meta, true), "PiecesMismatch")
+      await fails(install(log, meta, true), "ChunksMismatch")
+      await storeChunk(log, "arrived", { meta, offset: 0, data: data.subarray(0, 249) })
+      await fails(install(log, meta, true), "ChunksMismatch")
       await persist(log, { entries: entries(6, 6) })
       const { restored } = await reopen(testLog, log)
       sameEntries(restored.entries, entries(1, 6))
@@ -223,7 +223,7 @@ const installLaws: ReadonlyArray<Law> = [
     run: async (testLog) => {
       const log = await testLog.open()
       await persist(log, { entries: entries(1, 9) })
-      await stagePieces(log, "arrived", snapshot(6))
+      await stageChunks(log, "arrived", snapshot(6))
       await install(log, snapshot(6).meta, true)
       await persist(log, { entries: entries(10, 10) })
       sameEntries((await reopen(testLog, log)).restored.entries, entries(7, 10))
@@ -234,7 +234,7 @@ const installLaws: ReadonlyArray<Law> = [
     run: async (testLog) => {
       let log = await testLog.open()
       await persist(log, { entries: entries(1, 9) })
-      await stagePieces(log, "arrived", snapshot(6, 4))
+      await stageChunks(log, "arrived", snapshot(6, 4))
       await install(log, snapshot(6, 4).meta, false)
       await fails(persist(log, { entries: entries(10, 10) }), "Refused")
       await persist(log, { entries: entries(7, 8, 4) })
@@ -248,12 +248,12 @@ const installLaws: ReadonlyArray<Law> = [
     run: async (testLog) => {
       const log = await testLog.open()
       await persist(log, { entries: entries(1, 3) })
-      await stagePieces(log, "arrived", snapshot(100, 4))
+      await stageChunks(log, "arrived", snapshot(100, 4))
       await install(log, snapshot(100, 4).meta, false)
       const { restored } = await reopen(testLog, log)
       sameEntries(restored.entries, [])
       assert.equal(restored.snapshot?.index, 100)
-      assert.deepEqual(restored.damaged, [])
+      assert.deepEqual(restored.corrupted, [])
     }
   },
   {
@@ -263,13 +263,13 @@ const installLaws: ReadonlyArray<Law> = [
       await persist(log, { entries: entries(1, 20) })
       await makeSnapshot(log, 5)
       await makeSnapshot(log, 15)
-      assert.equal(await readPiece(log, 5, 0, 10), undefined)
-      await stagePieces(log, "made", snapshot(10))
+      assert.equal(await readChunk(log, 5, 0, 10), undefined)
+      await stageChunks(log, "made", snapshot(10))
       await fails(adopt(log, snapshot(10).meta), "Refused")
       for (let index = 21; index <= 40; index++) await persist(log, { entries: [entry(index)] })
       log = await reopen(testLog, log)
       assert.equal(log.restored.snapshot?.index, 15)
-      sameBytes(await readPiece(log, 15, 0, 250), snapshot(15).data)
+      sameBytes(await readChunk(log, 15, 0, 250), snapshot(15).data)
     }
   },
   {
@@ -277,7 +277,7 @@ const installLaws: ReadonlyArray<Law> = [
     run: async (testLog) => {
       const log = await testLog.open()
       await persist(log, { entries: entries(1, 9) })
-      await stagePieces(log, "made", snapshot(10))
+      await stageChunks(log, "made", snapshot(10))
       await fails(adopt(log, snapshot(10).meta), "Refused")
       await makeSnapshot(log, 9)
       sameEntries((await reopen(testLog, log)).restored.entries, entries(1, 9))
@@ -285,4 +285,4 @@ const installLaws: ReadonlyArray<Law> = [
   }
 ]
 
-export const snapshotLaws: ReadonlyArray<Law> = [...compactionLaws, ...pieceLaws, ...installLaws]
+export const snapshotLaws: ReadonlyArray<Law> = [...compactionLaws, ...chunkLaws, ...installLaws]

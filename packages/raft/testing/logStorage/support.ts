@@ -4,7 +4,7 @@
 import * as assert from "node:assert/strict"
 import { Result } from "effect"
 import type {
-  DamagedRange,
+  CorruptedRange,
   Entry,
   EntryKind,
   HardState,
@@ -26,11 +26,11 @@ import {
 /** Faults that an implementation can simulate for the suite. Tests that need a missing one are reported as skipped. */
 export interface Faults {
   /** With the log closed: makes stored entries unreadable. */
-  readonly damageEntries?: (range: DamagedRange) => void | Promise<void>
+  readonly corruptEntries?: (range: CorruptedRange) => void | Promise<void>
   /** With the log closed: makes bytes of the current snapshot unreadable. */
-  readonly damageSnapshot?: () => void | Promise<void>
+  readonly corruptSnapshot?: () => void | Promise<void>
   /** With the log closed: makes all copies of term and vote unreadable. */
-  readonly damageHardState?: () => void | Promise<void>
+  readonly corruptHardState?: () => void | Promise<void>
   /** With the log open: makes its next write fail. */
   readonly failNext?: (kind: IoFailed["kind"]) => void
   /** With the log closed: marks the file as written in a newer format. */
@@ -75,14 +75,14 @@ export const persist = (log: LogStorage, ...works: ReadonlyArray<Partial<Persist
 
 export const close = (log: LogStorage): Promise<void> => toPromise((done) => log.close(done))
 
-export const storePiece = (
+export const storeChunk = (
   log: LogStorage,
   stage: Stage,
-  piece: { readonly meta: SnapshotMeta; readonly offset: number; readonly data: Uint8Array }
-): Promise<void> => toPromise((done) => log.storePiece(stage, piece, done))
+  chunk: { readonly meta: SnapshotMeta; readonly offset: number; readonly data: Uint8Array }
+): Promise<void> => toPromise((done) => log.storeChunk(stage, chunk, done))
 
-/** Stores all bytes of a snapshot in pieces of `size`. */
-export const stagePieces = async (
+/** Stores all bytes of a snapshot in chunks of `size`. */
+export const stageChunks = async (
   log: LogStorage,
   stage: Stage,
   snapshot: { readonly meta: SnapshotMeta; readonly data: Uint8Array },
@@ -90,7 +90,7 @@ export const stagePieces = async (
 ): Promise<void> => {
   const { data, meta } = snapshot
   for (let offset = 0; offset === 0 || offset < data.length; offset += size) {
-    await storePiece(log, stage, { meta, offset, data: data.subarray(offset, offset + size) })
+    await storeChunk(log, stage, { meta, offset, data: data.subarray(offset, offset + size) })
   }
 }
 
@@ -103,17 +103,17 @@ export const adopt = (log: LogStorage, meta: SnapshotMeta): Promise<void> => toP
 /** Makes and adopts a snapshot of the first `index` entries. */
 export const makeSnapshot = async (log: LogStorage, index: number, term = 1): Promise<SnapshotMeta> => {
   const made = snapshot(index, term)
-  await stagePieces(log, "made", made)
+  await stageChunks(log, "made", made)
   await adopt(log, made.meta)
   return made.meta
 }
 
-export const readPiece = (
+export const readChunk = (
   log: LogStorage,
   index: number,
   offset: number,
   length: number
-): Promise<Uint8Array | undefined> => toPromise((done) => log.readPiece({ index, offset, length }, done))
+): Promise<Uint8Array | undefined> => toPromise((done) => log.readChunk({ index, offset, length }, done))
 
 export const readEntries = (log: LogStorage, from: number, to: number): Promise<EntriesRead> =>
   toPromise((done) => log.readEntries({ from, to }, done))
@@ -199,7 +199,7 @@ export const fails = async (call: Promise<unknown>, tag: LogStorageReason["_tag"
   assert.ok(error instanceof LogStorageError, `expected a LogStorageError, got ${String(error)}`)
   assert.equal(error.reason._tag, tag, error.message)
   assert.ok(error.message.includes(error.storage))
-  assert.equal(isFinal(error), tag !== "Refused" && tag !== "TooLarge" && tag !== "PiecesMismatch")
+  assert.equal(isFinal(error), tag !== "Refused" && tag !== "TooLarge" && tag !== "ChunksMismatch")
   return error
 }
 

@@ -24,7 +24,7 @@ import {
   type Message,
   type Output,
   type PersistWork,
-  type PieceReadWanted,
+  type ChunkReadWanted,
   type RaftOptions,
   type Restored,
   type SnapshotMeta,
@@ -99,8 +99,8 @@ export class ScenarioNode {
   private readonly options: RaftOptions
   private image = emptyImage()
   private backup: DiskImage | undefined
-  private damaged = new Set<number>()
-  private snapshotDamaged = false
+  private corrupted = new Set<number>()
+  private snapshotCorrupted = false
   private tailKnown = true
   private inFlight: Array<PersistWork> = []
   private arriving: Array<Uint8Array> = []
@@ -129,21 +129,21 @@ export class ScenarioNode {
       ...(limits === undefined ? {} : { limits })
     })
     const { snapshot } = this.image
-    if (snapshot !== undefined && !this.snapshotDamaged) this.replica.restore(snapshot.meta.index, snapshot.bytes)
+    if (snapshot !== undefined && !this.snapshotCorrupted) this.replica.restore(snapshot.meta.index, snapshot.bytes)
     this.runTurn()
   }
 
   private restored(): Restored {
     const { entries, hardState, last, snapshot } = this.image
     if (entries.size === 0 && snapshot === undefined && hardState.term === 0) return emptyRestored
-    const whole = [...entries.values()].filter(({ index }) => !this.damaged.has(index))
+    const whole = [...entries.values()].filter(({ index }) => !this.corrupted.has(index))
     const tail = entries.get(last)
     return {
       hardState,
       snapshot: snapshot?.meta,
-      snapshotDamaged: this.snapshotDamaged,
+      snapshotCorrupted: this.snapshotCorrupted,
       entries: whole.sort((x, y) => x.index - y.index),
-      damaged: [...this.damaged].sort((x, y) => x - y).map((index) => ({ from: index, to: index })),
+      corrupted: [...this.corrupted].sort((x, y) => x - y).map((index) => ({ from: index, to: index })),
       tail: this.tailKnown && tail !== undefined ? { index: tail.index, term: tail.term } : undefined
     }
   }
@@ -168,12 +168,12 @@ export class ScenarioNode {
     this.image = emptyImage()
   }
 
-  damage(from: number, to: number): void {
-    for (let index = from; index <= to; index++) this.damaged.add(index)
+  corruption(from: number, to: number): void {
+    for (let index = from; index <= to; index++) this.corrupted.add(index)
   }
 
-  damageSnapshot(): void {
-    this.snapshotDamaged = true
+  corruptSnapshot(): void {
+    this.snapshotCorrupted = true
   }
 
   forgetTail(): void {
@@ -209,7 +209,7 @@ export class ScenarioNode {
     }
     for (const entry of work.entries) {
       image.entries.set(entry.index, entry)
-      this.damaged.delete(entry.index)
+      this.corrupted.delete(entry.index)
       image.last = Math.max(image.last, entry.index)
     }
     for (const index of image.entries.keys()) if (index <= work.compactTo) image.entries.delete(index)
@@ -227,10 +227,10 @@ export class ScenarioNode {
       this.send(message)
     }
     if (output.persist !== undefined) this.persist(raft, output.persist)
-    for (const { data, meta, offset } of output.pieces) {
+    for (const { data, meta, offset } of output.chunks) {
       if (offset === 0) this.arriving = []
       this.arriving.push(data)
-      raft.step({ _tag: "PieceStored", index: meta.index, end: offset + data.length })
+      raft.step({ _tag: "ChunkStored", index: meta.index, end: offset + data.length })
     }
     if (output.install !== undefined) this.install(raft, output.install.meta, output.install.keepLog)
     for (const entry of output.committed) {
@@ -239,7 +239,7 @@ export class ScenarioNode {
     for (const reply of output.replies) this.print(renderReply(reply))
     for (const read of output.reads) this.print(`${renderRead(read)}: ${this.machine.list.join(" ")}`)
     if (output.snapshotWanted > 0) this.snapshot(raft)
-    for (const wanted of output.pieceReads) this.readPiece(raft, wanted)
+    for (const wanted of output.chunkReads) this.readChunk(raft, wanted)
   }
 
   private persist(raft: Raft, work: PersistWork): void {
@@ -252,11 +252,11 @@ export class ScenarioNode {
   }
 
   private install(raft: Raft, meta: SnapshotMeta, keepLog: boolean): void {
-    const state = new Uint8Array(this.arriving.reduce((sum, piece) => sum + piece.length, 0))
+    const state = new Uint8Array(this.arriving.reduce((sum, chunk) => sum + chunk.length, 0))
     let offset = 0
-    for (const piece of this.arriving) {
-      state.set(piece, offset)
-      offset += piece.length
+    for (const chunk of this.arriving) {
+      state.set(chunk, offset)
+      offset += chunk.length
     }
     if (state.length !== meta.bytes) {
       this.print(`snapshot ${meta.index} has ${state.length} of ${meta.bytes} bytes`)
@@ -268,7 +268,7 @@ export class ScenarioNode {
       if (!keepLog || index <= meta.index) this.image.entries.delete(index)
     }
     if (!keepLog) this.image.last = meta.index
-    this.snapshotDamaged = false
+    this.snapshotCorrupted = false
     this.replica.restore(meta.index, state)
     this.print(`installed snapshot ${meta.index}${keepLog ? ", the log goes on" : ""}: ${this.machine.list.join(" ")}`)
     raft.step({ _tag: "SnapshotInstalled", index: meta.index })
@@ -284,10 +284,10 @@ export class ScenarioNode {
     this.print(`made snapshot ${index}`)
   }
 
-  private readPiece(raft: Raft, { length, meta, offset, to }: PieceReadWanted): void {
+  private readChunk(raft: Raft, { length, meta, offset, to }: ChunkReadWanted): void {
     const { snapshot } = this.image
     const data = snapshot?.meta.index === meta.index ? snapshot.bytes.subarray(offset, offset + length) : undefined
-    raft.step({ _tag: "PieceRead", to, index: meta.index, offset, data })
+    raft.step({ _tag: "ChunkRead", to, index: meta.index, offset, data })
   }
 
   status(): ReadonlyArray<string> {

@@ -1,11 +1,11 @@
 /**
- * Changes the members of a simulated Raft cluster, and decides which disks may be damaged. Usually that is one at a
+ * Changes the members of a simulated Raft cluster, and decides which disks may be corrupted. Usually that is one at a
  * time, so that every possible quorum has an intact copy of each committed entry. While the members stay the same,
- * entries and snapshots on any minority of disks may be damaged at once (`minorityDamaged`): of a majority that has an
+ * entries and snapshots on any minority of disks may be corrupted at once (`minorityCorrupted`): of a majority that has an
  * entry, at least one disk is then intact.
  */
 import type { NodeId } from "../../src/core/Types.ts"
-import { isWhole } from "./damage.ts"
+import { isWhole } from "./corruption.ts"
 import type { SeededRandom } from "./Random.ts"
 import type { SimNode, World } from "./SimNode.ts"
 
@@ -17,8 +17,8 @@ interface MemberSets {
 export class Members {
   private readonly world: World
   private readonly random: SeededRandom
-  /** The machines whose disks may be damaged. */
-  private damagedNodes: ReadonlyArray<SimNode> = []
+  /** The machines whose disks may be corrupted. */
+  private corruptedNodes: ReadonlyArray<SimNode> = []
   /** Names of nodes that will never run again but may still be members. */
   private readonly lostNames = new Set<NodeId>()
 
@@ -54,23 +54,23 @@ export class Members {
     return known > 0
   }
 
-  /** True if this machine's disk may be lost now, in addition to `others` that are damaged. */
+  /** True if this machine's disk may be lost now, in addition to `others` that are corrupted. */
   mayLose(victim: SimNode, others = 0): boolean {
-    this.damagedNodes = this.damagedNodes.filter((node) => !isWhole(node))
-    if (this.damagedNodes.filter((node) => node !== victim).length > others) return false
+    this.corruptedNodes = this.corruptedNodes.filter((node) => !isWhole(node))
+    if (this.corruptedNodes.filter((node) => node !== victim).length > others) return false
     const inForce = this.namesInForce()
     for (const id of this.lostNames) if (inForce.has(id)) return false
     return this.hasEnoughVoters()
   }
 
-  /** True if entries or a snapshot on this machine's disk may be damaged now. */
-  mayDamage(victim: SimNode): boolean {
-    const { minorityDamaged, nodes } = this.world.options
-    return this.mayLose(victim, minorityDamaged ? Math.ceil(nodes / 2) - 2 : 0)
+  /** True if entries or a snapshot on this machine's disk may be corrupted now. */
+  mayCorrupt(victim: SimNode): boolean {
+    const { minorityCorrupted, nodes } = this.world.options
+    return this.mayLose(victim, minorityCorrupted ? Math.ceil(nodes / 2) - 2 : 0)
   }
 
-  markDamaged(victim: SimNode): void {
-    this.damagedNodes = [...this.damagedNodes.filter((node) => node !== victim), victim]
+  markCorrupted(victim: SimNode): void {
+    this.corruptedNodes = [...this.corruptedNodes.filter((node) => node !== victim), victim]
   }
 
   /** The disk is lost for good. The machine returns empty under a new name, and waits to be added as a member. */
@@ -79,7 +79,7 @@ export class Members {
     this.world.recordFault("diskLost", victim.id, () => "comes back under a new name")
     if (victim.isRunning) victim.crash()
     this.lostNames.add(victim.id)
-    this.damagedNodes = []
+    this.corruptedNodes = []
     victim.replaceIdentity()
     this.world.events.after(downtime(), () => {
       if (!victim.isRunning && !victim.starting) victim.start()
@@ -89,7 +89,7 @@ export class Members {
   /** Replaces the disk by an old copy of itself. */
   rollBack(victim: SimNode): void {
     if (!victim.disk.rollBack()) return
-    this.markDamaged(victim)
+    this.markCorrupted(victim)
     victim.rolledBack = true
     this.world.recordFault("diskRolledBack", victim.id, () => "an old image of its disk is put back")
   }
@@ -103,7 +103,7 @@ export class Members {
     const candidates = running.filter((id) => !this.lostNames.has(id))
     const present = configuration.voters.filter((id) => !this.lostNames.has(id))
     const voters = this.drawVoters(present, candidates)
-    const least = this.damagedNodes.some((node) => !isWhole(node)) ? 3 : 1
+    const least = this.corruptedNodes.some((node) => !isWhole(node)) ? 3 : 1
     if (voters.length < least) return
     const learners = candidates.filter((id) => !voters.includes(id) && this.random.chance(0.4))
     this.countFaults(configuration.voters, voters, learners)

@@ -4,7 +4,7 @@
  *
  * The fault model (`docs/internals/RAFT.md`): messages may be lost, duplicated, reordered and delayed. Processes stop,
  * pause and restart. Clocks run at different rates, within the assumed bound. Disks lose data that was not synced, and
- * **one disk at a time** may lose entries or everything. A second damaged disk, before the first is repaired, could
+ * **one disk at a time** may lose entries or everything. A second corrupted disk, before the first is repaired, could
  * take the last copy of a committed entry. No protocol survives that; scenarios show that the cluster then stops and
  * does not lose the entry.
  *
@@ -12,7 +12,7 @@
  * candidate can. A voter that has forgotten a vote or an acknowledgement cannot know it until the leader tells it.
  */
 import { encodeNumber } from "../../src/core/membership/Configurations.ts"
-import { drawDamage } from "./damage.ts"
+import { drawCorruption } from "./corruption.ts"
 import { Members } from "./Members.ts"
 import { type FaultTimes, NetworkFaults } from "./NetworkFaults.ts"
 import type { FaultRates } from "./Options.ts"
@@ -63,7 +63,7 @@ export class Nemesis implements FaultTimes {
     const victim = this.pickVictim()
     switch (kind) {
       case "partition":
-        return this.network.startRandomPartition(victim) ? this.damageLater(victim) : undefined
+        return this.network.startRandomPartition(victim) ? this.corruptLater(victim) : undefined
       case "flap":
         return this.network.isolateRepeatedly(victim)
       case "slowLink":
@@ -80,8 +80,8 @@ export class Nemesis implements FaultTimes {
       case "diskHang":
       case "diskFail":
         return this.disturbDisk(kind, victim)
-      case "damage":
-        return this.damageDisk(victim)
+      case "corruption":
+        return this.corruptDisk(victim)
       case "diskLost":
         return this.members.loseDisk(victim, () => this.downtime())
       case "diskRolledBack":
@@ -140,7 +140,7 @@ export class Nemesis implements FaultTimes {
       if (faults.pause > 0) possible.push(() => this.pause(target))
       if (faults.partition > 0)
         possible.push(
-          () => (this.network.isolateNode(target) ? this.damageLater(target) : undefined),
+          () => (this.network.isolateNode(target) ? this.corruptLater(target) : undefined),
           () => this.network.splitByMembership(node)
         )
       if (faults.transfer > 0) possible.push(() => this.transferLeadership(target))
@@ -218,29 +218,29 @@ export class Nemesis implements FaultTimes {
     }
   }
 
-  private damageDisk(victim: SimNode): void {
-    if (!this.members.mayDamage(victim)) return
-    const damage = drawDamage(victim, this.random)
-    if (damage === undefined) return
-    this.members.markDamaged(victim)
-    this.world.recordFault(damage.kind, victim.id, () => damage.description)
-    if (damage.kind === "entryFlipped" && victim.driver !== undefined && this.random.chance(0.4)) {
-      // Scrubbing finds the damage while the node runs.
-      damage.inflict()
-      victim.driver.hint({ _tag: "DamageFound", from: damage.other, to: damage.other })
-      return victim.driver.hint({ _tag: "DamageFound", from: damage.from, to: damage.to })
+  private corruptDisk(victim: SimNode): void {
+    if (!this.members.mayCorrupt(victim)) return
+    const corruption = drawCorruption(victim, this.random)
+    if (corruption === undefined) return
+    this.members.markCorrupted(victim)
+    this.world.recordFault(corruption.kind, victim.id, () => corruption.description)
+    if (corruption.kind === "entryFlipped" && victim.driver !== undefined && this.random.chance(0.4)) {
+      // Scrubbing finds the corruption while the node runs.
+      corruption.inflict()
+      victim.driver.hint({ _tag: "CorruptionFound", from: corruption.other, to: corruption.other })
+      return victim.driver.hint({ _tag: "CorruptionFound", from: corruption.from, to: corruption.to })
     }
     if (victim.isRunning) victim.crash()
-    damage.inflict()
+    corruption.inflict()
     this.restartAfter(victim, this.downtime())
   }
 
-  /** Damages its disk or another one just before a machine with a diverged log reconnects. */
-  private damageLater(victim: SimNode): void {
-    if (this.world.options.faults.damage === 0 || !this.random.chance(0.5)) return
+  /** Corrupts its disk or another one just before a machine with a diverged log reconnects. */
+  private corruptLater(victim: SimNode): void {
+    if (this.world.options.faults.corruption === 0 || !this.random.chance(0.5)) return
     this.world.events.after(this.electionTimeoutMicros * (0.8 + this.random.fraction() * 3), () => {
       if (!this.active || this.world.events.now < this.calmUntil) return
-      this.damageDisk(this.random.chance(0.5) ? victim : this.random.pick(this.world.nodes))
+      this.corruptDisk(this.random.chance(0.5) ? victim : this.random.pick(this.world.nodes))
       if (this.world.options.faults.crash === 0 || this.random.chance(0.5)) return
       // Also cut the power everywhere. Then there is no leader, and nodes must ask all members for lost entries.
       this.network.heal()

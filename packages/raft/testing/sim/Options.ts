@@ -22,7 +22,7 @@ export interface FaultRates {
   readonly diskSlow: number
   readonly diskHang: number
   readonly diskFail: number
-  readonly damage: number
+  readonly corruption: number
   readonly diskLost: number
   readonly diskRolledBack: number
   readonly membership: number
@@ -78,8 +78,8 @@ export interface SimOptions {
   /** Encode messages and stored entries as bytes instead of using the objects. */
   readonly codec: boolean
   /** Entries and snapshots may be unreadable on any minority of the disks at once. Otherwise on one disk at a time. */
-  readonly minorityDamaged: boolean
-  /** With `codec`: probability that an encoded message is damaged on its way. */
+  readonly minorityCorrupted: boolean
+  /** With `codec`: probability that an encoded message is corrupted on its way. */
   readonly spoilt: number
   /** Probability that the transport has no room for a message. */
   readonly full: number
@@ -99,7 +99,7 @@ export interface Overrides {
   readonly clients?: Partial<ClientOptions>
   readonly leases?: boolean
   readonly codec?: boolean
-  readonly minorityDamaged?: boolean
+  readonly minorityCorrupted?: boolean
 }
 
 const noFaults: FaultRates = {
@@ -113,7 +113,7 @@ const noFaults: FaultRates = {
   diskSlow: 0,
   diskHang: 0,
   diskFail: 0,
-  damage: 0,
+  corruption: 0,
   diskLost: 0,
   diskRolledBack: 0,
   membership: 0,
@@ -136,7 +136,7 @@ const faultPlans: { readonly [K in keyof FaultRates]: readonly [rate: number, pr
   diskSlow: [3, 0.4],
   diskHang: [1.5, 0.4],
   diskFail: [1, 0.35],
-  damage: [1.5, 0.4],
+  corruption: [1.5, 0.4],
   diskLost: [0.7, 0.3],
   diskRolledBack: [0.7, 0.25],
   membership: [5, 0.6],
@@ -190,7 +190,7 @@ const drawLimits = (random: SeededRandom): Partial<Limits> => {
     snapshotBytes: random.pick([100, 2000, 1 << 20]),
     keepEntries: random.pick([0, 1, 10, 1000]),
     keepBytes: random.pick([0, 200, 1 << 20]),
-    snapshotPieceBytes: random.pick([8, 64, 4096]),
+    snapshotChunkBytes: random.pick([8, 64, 4096]),
     maxMembers: random.pick([64, 64, 7]),
     maxCatchUpEntries: random.pick([1, 20, 1000]),
     maxSessions: random.pick([2, 16, 1000]),
@@ -230,7 +230,7 @@ const drawDisk = (random: SeededRandom): DiskOptions => {
     syncMinMicros,
     syncMaxMicros: syncMinMicros + random.pick([0, 500, 5000, 20_000]),
     bytesPerMicro: random.pick([1, 100]),
-    piecesLost: random.pick([0, 0, 0.02])
+    chunksLost: random.pick([0, 0, 0.02])
   }
 }
 
@@ -264,12 +264,12 @@ export const drawOptions = (seed: number, overrides: Overrides = {}): SimOptions
   const { faults } = options
   // Membership changes, lost disks and old disks each use up the same minority.
   const staysWhole = faults.membership === 0 && faults.diskLost === 0 && faults.diskRolledBack === 0
-  const minorityDamaged = staysWhole && pick(overrides.minorityDamaged, random.chance(0.5))
+  const minorityCorrupted = staysWhole && pick(overrides.minorityCorrupted, random.chance(0.5))
   const bounds = random.fork("bounds")
   const maxSessionBytes = bounds.pick([300, 1 << 20])
   const full = bounds.pick([0, 0, 0.01, 0.1])
   const limits = { maxSessionBytes, maxWriteBytes: bounds.pick([1, 200, 1 << 20]), ...options.limits }
-  return { ...options, limits, minorityDamaged, full }
+  return { ...options, limits, minorityCorrupted, full }
 }
 
 const pick = <A>(given: A | undefined, drawn: A): A => given ?? drawn

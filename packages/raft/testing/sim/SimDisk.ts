@@ -9,7 +9,7 @@ import { Result } from "effect"
 import type { HardState, Index, PersistWork, Restored, Term } from "../../src/core/Types.ts"
 import { type Done, type LogStorage, succeeded } from "../../src/LogStorage.ts"
 import { MemoryDisk } from "../../src/MemoryLogStorage.ts"
-import { splitDamage, roundTripMeta, roundTripWork } from "./roundTrip.ts"
+import { splitCorruption, roundTripMeta, roundTripWork } from "./roundTrip.ts"
 import type { EventQueue } from "./EventQueue.ts"
 import type { SeededRandom } from "./Random.ts"
 import type { Tally } from "./Tally.ts"
@@ -19,8 +19,8 @@ export interface DiskOptions {
   readonly syncMinMicros: number
   readonly syncMaxMicros: number
   readonly bytesPerMicro: number
-  /** Probability that a piece of a received snapshot is lost. */
-  readonly piecesLost: number
+  /** Probability that a chunk of a received snapshot is lost. */
+  readonly chunksLost: number
 }
 
 /** The durable state of a node, as reported by its storage. */
@@ -34,7 +34,7 @@ export class DurableMirror {
   /** Terms of entries that were durable but have been unreadable since the last opening. */
   private readonly lostTerms = new Map<Index, Term>()
 
-  reset({ damaged, entries, hardState, snapshot, tail }: Restored): void {
+  reset({ corrupted, entries, hardState, snapshot, tail }: Restored): void {
     // If even the last entry's term is unknown, `lastIndex` decreases. Entries lost earlier stay lost.
     const lost = new Map(this.lostTerms)
     for (let index = 1; index <= this.lastIndex; index++) {
@@ -43,7 +43,7 @@ export class DurableMirror {
     }
     this.lostTerms.clear()
     for (const [index, term] of lost) {
-      if (damaged.some(({ from, to }) => from <= index && index <= to)) this.lostTerms.set(index, term)
+      if (corrupted.some(({ from, to }) => from <= index && index <= to)) this.lostTerms.set(index, term)
     }
     this.hardState = hardState
     this.snapshotIndex = snapshot?.index ?? 0
@@ -72,7 +72,7 @@ export class DurableMirror {
     if (!keepLog || index > this.lastIndex) this.lastIndex = index
   }
 
-  /** Term of an entry that was lost to damage, if known. */
+  /** Term of an entry that was lost to corruption, if known. */
   lost(index: Index): Term | undefined {
     return this.lostTerms.size === 0 ? undefined : this.lostTerms.get(index)
   }
@@ -140,20 +140,20 @@ export class SimDisk {
     return {
       name: handle.name,
       durable: handle.durable,
-      restored: splitDamage(handle.restored, this.random),
+      restored: splitCorruption(handle.restored, this.random),
       limits: handle.limits,
       persist: (works, done) =>
         handle.persist(
           asBytes ? works.map(roundTripWork) : works,
           after(done, () => works.forEach((work) => mirror.recordWrite(work)))
         ),
-      storePiece: (stage, piece, done) => {
-        // A piece of a received snapshot need not be durable, so it may be lost before the install.
-        if (stage === "arrived" && this.random.chance(this.options.piecesLost)) {
-          this.tally.add("snapshotPiecesLost")
+      storeChunk: (stage, chunk, done) => {
+        // A chunk of a received snapshot need not be durable, so it may be lost before the install.
+        if (stage === "arrived" && this.random.chance(this.options.chunksLost)) {
+          this.tally.add("snapshotChunksLost")
           return done(succeeded)
         }
-        handle.storePiece(stage, piece, after(done, nothing))
+        handle.storeChunk(stage, chunk, after(done, nothing))
       },
       install: (install, done) =>
         handle.install(
@@ -165,7 +165,7 @@ export class SimDisk {
           asBytes ? roundTripMeta(meta) : meta,
           after(done, () => mirror.recordSnapshot(meta.index, true))
         ),
-      readPiece: (request, done) => handle.readPiece(request, after(done, nothing)),
+      readChunk: (request, done) => handle.readChunk(request, after(done, nothing)),
       readEntries: (range, done) => handle.readEntries(range, after(done, nothing)),
       close: (done) => handle.close(after(done, nothing))
     }
@@ -262,7 +262,7 @@ export class SimDisk {
     this.slowFactor = 1
     this.hungUntil = 0
     this.release?.()
-    this.options = { ...this.options, piecesLost: 0, syncMaxMicros: Math.min(this.options.syncMaxMicros, 10_000) }
+    this.options = { ...this.options, chunksLost: 0, syncMaxMicros: Math.min(this.options.syncMaxMicros, 10_000) }
   }
 
   /** Copies the durable state for `rollBack`. */

@@ -74,8 +74,8 @@ export class SimNode {
 
   /** True if no part of the disk is known to be unreadable. */
   get diskWhole(): boolean {
-    const { extent, snapshotDamaged } = this.disk.memory.peek()
-    return extent.damaged.length === 0 && !snapshotDamaged
+    const { extent, snapshotCorrupted } = this.disk.memory.peek()
+    return extent.corrupted.length === 0 && !snapshotCorrupted
   }
 
   get isRunning(): boolean {
@@ -253,10 +253,10 @@ export class SimNode {
         invariants.checkRestored(observed, index, this.machine.chain)
         world.occurrences.add("restored from a snapshot")
       },
-      saving: (meta: SnapshotMeta, piece: Uint8Array | undefined) => {
+      saving: (meta: SnapshotMeta, chunk: Uint8Array | undefined) => {
         if (saving.meta !== meta) saving = { meta, hash: 0 }
-        if (piece === undefined) invariants.checkSnapshot(observed, meta.index, saving.hash)
-        else saving.hash = hashBytes(saving.hash, piece)
+        if (chunk === undefined) invariants.checkSnapshot(observed, meta.index, saving.hash)
+        else saving.hash = hashBytes(saving.hash, chunk)
       },
       event: (event: RaftEvent) => this.handleEvent(observed, event),
       fatal: (error: unknown) => {

@@ -163,8 +163,8 @@ class Simulation {
       if (node === undefined) continue
       const other = node.driver
       if (other === undefined || other.raft.applied !== raft.commit) return false
-      const { damaged, diskHung, failed } = other.raft.snapshot()
-      if (damaged.length > 0 || diskHung || failed || !node.diskWhole) return false
+      const { corrupted, diskHung, failed } = other.raft.snapshot()
+      if (corrupted.length > 0 || diskHung || failed || !node.diskWhole) return false
       this.compare(leader, node)
     }
     return true

@@ -39,7 +39,7 @@ export const faultKinds = [
   "writesLost",
   "entryFlipped",
   "snapshotFlipped",
-  "snapshotPiecesLost",
+  "snapshotChunksLost",
   "diskLost",
   "diskRolledBack",
   "memberAdded",

@@ -7,24 +7,24 @@ import type { Overrides } from "./Options.ts"
 /** Named by their aim in the comments. The empty ones leave a third of the seeds as drawn. */
 const profiles: ReadonlyArray<Overrides> = [
   {},
-  // Damage with changing leaders: one leader fills the holes, another confirms or truncates them.
-  { onlyThese: true, faults: { damage: 20, partition: 15, crash: 10 }, aim: 0.5, safetyMicros: 15_000_000 },
-  // Damage during membership changes, with encoded messages.
-  { onlyThese: true, faults: { damage: 20, membership: 10, partition: 10, campaign: 5 }, codec: true },
+  // Corruption with changing leaders: one leader fills the holes, another confirms or truncates them.
+  { onlyThese: true, faults: { corruption: 20, partition: 15, crash: 10 }, aim: 0.5, safetyMicros: 15_000_000 },
+  // Corruption during membership changes, with encoded messages.
+  { onlyThese: true, faults: { corruption: 20, membership: 10, partition: 10, campaign: 5 }, codec: true },
   {},
-  // Immediate compaction: every short interruption needs a snapshot, in the middle of damage.
+  // Immediate compaction: every short interruption needs a snapshot, in the middle of corruption.
   {
     onlyThese: true,
-    faults: { damage: 10, partition: 20, campaign: 10, crash: 5, diskSlow: 5 },
+    faults: { corruption: 10, partition: 20, campaign: 10, crash: 5, diskSlow: 5 },
     limits: { snapshotEntries: 3, keepEntries: 0, keepBytes: 0, maxAppendEntries: 1 }
   },
-  // Several damaged disks that ask each other for entries.
+  // Several corrupted disks that ask each other for entries.
   {
     nodes: 5,
     spares: 0,
     onlyThese: true,
-    faults: { damage: 60, crash: 10, partition: 10 },
-    minorityDamaged: true,
+    faults: { corruption: 60, crash: 10, partition: 10 },
+    minorityCorrupted: true,
     limits: { snapshotEntries: 50, snapshotBytes: 1 << 20 }
   },
   // Old disks: the node is told of its loss more than once before the first entry arrives.

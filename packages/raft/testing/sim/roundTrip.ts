@@ -1,6 +1,6 @@
 /**
  * Encodes log entries and descriptions of snapshots to bytes and decodes them again, as a real disk would. Some simulated
- * runs use this. In others, a disk keeps the objects, which is faster. Also decodes damaged messages.
+ * runs use this. In others, a disk keeps the objects, which is faster. Also decodes corrupted messages.
  */
 import { MalformedBytes } from "../../src/core/encoding/Bytes.ts"
 import { decodeMessage } from "../../src/core/encoding/Codec.ts"
@@ -17,10 +17,10 @@ export const roundTripWork = (work: PersistWork): PersistWork => ({
 /** Returns a snapshot description as read back from bytes. */
 export const roundTripMeta = (meta: SnapshotMeta): SnapshotMeta => decodeSnapshotMeta(encodeSnapshotMeta(meta))
 
-/** Reports the same damage in more ranges, because a storage may report each block separately. */
-export const splitDamage = (restored: Restored, random: SeededRandom): Restored => ({
+/** Reports the same corruption in more ranges, because a storage may report each block separately. */
+export const splitCorruption = (restored: Restored, random: SeededRandom): Restored => ({
   ...restored,
-  damaged: restored.damaged.flatMap(({ from, to }) => {
+  corrupted: restored.corrupted.flatMap(({ from, to }) => {
     if (from === to || random.chance(0.5)) return [{ from, to }]
     const end = random.between(from, to - 1)
     return [
@@ -31,7 +31,7 @@ export const splitDamage = (restored: Restored, random: SeededRandom): Restored 
 })
 
 /** Shortens or extends the bytes, or overwrites a few of them. */
-const damageBytes = (bytes: Uint8Array, random: SeededRandom): Uint8Array => {
+const corruptBytes = (bytes: Uint8Array, random: SeededRandom): Uint8Array => {
   const way = random.below(5)
   if (way === 0) return bytes.slice(0, random.below(bytes.length))
   if (way === 1) return Uint8Array.from([...bytes, random.below(256)])
@@ -45,12 +45,12 @@ const damageBytes = (bytes: Uint8Array, random: SeededRandom): Uint8Array => {
 }
 
 /**
- * Damages a message, then decodes it. A transport's checksum would reject it, so the message is lost. Without a checksum,
+ * Corrupts a message, then decodes it. A transport's checksum would reject it, so the message is lost. Without a checksum,
  * the codec must still return a message or throw `MalformedBytes`. Returns any other error.
  */
 export const unexpectedDecodeError = (bytes: Uint8Array, random: SeededRandom): unknown => {
   try {
-    decodeMessage(damageBytes(bytes, random))
+    decodeMessage(corruptBytes(bytes, random))
   } catch (error) {
     return error instanceof MalformedBytes ? undefined : error
   }

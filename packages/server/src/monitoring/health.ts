@@ -104,7 +104,9 @@ const nodeOf = Effect.fnUntraced(function* ({ node }: Replica["Service"]) {
     ...(isRemoved ? [`Node "${id}" was removed from the cluster. Stop its server`] : []),
     ...(status.hasQuorum || isRemoved ? [] : [`Node "${id}" knows no leader`]),
     ...missing.map((each) => `Node "${id}" can't reach node "${each}"`),
-    ...(status.damaged.length > 0 ? [`The log of node "${id}" is damaged. It is being repaired from the others`] : []),
+    ...(status.corrupted.length > 0
+      ? [`The log of node "${id}" is corrupted. It is being repaired from the others`]
+      : []),
     ...(status.diskHung || status.failed ? [`The disk of node "${id}" does not work`] : [])
   ]
   const values = { members: members.length, connected: connected.length, isLeader: role === "leader" ? 1 : 0 }

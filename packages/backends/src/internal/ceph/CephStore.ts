@@ -8,9 +8,9 @@ import * as StoreError from "@weft/domain/StoreError"
 import { Cluster } from "./Cluster.ts"
 import { Committer } from "./Committer.ts"
 import { Flusher } from "./Flusher.ts"
-import { Follower } from "./Follower.ts"
+import { LogReader } from "./LogReader.ts"
 import { HeadObject } from "./Head.ts"
-import { Replica } from "./Replica.ts"
+import { LocalState } from "./LocalState.ts"
 import { Shards } from "./Shards.ts"
 import type { WriteTurn } from "./WriteTurn.ts"
 
@@ -58,8 +58,8 @@ const othersSeenMillis = 250
 
 export class CephStore {
   readonly cluster: Cluster
-  readonly replica: Replica
-  readonly follower: Follower
+  readonly localState: LocalState
+  readonly logReader: LogReader
   readonly shards: Shards
   readonly committer: Committer
   private readonly flusher: Flusher
@@ -83,13 +83,13 @@ export class CephStore {
     const head = new HeadObject(cluster, storeLabel, retries)
     this.turn = head.turn
     this.cluster = cluster
-    this.replica = new Replica({ limits, cacheBytes, recentBytes: 2 * maxLogBytes })
-    this.follower = new Follower(cluster, head, this.replica, storeLabel)
-    this.shards = new Shards(cluster, this.replica, this.follower, storeLabel)
+    this.localState = new LocalState({ limits, cacheBytes, recentBytes: 2 * maxLogBytes })
+    this.logReader = new LogReader(cluster, head, this.localState, storeLabel)
+    this.shards = new Shards(cluster, this.localState, this.logReader, storeLabel)
     this.committer = new Committer({ head, ...this }, { storeLabel, retries, maxLogBytes, maxWriteBytes })
     this.flusher = new Flusher(this, { flushRows, shardCells })
     this.committer.onCommit = () => {
-      this.follower.announce()
+      this.logReader.announce()
       this.flusher.flushIfDue()
     }
     const message = `${storeLabel} is closed. Nothing was read or written. Open it again.`
@@ -111,7 +111,7 @@ export class CephStore {
     })
     const store = new CephStore(cluster, options, storeLabel)
     try {
-      await store.follower.open()
+      await store.logReader.open()
       // A user who may not ask the monitors for this can use the store all the same.
       if (await cluster.survivesOneLoss().catch(() => false)) store.durability = "quorum"
       return store
@@ -122,8 +122,8 @@ export class CephStore {
   }
 
   /** The version of the cells in memory, or -1 if other processes have probably changed them. */
-  get mirrored(): Version.Version {
-    const { foreignRows, version } = this.replica
+  get cached(): Version.Version {
+    const { foreignRows, version } = this.localState
     const now = performance.now()
     if (foreignRows !== this.foreignRows) {
       this.foreignRows = foreignRows
@@ -142,11 +142,11 @@ export class CephStore {
   }
 
   async raiseEpoch(): Promise<void> {
-    const { follower, replica } = this
-    const epoch = Version.epochOf(replica.version)
-    while (Version.epochOf(replica.version) === epoch) {
-      await follower.raiseEpoch()
-      await follower.catchUpSafely()
+    const { logReader, localState } = this
+    const epoch = Version.epochOf(localState.version)
+    while (Version.epochOf(localState.version) === epoch) {
+      await logReader.raiseEpoch()
+      await logReader.catchUpSafely()
     }
   }
 
@@ -154,7 +154,7 @@ export class CephStore {
     this.isClosed = true
     await this.flusher.close()
     await this.committer.close(this.closed)
-    this.follower.close()
+    this.logReader.close()
     await this.cluster.close()
   }
 }

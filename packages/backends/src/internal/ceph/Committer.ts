@@ -12,11 +12,11 @@ import { sealRequest } from "@weft/domain/core/machine/Machine"
 import * as StoreError from "@weft/domain/StoreError"
 import { LogWriter } from "../shared/logCodec.ts"
 import type { Cluster } from "./Cluster.ts"
-import type { Follower } from "./Follower.ts"
+import type { LogReader } from "./LogReader.ts"
 import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"
 import { toStoreError, outcomeOf } from "./radosError.ts"
-import { RangeMissing, type Replica } from "./Replica.ts"
+import { RangeMissing, type LocalState } from "./LocalState.ts"
 import type { Shards } from "./Shards.ts"
 
 export interface Options {
@@ -33,7 +33,7 @@ export interface Options {
 const lossesBeforeTurn = 2
 
 /**
- * The shards after a flush or split. The next commit records it, unless the replica has another `shardState` by then.
+ * The shards after a flush or split. The next commit records it, unless the local state has another `shardState` by then.
  */
 export interface Layout extends Pick<Head, "flushedTo" | "shards"> {
   readonly shardState: object
@@ -56,8 +56,8 @@ interface Committed {
 interface Parts {
   readonly cluster: Cluster
   readonly head: HeadObject
-  readonly replica: Replica
-  readonly follower: Follower
+  readonly localState: LocalState
+  readonly logReader: LogReader
   readonly shards: Shards
 }
 
@@ -93,7 +93,7 @@ export class Committer {
 
   /** `nextLayout`, unless it is outdated. */
   get validLayout(): Layout | undefined {
-    return this.nextLayout?.shardState === this.parts.replica.shardState ? this.nextLayout : undefined
+    return this.nextLayout?.shardState === this.parts.localState.shardState ? this.nextLayout : undefined
   }
 
   /** Waits for the write in flight, and refuses all others. */
@@ -132,7 +132,7 @@ export class Committer {
     for (; count < this.queue.length; count++) {
       const { requests } = this.queue[count]!
       size += requests.length
-      if (size > this.parts.replica.limits.batchRequests || !canFollowOthers(requests)) break
+      if (size > this.parts.localState.limits.batchRequests || !canFollowOthers(requests)) break
     }
     return this.queue.splice(0, count)
   }
@@ -170,29 +170,29 @@ export class Committer {
   }
 
   private async commit(requests: ReadonlyArray<CommitRequest>): Promise<Committed> {
-    const { cluster, follower, replica } = this.parts
+    const { cluster, logReader, localState } = this.parts
     const { retries, storeLabel } = this.options
-    const catchUp = () => follower.catchUp()
+    const catchUp = () => logReader.catchUp()
     let isCurrent = false
     let unanswered = 0
     let losses = 0
     try {
       for (;;) {
         if (this.ended !== undefined) throw this.ended
-        const validated = await replica.whileReading(() => this.validate(requests))
+        const validated = await localState.whileReading(() => this.validate(requests))
         const { delta, head, loadCount, replies } = validated
         const isEmpty = delta.commits.length === 0 && !requests.some(({ seal }) => seal === true)
         if (isEmpty && (requests.length > 0 || this.validLayout === undefined)) {
-          // There is nothing to write, so no guard proves that the replica was current.
+          // There is nothing to write, so no guard proves that the local state was current.
           if (!isCurrent) {
-            await follower.catchUpSafely()
+            await logReader.catchUpSafely()
             isCurrent = true
             continue
           }
           const isSafe =
-            replies.every(({ _tag }) => _tag !== "Committed") || (await follower.isSafe(head.seq, loadCount))
+            replies.every(({ _tag }) => _tag !== "Committed") || (await logReader.isSafe(head.seq, loadCount))
           if (!isSafe) continue
-          replica.recordOutcomes(delta.outcomes)
+          localState.recordOutcomes(delta.outcomes)
           this.parts.head.turn.endSoon()
           return { replies: rejectForgotten(replies, unanswered > 0, storeLabel), makeVisible: () => {} }
         }
@@ -211,18 +211,18 @@ export class Committer {
     }
   }
 
-  /** Checks requests against the replica, and finds what they change. Loads what is not in memory. */
+  /** Checks requests against the local state, and finds what they change. Loads what is not in memory. */
   private async validate(requests: ReadonlyArray<CommitRequest>) {
-    const { replica, shards } = this.parts
+    const { localState, shards } = this.parts
     const { keys } = Apply.needs(requests)
     for (;;) {
-      if (!keys.every((key) => replica.has(key))) {
+      if (!keys.every((key) => localState.has(key))) {
         await shards.load(keys, [])
         continue
       }
       try {
-        const { head, loadCount } = replica
-        return { ...Apply.apply(replica, requests), head, loadCount }
+        const { head, loadCount } = localState
+        return { ...Apply.apply(localState, requests), head, loadCount }
       } catch (error) {
         if (!(error instanceof RangeMissing)) throw error
         await shards.load([], [error.range])
@@ -231,12 +231,12 @@ export class Committer {
   }
 
   private async write({ delta, head, loadCount }: Awaited<ReturnType<Committer["validate"]>>) {
-    const { follower, replica } = this.parts
+    const { logReader, localState } = this.parts
     const body = this.writer.encode([delta])
     const bytes = body.length
     if (bytes > this.options.maxWriteBytes) throw new TooLarge(bytes)
     const { flushedTo, shards } = this.validLayout ?? head
-    const keep = replica.index.firstToKeep(replica.limits.recentCommits, this.options.maxLogBytes)
+    const keep = localState.index.firstToKeep(localState.limits.recentCommits, this.options.maxLogBytes)
     // The cells of the first row must be in the shards.
     const first = keep === undefined ? head.first : Math.max(head.first, Math.min(keep, flushedTo))
     const next: Head = {
@@ -254,9 +254,9 @@ export class Committer {
     if (code < 0) this.parts.head.revealRow()
     const makeVisible = (): void => {
       // If everything was read again in the meantime, the row was among it.
-      if (replica.loadCount === loadCount && replica.seq === head.seq) {
-        replica.applyOwnCommit(delta, next, bytes)
-        follower.wake()
+      if (localState.loadCount === loadCount && localState.seq === head.seq) {
+        localState.applyOwnCommit(delta, next, bytes)
+        logReader.wake()
       }
       this.onCommit()
     }

@@ -10,10 +10,10 @@ import { randomBytes } from "node:crypto"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
 import { locking, type Cluster } from "./Cluster.ts"
 import type { Committer } from "./Committer.ts"
-import type { Follower } from "./Follower.ts"
+import type { LogReader } from "./LogReader.ts"
 import { beforeCell, cellName, keyOf } from "./omapKeys.ts"
 import { outcomeOf } from "./radosError.ts"
-import type { Replica } from "./Replica.ts"
+import type { LocalState } from "./LocalState.ts"
 import { shardOf } from "./Shards.ts"
 import { ShardWriter } from "./ShardWriter.ts"
 import { afterAllKeys, type CellChange } from "./Unflushed.ts"
@@ -40,8 +40,8 @@ const afterCells = "d"
 
 interface Parts {
   readonly cluster: Cluster
-  readonly replica: Replica
-  readonly follower: Follower
+  readonly localState: LocalState
+  readonly logReader: LogReader
   readonly committer: Committer
 }
 
@@ -60,7 +60,7 @@ export class Flusher {
 
   /** Starts a flush if it is time for one. Call it after each commit of this process. */
   flushIfDue(): void {
-    const { seq, unflushed } = this.parts.replica
+    const { seq, unflushed } = this.parts.localState
     if (this.running !== undefined || this.isClosed) return
     if (seq % this.options.flushRows !== 0 && unflushed.bytes < flushBytes) return
     this.running = this.run()
@@ -78,19 +78,19 @@ export class Flusher {
   }
 
   private async run(): Promise<void> {
-    const { cluster, committer, follower, replica } = this.parts
-    const { head, shardState } = replica
+    const { cluster, committer, logReader, localState } = this.parts
+    const { head, shardState } = localState
     const { seq, shards } = head
-    if (replica.safeSeq < seq) return
-    const parts = Map.groupBy(replica.unflushed.entries(), ({ key }) => shardOf(shards, key))
+    if (localState.safeSeq < seq) return
+    const parts = Map.groupBy(localState.unflushed.entries(), ({ key }) => shardOf(shards, key))
     const large: Array<string> = []
     for (const [i, part] of parts) {
       const { object } = shards[i]!
       const writer = await ShardWriter.open(cluster, object)
       if (writer === undefined) return
-      if (writer.mark.since > seq) await follower.catchUp()
+      if (writer.mark.since > seq) await logReader.catchUp()
       // If the log went back to an older copy, the shard does not have the rows that its mark names.
-      if (writer.mark.since > replica.seq || !(await writer.flush(part, seq))) return
+      if (writer.mark.since > localState.seq || !(await writer.flush(part, seq))) return
       if (this.isLarge(writer)) large.push(object)
       else if (i > 0 && part.every(({ cell }) => cell === undefined)) this.emptied.add(object)
     }
@@ -114,8 +114,8 @@ export class Flusher {
    * tried again, for example because another process has just flushed.
    */
   private async dropIfEmpty(object: string): Promise<boolean> {
-    const { cluster, committer, replica } = this.parts
-    const { head, shardState } = replica
+    const { cluster, committer, localState } = this.parts
+    const { head, shardState } = localState
     const i = head.shards.findIndex((shard) => shard.object === object)
     if (i < 1) return true
     const { start } = head.shards[i]!
@@ -132,7 +132,7 @@ export class Flusher {
     if (!(await before.write({ put: [], removeRange }, before.mark))) return false
     committer.nextLayout = { flushedTo: head.flushedTo, shards: head.shards.toSpliced(i, 1), shardState }
     await committer.commitLayout()
-    if (replica.head.shards.some((shard) => shard.object === object)) return false
+    if (localState.head.shards.some((shard) => shard.object === object)) return false
     await cluster.delete(object)
     return true
   }
@@ -143,8 +143,8 @@ export class Flusher {
 
   /** Moves the upper half of a shard to a new one, and returns that. */
   private async split(old: ShardWriter): Promise<string | undefined> {
-    const { cluster, replica } = this.parts
-    const { head, loadCount } = replica
+    const { cluster, localState } = this.parts
+    const { head, loadCount } = localState
     const i = head.shards.findIndex(({ object }) => object === old.object)
     if (i < 0) return undefined
     const { start } = head.shards[i]!
@@ -154,7 +154,7 @@ export class Flusher {
     const created = await ShardWriter.open(cluster, `cells-${randomBytes(9).toString("base64url")}`)
     if (created === undefined) return undefined
     // All changes from here on stay in memory, so that they can be put on top of the copy.
-    replica.keepUnflushedAfter = replica.head.flushedTo
+    localState.keepUnflushedAfter = localState.head.flushedTo
     try {
       const pages = await this.copyRange(old, created, middle, end)
       if (pages === undefined) {
@@ -166,7 +166,7 @@ export class Flusher {
       await this.removeMoved(old.object, pages, end)
       return created.object
     } finally {
-      replica.keepUnflushedAfter = Infinity
+      localState.keepUnflushedAfter = Infinity
     }
   }
 
@@ -225,15 +225,16 @@ export class Flusher {
     end: Key,
     loadCount: number
   ): Promise<boolean> {
-    const { committer, follower, replica } = this.parts
+    const { committer, logReader, localState } = this.parts
     while (!this.isClosed) {
-      await follower.catchUpSafely()
-      const { head, safeSeq, shardState } = replica
+      await logReader.catchUpSafely()
+      const { head, safeSeq, shardState } = localState
       if (head.shards.some(({ object }) => object === created.object)) return true
       const i = head.shards.findIndex(({ object }) => object === old.object)
-      if (replica.loadCount !== loadCount || i < 0 || (head.shards[i + 1]?.start ?? afterAllKeys) !== end) return false
+      if (localState.loadCount !== loadCount || i < 0 || (head.shards[i + 1]?.start ?? afterAllKeys) !== end)
+        return false
       if (safeSeq < head.seq) continue
-      const changes: ReadonlyArray<Readonly<CellChange>> = replica.unflushed
+      const changes: ReadonlyArray<Readonly<CellChange>> = localState.unflushed
         .entries()
         .filter(({ key }) => start <= key && key < end)
       if (changes.length > 0 && !(await created.flush(changes, head.seq))) return false
@@ -246,8 +247,8 @@ export class Flusher {
 
   /** Removes the cells that are now in another shard. Whoever does not know of that one yet, must not read this one. */
   private async removeMoved(object: string, pages: ReadonlyArray<string>, end: Key): Promise<void> {
-    const { cluster, replica } = this.parts
-    const since = replica.seq
+    const { cluster, localState } = this.parts
+    const since = localState.seq
     for (const [i, page] of pages.entries()) {
       const writer = await ShardWriter.open(cluster, object)
       if (writer === undefined) return

@@ -10,12 +10,12 @@
 import type { Entry, Range } from "@weft/domain/core/commits/Commit"
 import { successor, type Key } from "@weft/domain/core/keys/Key"
 import { locking, type Cluster, type QueryResult, type Query } from "./Cluster.ts"
-import type { Follower } from "./Follower.ts"
+import type { LogReader } from "./LogReader.ts"
 import type { Shard } from "./headCodec.ts"
 import { keyBetween } from "./keyBetween.ts"
 import { beforeCell, cellName, markName } from "./omapKeys.ts"
 import { codes, partlyRestored, toStoreError, outcomeOf } from "./radosError.ts"
-import type { Replica } from "./Replica.ts"
+import type { LocalState } from "./LocalState.ts"
 import { decodeCell, decodeMark, type Mark } from "./shardCodec.ts"
 import { afterAllKeys } from "./Unflushed.ts"
 
@@ -41,16 +41,16 @@ export const shardOf = (shards: ReadonlyArray<Shard>, key: Key): number =>
 
 export class Shards {
   private readonly cluster: Cluster
-  private readonly replica: Replica
-  private readonly follower: Follower
+  private readonly localState: LocalState
+  private readonly logReader: LogReader
   private readonly storeLabel: string
   /** Estimated size of a cell, in bytes. */
   private cellBytes = replyBytes / 64
 
-  constructor(cluster: Cluster, replica: Replica, follower: Follower, storeLabel: string) {
+  constructor(cluster: Cluster, localState: LocalState, logReader: LogReader, storeLabel: string) {
     this.cluster = cluster
-    this.replica = replica
-    this.follower = follower
+    this.localState = localState
+    this.logReader = logReader
     this.storeLabel = storeLabel
   }
 
@@ -60,11 +60,11 @@ export class Shards {
   }
 
   private async loadKeys(keys: ReadonlyArray<Key>): Promise<void> {
-    const { replica } = this
+    const { localState } = this
     for (;;) {
-      const missing = keys.filter((key) => !replica.has(key))
+      const missing = keys.filter((key) => !localState.has(key))
       if (missing.length === 0) return
-      const { shards } = replica.head
+      const { shards } = localState.head
       const parts = new Map<number, Array<Key>>()
       for (const key of missing) {
         const shard = shardOf(shards, key)
@@ -81,20 +81,20 @@ export class Shards {
       const rows = new Map(found!.entries.map(decodeCell).map((row) => [row.key, row]))
       for (const key of keys) {
         const row = rows.get(key)
-        this.replica.addFromShards(key, successor(key), row === undefined ? [] : [row])
+        this.localState.addFromShards(key, successor(key), row === undefined ? [] : [row])
       }
     })
   }
 
   private async loadRange(range: Range): Promise<void> {
-    const { replica } = this
-    while (replica.range(range) === undefined) {
+    const { localState } = this
+    while (localState.range(range) === undefined) {
       const isReverse = range.reverse === true
-      const missing = replica.firstMissing(range)
+      const missing = localState.firstMissing(range)
       // Reads on beyond the end of what is missing, because single cells in memory leave many small gaps.
       const start = isReverse ? range.start : missing.start
       const end = isReverse ? missing.end : range.end
-      const { shards } = replica.head
+      const { shards } = localState.head
       const i = isReverse ? shards.findLastIndex((shard) => shard.start < end) : shardOf(shards, start)
       const shard = shards[i]!
       const part = {
@@ -112,7 +112,7 @@ export class Shards {
     const max = Math.min(this.pageCells, limit + 16)
     await this.read(object, [{ after: beforeCell(start), max }], ([found]) => {
       const { rows, ...loaded } = loadedRangeOf(found!, start, end)
-      this.replica.addFromShards(loaded.start, loaded.end, rows)
+      this.localState.addFromShards(loaded.start, loaded.end, rows)
     })
   }
 
@@ -125,7 +125,7 @@ export class Shards {
     for (let isFound = false; !isFound;) {
       await this.read(object, [{ after: beforeCell(start), max: this.pageCells }], ([found]) => {
         const loaded = loadedRangeOf(found!, start, range.end)
-        this.replica.addFromShards(loaded.start, loaded.end, loaded.rows)
+        this.localState.addFromShards(loaded.start, loaded.end, loaded.rows)
         isFound = loaded.end === range.end
         if (!isFound) start = keyBetween(loaded.end, range.end)
       })
@@ -142,25 +142,25 @@ export class Shards {
     queries: ReadonlyArray<Query>,
     use: (found: ReadonlyArray<QueryResult>, mark: Mark) => void
   ): Promise<void> {
-    const { replica } = this
-    const { shardState } = replica
+    const { localState } = this
+    const { shardState } = localState
     const result = await this.cluster.read(object, [{ names: [markName] }, ...queries], locking.wait)
     if (typeof result === "number" && result !== codes.notFound) {
-      if (outcomeOf(result) === "unknown") return this.follower.catchUp()
+      if (outcomeOf(result) === "unknown") return this.logReader.catchUp()
       throw toStoreError(this.storeLabel, result)
     }
     // It was dropped, unless nothing was written to it yet.
-    if (result === codes.notFound) await this.follower.catchUp()
+    if (result === codes.notFound) await this.logReader.catchUp()
     const [first, ...found] =
       typeof result === "number" ? [nothing, ...queries.map(() => nothing)] : (result as Array<QueryResult>)
     const mark = decodeMark(first!.entries[0]?.[1])
-    if (mark.since > replica.seq) {
-      await this.follower.catchUp()
+    if (mark.since > localState.seq) {
+      await this.logReader.catchUp()
       // Only rows of the log are flushed, so the log went back to an older copy.
-      if (mark.since > replica.seq) throw partlyRestored(this.storeLabel)
+      if (mark.since > localState.seq) throw partlyRestored(this.storeLabel)
       return
     }
-    if (replica.shardState !== shardState) return
+    if (localState.shardState !== shardState) return
     this.estimate(found)
     use(found, mark)
   }

@@ -1,13 +1,13 @@
 /**
- * Reads and commits on one SQLite file, with a copy of its recent state in memory, the mirror. Synchronous. The caller
+ * Reads and commits on one SQLite file, with a copy of its recent state in memory, the read cache. Synchronous. The caller
  * decides when this process may write.
  *
- * The mirror is as of one batch of the file's log. It has the cells (keys with their values) that are only in the log,
+ * The read cache is as of one batch of the file's log. It has the cells (keys with their values) that are only in the log,
  * cached rows of the table of cells, the last commits, and the outcomes of requests. Before each read and each commit,
- * the store applies new log rows of other processes to the mirror. So no call uses data older than the call itself. A
+ * the store applies new log rows of other processes to the read cache. So no call uses data older than the call itself. A
  * commit is checked after BEGIN IMMEDIATE, and it is acknowledged after COMMIT returned.
  */
-import type { Mirror } from "@weft/domain/Backend"
+import type { ReadCache } from "@weft/domain/Backend"
 import * as Apply from "@weft/domain/core/commits/Apply"
 import type {
   Cell,
@@ -29,7 +29,7 @@ import { decodeBatch, LogWriter, type DecodeDetail } from "../shared/logCodec.ts
 import { LogIndex } from "../shared/LogIndex.ts"
 import { needsNoSync, versionAfterLoss } from "./unsyncedCommits.ts"
 import { CellTable } from "./CellTable.ts"
-import { MirrorUndo } from "./MirrorUndo.ts"
+import { ReadCacheUndo } from "./ReadCacheUndo.ts"
 import { UnflushedCells } from "./UnflushedCells.ts"
 
 /** Log rows that one query reads. */
@@ -58,7 +58,7 @@ export class FileStore implements Apply.View {
   readonly limits: Limits.Limits
   readonly database: Database
   version: Version.Version = Version.none
-  /** The last batch in the mirror. */
+  /** The last batch in the read cache. */
   seq = 0
   /** How many batches of other processes this store has read. */
   foreignBatches = 0
@@ -72,7 +72,7 @@ export class FileStore implements Apply.View {
   private outcomes: Outcomes
   private readonly index = new LogIndex()
   private hasWritten = false
-  /** Whether the mirror may be ahead of the file. */
+  /** Whether the read cache may be ahead of the file. */
   private isStale = false
 
   constructor(database: Database, options: Options) {
@@ -103,7 +103,7 @@ export class FileStore implements Apply.View {
   }
 
   /** Reads for the engine. They query the file only if no other process has committed since `version`. */
-  mirror(writer: { readonly isCurrent: boolean }): Mirror {
+  readCache(writer: { readonly isCurrent: boolean }): ReadCache {
     return {
       version: () => (this.isStale || !writer.isCurrent ? -1 : this.version),
       cell: (key) => {
@@ -167,7 +167,7 @@ export class FileStore implements Apply.View {
   /**
    * Checks batches against the current state, and writes their effects in one transaction. When this returns, the
    * commits are on the disk, unless all of them are relaxed. Throws SQLITE_BUSY if another process is writing. After
-   * an error, the mirror is as before. The caller must roll the transaction back.
+   * an error, the read cache is as before. The caller must roll the transaction back.
    */
   commit(batches: ReadonlyArray<ReadonlyArray<CommitRequest>>): ReadonlyArray<ReadonlyArray<Reply>> {
     const { database } = this
@@ -175,7 +175,7 @@ export class FileStore implements Apply.View {
     database.beginImmediate(isUnsynced && database.mayCommitUnsynced)
     this.refresh()
     const { version } = this
-    const undo = new MirrorUndo(this.unflushed, this.outcomes)
+    const undo = new ReadCacheUndo(this.unflushed, this.outcomes)
     try {
       const deltas: Array<Apply.Delta> = []
       const replies = batches.map((batch) => {
@@ -188,11 +188,11 @@ export class FileStore implements Apply.View {
       // Rejections are kept in memory only. If a request is sent again, it comes through this process.
       if (!hasSeal && deltas.every(({ commits }) => commits.length === 0)) database.rollback()
       else {
-        const updateMirror = this.appendLogRow(this.writer.encode(deltas))
+        const updateReadCache = this.appendLogRow(this.writer.encode(deltas))
         const onCommitted = isUnsynced ? database.allowUnsynced() : undefined
         database.commit()
         onCommitted?.()
-        updateMirror()
+        updateReadCache()
         this.hasWritten = true
       }
       this.outcomes.trim(this.version)
@@ -204,7 +204,7 @@ export class FileStore implements Apply.View {
     }
   }
 
-  /** Adds a row to the log. The mirror already has its changes. Call the result after the commit. */
+  /** Adds a row to the log. The read cache already has its changes. Call the result after the commit. */
   private appendLogRow(body: Uint8Array, flush = false): () => void {
     const seq = this.seq + 1
     const first = this.index.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes)
@@ -272,7 +272,7 @@ export class FileStore implements Apply.View {
     if (this.seq !== seq) this.index.trim(this.database.firstSeq())
   }
 
-  /** Discards the mirror and reads the log again, in one transaction. */
+  /** Discards the read cache and reads the log again, in one transaction. */
   reload(): void {
     const { database } = this
     if (database.db.isTransaction) return this.readLog()
@@ -300,7 +300,7 @@ export class FileStore implements Apply.View {
     for (;;) {
       const rows = this.database.logAfter(this.seq, rowsPerQueryWhenOpening)
       for (const row of rows) {
-        // The mirror has no older cells that flushed rows could change, so their keys are enough.
+        // The read cache has no older cells that flushed rows could change, so their keys are enough.
         this.applyLogRow(row, row.seq > this.flushedTo ? "cells" : row.seq <= lastOldSeq ? "ids" : "keys")
         if (row.seq === lastOldSeq) this.recent = this.recentAfter(row.version)
       }
@@ -348,9 +348,9 @@ export class FileStore implements Apply.View {
     return { version, cells, ranges, changed: this.recent.changedKeys(at) }
   }
 
-  /** Applies a log row to the mirror. */
+  /** Applies a log row to the read cache. */
   private applyLogRow(row: LogRow, detail: DecodeDetail = "cells"): void {
-    // Throws if the format is unknown. The mirror must not pass over such a row.
+    // Throws if the format is unknown. The read cache must not pass over such a row.
     const { commits, outcomes } = decodeBatch(row.body, detail)
     this.indexRow(row)
     if (Version.epochOf(row.version) !== Version.epochOf(this.version)) this.restartAt(row.version)
@@ -382,7 +382,7 @@ export class FileStore implements Apply.View {
     this.version = version
   }
 
-  private applyOwnCommits(delta: Apply.Delta, undo: MirrorUndo): void {
+  private applyOwnCommits(delta: Apply.Delta, undo: ReadCacheUndo): void {
     undo.save(delta)
     for (const { atMillis, changes, id } of delta.commits) {
       this.recent.pushKeys(id, atMillis, changes)

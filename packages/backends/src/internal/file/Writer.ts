@@ -82,8 +82,8 @@ export class Writer {
   }
 
   /**
-   * Whether the mirror is probably current: this process has the turn, or no other process was active lately. Otherwise
-   * a transaction that starts from the mirror would probably conflict.
+   * Whether the read cache is probably current: this process has the turn, or no other process was active lately. Otherwise
+   * a transaction that starts from the read cache would probably conflict.
    */
   get isCurrent(): boolean {
     return (

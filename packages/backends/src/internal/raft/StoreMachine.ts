@@ -10,7 +10,7 @@ import type { Machine } from "@weft/domain/core/machine/Machine"
 import type { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import type { Recent } from "@weft/domain/MemoryBackend"
 import * as Version from "@weft/domain/core/commits/Version"
-import type { PieceRestore, StateMachine } from "@weft/raft"
+import type { ChunkRestore, StateMachine } from "@weft/raft"
 import { Reader, Writer } from "../shared/msgpack.ts"
 import { readRequests, writeRequests } from "./requestCodec.ts"
 import { encode, makeMachine, SnapshotRestore, type Settings } from "./snapshotCodec.ts"
@@ -22,7 +22,7 @@ import { encode, makeMachine, SnapshotRestore, type Settings } from "./snapshotC
 const Command = { commit: 0, create: 1, raiseEpoch: 2 } as const
 
 /**
- * The code version with which this program judges commits. Nodes that judge one command differently would have different
+ * The code version with which this program validates commits. Nodes that validate one command differently would have different
  * data. So a change that alters a reply gets the next number, and keeps the old rules for commands of lower ones.
  * Raft passes the version of each command to `apply`. A new cluster begins at 0, which has the same rules as 1.
  */
@@ -161,7 +161,7 @@ export class StoreMachine implements StateMachine, Recent {
     return closeAtEnd(encode(settings, machine.memory, machine, at), close)
   }
 
-  restorePieces(): PieceRestore {
+  restoreChunks(): ChunkRestore {
     return new SnapshotRestore((restored) => {
       this.machine = restored.machine
       this.settings = restored.settings
@@ -170,15 +170,15 @@ export class StoreMachine implements StateMachine, Recent {
   }
 
   restore(bytes: Uint8Array): void {
-    const restore = this.restorePieces()
+    const restore = this.restoreChunks()
     restore.add(bytes)
     restore.finish()
   }
 }
 
-function* closeAtEnd(pieces: Iterable<Uint8Array>, close: () => void): Generator<Uint8Array> {
+function* closeAtEnd(chunks: Iterable<Uint8Array>, close: () => void): Generator<Uint8Array> {
   try {
-    yield* pieces
+    yield* chunks
   } finally {
     close()
   }

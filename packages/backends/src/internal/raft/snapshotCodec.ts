@@ -1,5 +1,5 @@
 /**
- * Encodes the whole state of a store on a Raft node as a snapshot, piece by piece, and restores it. The restored store
+ * Encodes the whole state of a store on a Raft node as a snapshot, chunk by chunk, and restores it. The restored store
  * gives the same replies to all further batches.
  *
  * A snapshot is a list of parts in MessagePack. Each begins with its kind: the head, a session, a recent commit, or a
@@ -11,7 +11,7 @@ import { Machine, type Memory, type Options } from "@weft/domain/core/machine/Ma
 import type { SessionState } from "@weft/domain/core/machine/Outcomes"
 import { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { type PieceRestore, ProgramTooOld } from "@weft/raft"
+import { type ChunkRestore, ProgramTooOld } from "@weft/raft"
 import { decodeBatch, LogWriter } from "../shared/logCodec.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
 
@@ -29,8 +29,8 @@ const Part = { head: 0, session: 1, commit: 2, cell: 3 } as const
 
 const formatNumber = 1
 
-/** A piece ends when it has this many bytes. */
-const minPieceBytes = 64 * 1024
+/** A chunk ends when it has this many bytes. */
+const minChunkBytes = 64 * 1024
 
 /** Cells that are looked up in one step. */
 const cellsPerStep = 64
@@ -43,7 +43,7 @@ export function* encode(settings: Settings, memory: Memory, machine: Machine, at
   let to = new Writer()
   for (const write of parts(settings, memory, machine, at)) {
     write(to)
-    if (to.length < minPieceBytes) continue
+    if (to.length < minChunkBytes) continue
     yield to.finish()
     to = new Writer()
   }
@@ -89,8 +89,8 @@ export interface Restored {
   readonly machine: Machine
 }
 
-/** Restores a store from the pieces of a snapshot, in order. Calls `onDone` with it at the end. */
-export class SnapshotRestore implements PieceRestore {
+/** Restores a store from the chunks of a snapshot, in order. Calls `onDone` with it at the end. */
+export class SnapshotRestore implements ChunkRestore {
   private readonly onDone: (restored: Restored) => void
   private restored: Restored | undefined
   private version: Version = 0
@@ -102,9 +102,9 @@ export class SnapshotRestore implements PieceRestore {
     this.onDone = done
   }
 
-  /** Copies all values, so that none of them keeps the piece in memory. */
-  add(piece: Uint8Array): void {
-    const from = new Reader(Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength))
+  /** Copies all values, so that none of them keeps the chunk in memory. */
+  add(chunk: Uint8Array): void {
+    const from = new Reader(Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength))
     while (!from.isAtEnd) this.readPart(from)
   }
 

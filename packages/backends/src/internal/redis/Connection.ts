@@ -60,7 +60,7 @@ export interface Options {
   readonly replyMillis: number
 }
 
-/** Longest time that one call of a follower waits for a commit, in milliseconds. */
+/** Longest time that one call of a change reader waits for a commit, in milliseconds. */
 const maxBlockMillis = 1000
 
 /** Option of the client: byte strings in replies (type 36 of the protocol) come as buffers. */
@@ -83,7 +83,7 @@ export const connect = async (options: Options): Promise<Connection> => {
   const isCluster = await isClusterNode(redis, options)
   const make = isCluster ? clusterClient : singleClient
   const main = await make(redis, options)
-  const follower = await make(redis, options).catch((error: unknown) => {
+  const changeReader = await make(redis, options).catch((error: unknown) => {
     main.destroy()
     throw error
   })
@@ -100,18 +100,18 @@ export const connect = async (options: Options): Promise<Connection> => {
       entries(await send(["XRANGE", changes, `(${after}`, "+", "COUNT", String(count)], true)),
     awaitEntries: async (after, count) => {
       const block = ["XREAD", "COUNT", String(count), "BLOCK", blockMillis, "STREAMS", changes, after]
-      const found = (await follower.send(block, true)) as ReadonlyArray<readonly [Buffer, unknown]> | null
+      const found = (await changeReader.send(block, true)) as ReadonlyArray<readonly [Buffer, unknown]> | null
       return found === null ? [] : entries(found[0]![1])
     },
     askPrimary: async (command) => String(await main.ask(command)),
     reconnect: () => {
       main.reconnect()
-      follower.reconnect()
+      changeReader.reconnect()
     },
     close: () => {
       isClosed = true
       main.destroy()
-      follower.destroy()
+      changeReader.destroy()
     }
   }
 }

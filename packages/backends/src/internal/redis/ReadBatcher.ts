@@ -7,7 +7,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import { capEnd } from "./commitCodec.ts"
 import { scriptOf } from "./Connection.ts"
 import { readScriptText } from "./luaRead.ts"
-import type { LocalCache } from "./LocalCache.ts"
+import type { ReadCache } from "./ReadCache.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 import type { Server } from "./Server.ts"
 
@@ -27,11 +27,11 @@ interface QueuedRead {
 
 export class ReadBatcher {
   private readonly server: Server
-  private readonly memory: LocalCache
+  private readonly memory: ReadCache
   private queue: Array<QueuedRead> = []
   private calls = 0
 
-  constructor(server: Server, memory: LocalCache) {
+  constructor(server: Server, memory: ReadCache) {
     this.server = server
     this.memory = memory
   }

@@ -107,18 +107,18 @@ export const chaos = async (options: Options): Promise<Report> => {
       await gone
     })
   )
-  const judged = await Effect.runPromise(Effect.provide(judge(acknowledged, inFlight), layer))
+  const validated = await Effect.runPromise(Effect.provide(validate(acknowledged, inFlight), layer))
   return {
     kills,
     acknowledged: acknowledged.size,
     inFlight: inFlight.length,
     longestStallMillis,
-    ...judged,
-    wrong: [...failures, ...judged.wrong]
+    ...validated,
+    wrong: [...failures, ...validated.wrong]
   }
 }
 
-const judge = (acknowledged: ReadonlySet<string>, inFlight: ReadonlyArray<string>) =>
+const validate = (acknowledged: ReadonlySet<string>, inFlight: ReadonlyArray<string>) =>
   Effect.gen(function* () {
     const wrong: Array<string> = []
     const ledger = new Map(yield* Load.ledger.entries())

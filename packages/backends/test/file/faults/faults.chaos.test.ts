@@ -10,7 +10,7 @@ import { Effect, Logger } from "effect"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { client, memoryDirectory } from "../support.ts"
-import { calls, countCalls, judge, runUnderFault, type Fault, type Journal, type Verdict } from "./faults.ts"
+import { calls, countCalls, validate, runUnderFault, type Fault, type Journal, type Verdict } from "./faults.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 import { withoutStrace } from "../../services/kit.ts"
 
@@ -45,7 +45,7 @@ const tryFault = (journal: Journal, fault: Fault) =>
     Effect.gen(function* () {
       const file = path.join(yield* memoryDirectory, "desk.weft")
       const told = yield* Effect.promise(() => runUnderFault({ file, journal, commits, fault }))
-      const verdict = yield* judge(file, journal, told)
+      const verdict = yield* validate(file, journal, told)
       if (verdict.wrong.length > 0) {
         const lines = told.lines.slice(-6).map((line) => line.slice(0, 300))
         throw new Error([`${nameOf(fault)}; ${replay}`, ...verdict.wrong.slice(0, 8), "told:", ...lines].join("\n  "))

@@ -102,7 +102,7 @@ export interface Verdict {
  * Opens the file on a working disk. Acknowledged commits must be complete and there once, rejected ones must be absent,
  * and unknown ones must match `outcome`.
  */
-export const judge = (file: string, journal: Journal, told: Told) =>
+export const validate = (file: string, journal: Journal, told: Told) =>
   Effect.gen(function* () {
     const wrong: Array<string> = []
     const acknowledged = numbers(told.lines, "ack")

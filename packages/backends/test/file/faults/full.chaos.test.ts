@@ -9,7 +9,7 @@ import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { directory } from "../support.ts"
-import { judge, runTold, workerArguments } from "./faults.ts"
+import { validate, runTold, workerArguments } from "./faults.ts"
 import { describeUnless } from "../../services/describeUnless.ts"
 
 const unshare = ["--mount", "--map-root-user"]
@@ -32,7 +32,7 @@ describeUnless(canMount ? undefined : "this user may not mount a file system", "
           // The file system disappears with its last process, so the store is copied out first.
           const script = `${mount} ${disk} && head -c 400k /dev/zero > ${disk}/pad && ${args}; code=$?; cp -a ${disk}/desk* ${saved}/; exit $code`
           const told = yield* Effect.promise(() => runTold("unshare", [...unshare, "sh", "-c", script]))
-          const verdict = yield* judge(path.join(saved, "desk.weft"), journal, told)
+          const verdict = yield* validate(path.join(saved, "desk.weft"), journal, told)
           console.log(`${journal}: ${JSON.stringify(verdict)}`)
           assert.deepStrictEqual(verdict.wrong, [], told.lines.slice(-5).join("\n"))
           const room = told.lines.indexOf("room")

@@ -215,7 +215,7 @@ export const chaos = async (options: Options): Promise<Report> => {
       if (rounds.mostRounds > LockChaos.maxRounds)
         wrong.push(`a dead session was there for ${rounds.mostRounds} quarters of a lease`)
       if (rounds.remainingSessions > 0) wrong.push(`${rounds.remainingSessions} dead sessions are still there`)
-      return LockChaos.judge(yield* LockChaos.entries)
+      return LockChaos.validate(yield* LockChaos.entries)
     })
     const verdict = await Effect.runPromise(Effect.provide(program, layer))
     return {

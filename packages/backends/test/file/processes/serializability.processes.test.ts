@@ -106,7 +106,7 @@ describe("transactions of several processes on one file", () => {
               Effect.sync(() => Array.from({ length: processes }, (_, index) => new Worker(journal, index))),
               (all) => Effect.sync(() => all.forEach((worker) => worker.end()))
             )
-            let judged = 0
+            let validated = 0
             for (const [workload, share] of Object.entries(shares) as Array<[Name, number]>) {
               const { history, problems } = yield* Effect.promise(() => run(workers, dir, workload, total * share))
               assert.deepStrictEqual(problems, [], replay)
@@ -120,9 +120,9 @@ describe("transactions of several processes on one file", () => {
               // Processes that ran one after the other would show nothing.
               assert.isAbove(met, history.length / 10)
               assert.isAbove(ok, history.length * 0.8)
-              judged += history.length
+              validated += history.length
             }
-            assert.isAtLeast(judged, total)
+            assert.isAtLeast(validated, total)
           })
         ),
       3_600_000

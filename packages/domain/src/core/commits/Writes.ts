@@ -54,7 +54,7 @@ export const appendKey = (write: Extract<Write, { readonly _tag: "Append" }>, ve
 export const changesKeyIn = (changes: ReadonlyArray<KeyChange>, start: Key, end: Key): boolean =>
   changes.some(({ key }) => start <= key && key < end)
 
-/** Whether a request may write in [start, end), judged only by its writes. */
+/** Whether a request may write in [start, end), validated only by its writes. */
 export const mayWriteIn = (request: CommitRequest, start: Key, end: Key): boolean =>
   request.writes.some((write) => {
     if (write._tag === "DeleteRange") return write.start < end && start < write.end && write.start < write.end

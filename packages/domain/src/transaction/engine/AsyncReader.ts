@@ -7,7 +7,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type { Mirror, ReadReply } from "../../backend/Backend.ts"
+import type { ReadCache, ReadReply } from "../../backend/Backend.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -28,7 +28,7 @@ type Position = Pick<AttemptState, "position" | "version">
 
 export class AsyncReader implements Reader {
   private readonly engine: StoreClient
-  private readonly mirror: Mirror | undefined
+  private readonly readCache: ReadCache | undefined
   private readonly keyQueues: KeyQueues
   private readonly groupCommit: GroupCommit
   private readonly speculativeReads: SpeculativeReads
@@ -37,7 +37,7 @@ export class AsyncReader implements Reader {
 
   constructor(engine: StoreClient, keyQueues: KeyQueues, groupCommit: GroupCommit) {
     this.engine = engine
-    this.mirror = engine.backend.mirror
+    this.readCache = engine.backend.readCache
     this.keyQueues = keyQueues
     this.groupCommit = groupCommit
     this.speculativeReads = groupCommit.speculativeReads
@@ -64,7 +64,8 @@ export class AsyncReader implements Reader {
       if (deleted !== undefined) this.awaitOutcome(attempt, deleted)
       if (written !== undefined && !this.speculativeReads.isReadable(written.pending))
         this.awaitOutcome(attempt, written.pending)
-      const stored = written === undefined && this.mirrorVersion(attempt) >= 0 ? this.mirror!.cell(key) : "unknown"
+      const stored =
+        written === undefined && this.readCacheVersion(attempt) >= 0 ? this.readCache!.cell(key) : "unknown"
       if (written?.isKnown === true) entry.base = written.cell
       else entry.base = stored === "unknown" ? this.speculativeRows(attempt, rangeOf(key))[0]?.cell : stored
       entry.dependsOn = written?.pending.asDependency()
@@ -82,10 +83,10 @@ export class AsyncReader implements Reader {
     const fetched = attempt.fetched?.cells.get(key)
     if (fetched !== undefined && this.isUnchanged(attempt, rangeOf(key), fetched)) entry.base = fetched.cell
     else {
-      const version = this.mirrorVersion(attempt)
-      const stored = version < 0 ? "unknown" : this.mirror!.cell(key)
+      const version = this.readCacheVersion(attempt)
+      const stored = version < 0 ? "unknown" : this.readCache!.cell(key)
       if (stored === "unknown") this.fetch(attempt, [key], [])
-      this.takeMirrorSnapshot(attempt, version)
+      this.takeReadCacheSnapshot(attempt, version)
       entry.base = stored
     }
     entry.dependsOn = undefined
@@ -99,14 +100,14 @@ export class AsyncReader implements Reader {
   }
 
   /** Version of the copy in memory. -1 if there is none, if it is outdated, or if the snapshot has another version. */
-  private mirrorVersion({ version }: AttemptState): Version {
-    const present = this.mirror === undefined ? -1 : this.mirror.version()
+  private readCacheVersion({ version }: AttemptState): Version {
+    const present = this.readCache === undefined ? -1 : this.readCache.version()
     if (present < this.engine.changedVersion) return -1
     return version >= 0 && version !== present ? -1 : present
   }
 
   /** Takes a snapshot of the copy in memory. It must be checked when the transaction ends. */
-  private takeMirrorSnapshot(attempt: AttemptState, version: Version): void {
+  private takeReadCacheSnapshot(attempt: AttemptState, version: Version): void {
     if (attempt.version >= 0) return
     attempt.version = version
     attempt.position = this.speculativeReads.position
@@ -142,15 +143,15 @@ export class AsyncReader implements Reader {
   private storedRange(attempt: AttemptState, range: Range): ReadonlyArray<Entry> | undefined {
     const { speculativeReads } = this
     const fetched = attempt.fetched?.ranges.get(rangeName(range))
-    const version = fetched === undefined ? this.mirrorVersion(attempt) : -1
-    const found = fetched?.entries ?? (version < 0 ? undefined : this.mirror!.range(range))
+    const version = fetched === undefined ? this.readCacheVersion(attempt) : -1
+    const found = fetched?.entries ?? (version < 0 ? undefined : this.readCache!.range(range))
     if (found === undefined) {
       if (!speculativeReads.unacknowledged.writes(range.start, range.end)) this.fetch(attempt, [], [range])
       return undefined
     }
     const footprint = readPartOf(range, found)
     if (speculativeReads.isWritten(footprint.start, footprint.end)) return undefined
-    if (fetched === undefined) this.takeMirrorSnapshot(attempt, version)
+    if (fetched === undefined) this.takeReadCacheSnapshot(attempt, version)
     else if (!this.isUnchanged(attempt, footprint, fetched)) this.fetch(attempt, [], [range])
     return found
   }
@@ -214,9 +215,9 @@ export class AsyncReader implements Reader {
       // One more row for each pending commit, since the next transactions will need them.
       const limit = range.limit === undefined ? undefined : range.limit + this.groupCommit.openCount
       const missing = { start, end, limit, reverse: range.reverse }
-      const mirror = this.mirrorVersion(attempt) < 0 ? undefined : this.mirror
-      const stored = mirror?.range(missing)
-      const next = mirror?.range(firstAfter(missing))
+      const readCache = this.readCacheVersion(attempt) < 0 ? undefined : this.readCache
+      const stored = readCache?.range(missing)
+      const next = readCache?.range(firstAfter(missing))
       if (stored === undefined || next === undefined) attempt.suspend(this.loadRows(missing, since))
       speculativeReads.addRead(missing, stored, next[0], attempt.version, since)
     }
@@ -279,10 +280,11 @@ export class AsyncReader implements Reader {
     if (unknownKeys.length + unknownRanges.length === 0) return
     const isFirst = attempt.version < 0
     if (isFirst) this.queueForFirstKey(attempt, unknownKeys[0] ?? unknownRanges[0]!.start)
-    const mirror = this.mirrorVersion(attempt) < 0 ? undefined : this.mirror
-    const keysToFetch = mirror === undefined ? unknownKeys : unknownKeys.filter((key) => mirror.cell(key) === "unknown")
+    const readCache = this.readCacheVersion(attempt) < 0 ? undefined : this.readCache
+    const keysToFetch =
+      readCache === undefined ? unknownKeys : unknownKeys.filter((key) => readCache.cell(key) === "unknown")
     const rangesToFetch =
-      mirror === undefined ? unknownRanges : unknownRanges.filter((range) => mirror.range(range) === undefined)
+      readCache === undefined ? unknownRanges : unknownRanges.filter((range) => readCache.range(range) === undefined)
     if (keysToFetch.length + rangesToFetch.length === 0) return
     // The first round trip also fixes the snapshot, so nothing has to be checked at the end.
     if (isFirst) this.fetch(attempt, unknownKeys, unknownRanges)

@@ -21,7 +21,7 @@ import { defaultOptions, type EngineOptions, StoreClient } from "./StoreClient.t
 import { SharedPriority } from "./SharedPriority.ts"
 import { KeyQueues } from "./KeyQueues.ts"
 import { Waiters } from "./Waiters.ts"
-import { WaitingLines } from "./WaitingLines.ts"
+import { WaitQueues } from "./WaitQueues.ts"
 
 export class Engine extends StoreClient {
   /** Number of transactions so far. */
@@ -30,7 +30,7 @@ export class Engine extends StoreClient {
   readonly localPriority: LocalPriority
   readonly sharedPriority: SharedPriority
   readonly waiters: Waiters = new Waiters()
-  readonly waitingLines: WaitingLines = new WaitingLines()
+  readonly waitQueues: WaitQueues = new WaitQueues()
   /** Removes expired values. */
   readonly evictor: Evictor = new Evictor(this)
   readonly reader: SyncReader | AsyncReader

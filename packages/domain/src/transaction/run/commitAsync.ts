@@ -22,7 +22,7 @@ export const needsCheck = (attempt: Attempt): boolean => attempt.isFromMemory
 
 /** Whether a single read is enough for this check. That is cheaper than sending a commit without writes. */
 export const canCheckByRead = (attempt: Attempt): boolean =>
-  attempt.isFromMemory && attempt.engine.backend.mirror !== undefined && attempt.lineage === undefined
+  attempt.isFromMemory && attempt.engine.backend.readCache !== undefined && attempt.lineage === undefined
 
 /** Checks that what an attempt read from memory is still current. If not, sets `attempt.stale`. */
 export const checkReads = (attempt: Attempt): Effect.Effect<void, StoreError> => {

@@ -290,7 +290,7 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
   transaction.releaseAll()
   const { engine, operationOrLabel } = transaction
   // A body of several operations may wait for something else, too. One under a lock also waits for the end of the lock.
-  const turn = operationOrLabel === self ? engine.waitingLines.join(transaction) : undefined
+  const turn = operationOrLabel === self ? engine.waitQueues.join(transaction) : undefined
   return Effect.flatMap(turn ?? waitForChange(engine, attempt), () => {
     transaction.endAttempt()
     transaction.number++

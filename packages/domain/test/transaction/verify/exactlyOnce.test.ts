@@ -78,7 +78,7 @@ const run = (options: Run) => {
 }
 
 /** Every commit applied once at most; what was acknowledged, once; what failed, never; what was unknown, as its outcome says. */
-const judge = ({ count, faults, heard, log, outcomes }: Awaited<ReturnType<typeof run>>, how: string) => {
+const validate = ({ count, faults, heard, log, outcomes }: Awaited<ReturnType<typeof run>>, how: string) => {
   const times = new Map<number, number>()
   for (const item of log) times.set(item, (times.get(item) ?? 0) + 1)
   let unknown = 0
@@ -119,7 +119,7 @@ describe("exactly once", () => {
         for (let nth = 1; nth <= points; nth++) {
           const plan = { script: [{ call: "commit", nth, fault }] } as const
           const result = await run({ seed: nth, clients, commits: points, plan })
-          const { unknown } = judge(result, `${fault} at commit ${nth}`)
+          const { unknown } = validate(result, `${fault} at commit ${nth}`)
           // The store answers the next sending: nothing is unknown.
           expect(unknown, `${fault} at commit ${nth}`).toBe(0)
           expect(result.faults.total).toBe(1)
@@ -137,7 +137,7 @@ describe("exactly once", () => {
             { call: "commit", nth: 3, fault: second }
           ]
         } as const
-        expect(judge(await run({ seed: 1, clients: 2, commits: 3, plan }), `${first}, ${second}`).unknown).toBe(0)
+        expect(validate(await run({ seed: 1, clients: 2, commits: 3, plan }), `${first}, ${second}`).unknown).toBe(0)
       }
     }
   })
@@ -157,9 +157,9 @@ describe("exactly once", () => {
     let injected = 0
     for (let seed = seedOf(1); commits < least; seed++) {
       const result = await run({ seed, clients: 4, commits: scale(50, 250), plan: { rates } })
-      const judged = judge(result, replay(file, seed))
-      expect(judged.unknown, replay(file, seed)).toBe(0)
-      commits += judged.commits
+      const validated = validate(result, replay(file, seed))
+      expect(validated.unknown, replay(file, seed)).toBe(0)
+      commits += validated.commits
       injected += result.faults.total
     }
     expect(injected).toBeGreaterThan(least / 20)
@@ -172,7 +172,7 @@ describe("exactly once", () => {
     for (let seed = seedOf(1), n = 0; n < rounds; n++, seed++) {
       const rates = { dropReply: 0.35, dropRequest: 0.35, lateRequest: 0.3 }
       const result = await run({ seed, clients: 4, commits: 4, plan: { rates }, calmAfterMillis: 20_000 })
-      unknown += judge(result, replay(file, seed)).unknown
+      unknown += validate(result, replay(file, seed)).unknown
       for (const outcome of result.outcomes.values()) told.add(outcome)
     }
     expect(unknown).toBeGreaterThan(rounds)
@@ -184,7 +184,7 @@ describe("exactly once", () => {
     for (let seed = seedOf(1), n = 0; n < 10; n++, seed++) {
       const plan = { rates: { lateRequest: 1 }, maxLateMillis: 60_000 }
       const result = await run({ seed, clients: 2, commits: 1, plan, calmAfterMillis: 10_000 })
-      judge(result, replay(file, seed))
+      validate(result, replay(file, seed))
       for (const outcome of result.outcomes.values()) told.add(outcome)
     }
     expect(told).toContain("Rejected")

@@ -7,7 +7,7 @@ import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
 import * as Workloads from "../../../testing/Workloads.ts"
 import { mover } from "./support/foreign.ts"
 import { withoutHistory } from "./support/withoutHistory.ts"
-import { judge, runOn } from "./support/runs.ts"
+import { validate, runOn } from "./support/runs.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
 
 const file = "opacity.test.ts"
@@ -20,7 +20,7 @@ interface Course {
   readonly moving: boolean
   /** Whether the store can read the past. Default true. */
   readonly history?: false
-  /** Discarded attempts are judged by the history, too, where nothing they ran on can fail later. */
+  /** Discarded attempts are validated by the history, too, where nothing they ran on can fail later. */
   readonly attempts: Workloads.Attempts
 }
 
@@ -76,7 +76,7 @@ describe("opacity: no attempt ever sees two states at once", () => {
             faults
           }
         )
-        judge(result, replay(file, seed))
+        validate(result, replay(file, seed))
         if (course.moving) {
           const moved = result.history.filter((t) => t.process === "foreign" && t.status === "ok").length
           expect(moved, `the store moved; ${replay(file, seed)}`).toBeGreaterThan(0)

@@ -16,7 +16,7 @@ import { replay, scale, seedOf } from "./support/scale.ts"
 const rounds = scale(40, 3000)
 
 /** Runs rounds on one store, or on two that share their cells. `rates`: without, the store is in memory. */
-const judged = async (stores: number, rates?: FaultyBackend.Plan["rates"]) => {
+const validated = async (stores: number, rates?: FaultyBackend.Plan["rates"]) => {
   let count = 0
   for (let seed = seedOf(1); seed < seedOf(1) + rounds; seed++) {
     const machine = new Machine()
@@ -50,13 +50,13 @@ const judged = async (stores: number, rates?: FaultyBackend.Plan["rates"]) => {
   expect(count).toBeGreaterThan(rounds * 30)
 }
 
-it("ranges equal those of the store before the commit, in memory", () => judged(1))
+it("ranges equal those of the store before the commit, in memory", () => validated(1))
 
 for (const stores of [1, 2]) {
   const who = stores === 1 ? "" : ", two processes"
   it(`ranges are as the store had them before the commit, on a store that answers late${who}`, () =>
-    judged(stores, { delayRequest: 0.5, delayReply: 0.5 }))
+    validated(stores, { delayRequest: 0.5, delayReply: 0.5 }))
 
   it(`ranges are as the store had them before the commit, through a bad network${who}`, () =>
-    judged(stores, FaultyBackend.badNetwork))
+    validated(stores, FaultyBackend.badNetwork))
 }

@@ -109,7 +109,7 @@ const spoil = (prng: Prng.Prng, history: Array<History.Transaction>, touched: Se
 
 describe("the checker compared with a search over all serial orders", () => {
   const rounds = scale(4_000, 100_000)
-  const compare = (shape: Shape, judge: (found: boolean, exists: boolean) => boolean) => {
+  const compare = (shape: Shape, validate: (found: boolean, exists: boolean) => boolean) => {
     const seed = seedOf(0x5e1)
     const prng = Prng.make(seed)
     const counts = { ok: 0, bad: 0 }
@@ -119,7 +119,7 @@ describe("the checker compared with a search over all serial orders", () => {
       const exists = serialOrder(history) !== undefined
       if (exists) counts.ok++
       else counts.bad++
-      if (judge(verdict.ok, exists)) continue
+      if (validate(verdict.ok, exists)) continue
       const text = history.map(History.format).join("\n")
       expect.fail(
         `seed ${seed}, history ${i}: a serial order ${exists ? "exists" : "does not exist"}, but\n${text}\n${Serializability.format(history, verdict)}`

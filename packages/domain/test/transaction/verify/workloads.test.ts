@@ -9,7 +9,7 @@ import { Machine } from "../../../src/core/machine/Machine.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
 import * as Workloads from "../../../testing/Workloads.ts"
-import { judge, runOn } from "./support/runs.ts"
+import { validate, runOn } from "./support/runs.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
 
 /** Every workload, small enough to fight. */
@@ -27,34 +27,34 @@ const all: ReadonlyArray<() => Workloads.Workload> = [
 
 const file = "workloads.test.ts"
 
-/** Runs rounds of every workload until `least` transactions were judged in all. */
+/** Runs rounds of every workload until `least` transactions were validated in all. */
 const until = async (least: number, round: (workload: Workloads.Workload, seed: number) => Promise<number>) => {
-  let judged = 0
-  for (let seed = seedOf(1); judged < least; seed++) {
-    for (const make of all) judged += await round(make(), seed)
+  let validated = 0
+  for (let seed = seedOf(1); validated < least; seed++) {
+    for (const make of all) validated += await round(make(), seed)
   }
-  return judged
+  return validated
 }
 
 describe("serializability", () => {
   it("in process: every workload is strictly serializable, discarded attempts included", async () => {
     const least = scale(12_000, 1_000_000)
-    const judged = await until(least, async (workload, seed) => {
+    const validated = await until(least, async (workload, seed) => {
       const ran = await runOn(MemoryBackend.layer(), workload, {
         seed,
         clients: 8,
         transactions: scale(60, 250),
         attempts: "ended"
       })
-      return judge(ran, `${workload.name}, ${replay(file, seed)}`)
+      return validate(ran, `${workload.name}, ${replay(file, seed)}`)
     })
-    expect(judged).toBeGreaterThanOrEqual(least)
+    expect(validated).toBeGreaterThanOrEqual(least)
   })
 
   it("through a bad network and into new epochs: every workload is strictly serializable", async () => {
     const least = scale(3_000, 100_000)
     const injected: Partial<Record<FaultyBackend.Fault, number>> = {}
-    const judged = await until(least, async (workload, seed) => {
+    const validated = await until(least, async (workload, seed) => {
       const machine = new Machine()
       const rates = { ...FaultyBackend.badNetwork, newEpoch: 0.005 }
       const newEpoch = Effect.sync(() => machine.raiseEpoch())
@@ -69,9 +69,9 @@ describe("serializability", () => {
       for (const [fault, count] of Object.entries(faults.counts)) {
         injected[fault as FaultyBackend.Fault] = (injected[fault as FaultyBackend.Fault] ?? 0) + count
       }
-      return judge(ran, `${workload.name}, ${replay(file, seed)}`)
+      return validate(ran, `${workload.name}, ${replay(file, seed)}`)
     })
-    expect(judged).toBeGreaterThanOrEqual(least)
+    expect(validated).toBeGreaterThanOrEqual(least)
     for (const fault of [
       "dropRequest",
       "dropReply",

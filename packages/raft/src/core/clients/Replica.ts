@@ -23,7 +23,7 @@ import {
   type Session,
   type SnapshotHead
 } from "../snapshots/SnapshotFormat.ts"
-import type { Applied, Entry, Index, PieceRestore, StateMachine } from "../Types.ts"
+import type { Applied, Entry, Index, ChunkRestore, StateMachine } from "../Types.ts"
 
 /** Longest stored error message of a failed command, in characters. */
 const FAILED_MESSAGE_CHARS_MAX = 1000
@@ -147,7 +147,7 @@ export class Replica {
         this.codeVersion = Math.max(this.codeVersion, decodeNumber(entry.data))
         return { _tag: "VersionSwitched", version: this.codeVersion }
       default:
-        invariant(entry.kind !== "damaged", "a damaged entry is never applied", () => `${entry.index}`)
+        invariant(entry.kind !== "corrupted", "a corrupted entry is never applied", () => `${entry.index}`)
         return done
     }
   }
@@ -244,34 +244,34 @@ export class Replica {
    * `SnapshotMade.index`.
    */
   snapshot(): { readonly index: Index; readonly bytes: Uint8Array } {
-    const { index, pieces } = this.snapshotPieces()
-    return { index, bytes: joinBytes([...pieces]) }
+    const { index, chunks } = this.snapshotChunks()
+    return { index, bytes: joinBytes([...chunks]) }
   }
 
-  /** The same in pieces, which are taken from the state machine as they are read. */
-  snapshotPieces(): { readonly index: Index; readonly pieces: Iterable<Uint8Array> } {
+  /** The same in chunks, which are taken from the state machine as they are read. */
+  snapshotChunks(): { readonly index: Index; readonly chunks: Iterable<Uint8Array> } {
     const index = this.parts[0] === undefined ? this.appliedIndex : this.parts[0].index - 1
     const state = this.machine.snapshot()
-    // Later commands change the sessions while the pieces are being read.
+    // Later commands change the sessions while the chunks are being read.
     const sessions = Array.from(this.sessionTable.values(), (session) => ({
       ...session,
       results: new Map(session.results)
     }))
-    return { index, pieces: encodeSnapshot(this.codeVersion, sessions, state instanceof Uint8Array ? [state] : state) }
+    return { index, chunks: encodeSnapshot(this.codeVersion, sessions, state instanceof Uint8Array ? [state] : state) }
   }
 
   /** Replaces everything by a snapshot taken at `index`. */
   restore(index: Index, bytes: Uint8Array): void {
-    const restore = this.restorePieces(index)
+    const restore = this.restoreChunks(index)
     restore.add(bytes)
     restore.finish()
   }
 
-  /** The same piece by piece. The bytes may be cut anywhere. Nothing changes before `finish`. */
-  restorePieces(index: Index): PieceRestore {
+  /** The same chunk by chunk. The bytes may be cut anywhere. Nothing changes before `finish`. */
+  restoreChunks(index: Index): ChunkRestore {
     const parts = new PartReader()
     const table = new Map<number, Session>()
-    const state = this.machine.restorePieces?.() ?? restoreAtOnce(this.machine)
+    const state = this.machine.restoreChunks?.() ?? restoreAtOnce(this.machine)
     let head: SnapshotHead | undefined
     const take = (part: Uint8Array): void => {
       if (head === undefined) {
@@ -301,7 +301,7 @@ export class Replica {
 }
 
 /** For a state machine that takes its state as a whole. */
-const restoreAtOnce = (machine: StateMachine): PieceRestore => {
-  const pieces: Array<Uint8Array> = []
-  return { add: (piece) => void pieces.push(piece), finish: () => machine.restore(joinBytes(pieces)) }
+const restoreAtOnce = (machine: StateMachine): ChunkRestore => {
+  const chunks: Array<Uint8Array> = []
+  return { add: (chunk) => void chunks.push(chunk), finish: () => machine.restore(joinBytes(chunks)) }
 }

@@ -18,25 +18,25 @@ export interface ApplyContext {
 export interface StateMachine {
   apply(command: Uint8Array, context: ApplyContext): Uint8Array
   /**
-   * Returns the whole state, at once or in pieces. Restoring it gives an equal state. Use pieces for states of more
+   * Returns the whole state, at once or in chunks. Restoring it gives an equal state. Use chunks for states of more
    * than some megabytes: each next one is taken when the disk has stored the last ones, and the node works on in
-   * between. A piece may have any length, best some 100 KB. The result must not change while later commands are
+   * between. A chunk may have any length, best some 100 KB. The result must not change while later commands are
    * applied, until the next call. If the snapshot is given up, `return` of the iterator is called.
    */
   snapshot(): Uint8Array | Iterable<Uint8Array>
-  /** Replaces the state. `bytes`: all pieces of a snapshot together. Copy what you keep. */
+  /** Replaces the state. `bytes`: all chunks of a snapshot together. Copy what you keep. */
   restore(bytes: Uint8Array): void
-  /** Begins to replace the state piece by piece. If present, used instead of `restore`. */
-  restorePieces?(): PieceRestore
+  /** Begins to replace the state chunk by chunk. If present, used instead of `restore`. */
+  restoreChunks?(): ChunkRestore
 }
 
 /**
- * Replaces a state piece by piece. If a method throws, the node stops. If the node ends early, nothing more is called.
+ * Replaces a state chunk by chunk. If a method throws, the node stops. If the node ends early, nothing more is called.
  */
-export interface PieceRestore {
-  /** Takes the next piece, as `snapshot` returned it. Copy what you keep. The node works on between the pieces. */
-  add(piece: Uint8Array): void
-  /** All pieces were added: replaces the state, in one short step. Until then, reads get the old state. */
+export interface ChunkRestore {
+  /** Takes the next chunk, as `snapshot` returned it. Copy what you keep. The node works on between the chunks. */
+  add(chunk: Uint8Array): void
+  /** All chunks were added: replaces the state, in one short step. Until then, reads get the old state. */
   finish(): void
 }
 

@@ -6,7 +6,7 @@
  * checks bounds and throws `MalformedBytes`.
  */
 
-/** The bytes have an unexpected format: another protocol, or damage that a checksum should have found. */
+/** The bytes have an unexpected format: another protocol, or corruption that a checksum should have found. */
 export class MalformedBytes extends Error {
   override readonly name = "MalformedBytes"
   constructor(what: string, offset: number) {

@@ -20,7 +20,7 @@ export const messageTags: ReadonlyArray<Message["_tag"]> = [
   "AppendReply",
   "Heartbeat",
   "HeartbeatReply",
-  "SnapshotPiece",
+  "SnapshotChunk",
   "SnapshotReply",
   "TimeoutNow",
   "Forward",
@@ -93,7 +93,7 @@ const writeAppendReply = (writer: Writer, message: Extract<Message, { readonly _
   writer.uint(message.index)
   writer.uint(message.hintIndex)
   writer.float(message.hintTerm)
-  writer.bool(message.damaged)
+  writer.bool(message.corrupted)
   writer.bool(message.wantsSnapshot)
   writer.float(message.sentAt)
   writer.uint(message.supports)
@@ -127,7 +127,7 @@ const writeBody = (writer: Writer, message: Message): void => {
       writer.float(message.sentAt)
       writer.uint(message.supports)
       return writer.bool(message.recovering)
-    case "SnapshotPiece":
+    case "SnapshotChunk":
       writeMeta(writer, message.meta)
       writer.uint(message.offset)
       writer.blob(message.data)
@@ -164,7 +164,7 @@ const writeBody = (writer: Writer, message: Message): void => {
   }
 }
 
-/** Entries and pieces in the result share the memory of `bytes`. Throws `MalformedBytes`. */
+/** Entries and chunks in the result share the memory of `bytes`. Throws `MalformedBytes`. */
 export const decodeMessage = (bytes: Uint8Array): Message => {
   const reader = new Reader(bytes)
   const first = reader.byte()
@@ -185,7 +185,7 @@ interface Head {
   readonly term: number
 }
 
-type ReplicationTag = "Append" | "AppendReply" | "Heartbeat" | "HeartbeatReply" | "SnapshotPiece" | "SnapshotReply"
+type ReplicationTag = "Append" | "AppendReply" | "Heartbeat" | "HeartbeatReply" | "SnapshotChunk" | "SnapshotReply"
 
 const readBody = (reader: Reader, _tag: Message["_tag"], head: Head): Message => {
   switch (_tag) {
@@ -247,7 +247,7 @@ const readReplication = (reader: Reader, _tag: ReplicationTag, head: Head): Mess
         index: reader.uint(),
         hintIndex: reader.uint(),
         hintTerm: reader.float(),
-        damaged: reader.bool(),
+        corrupted: reader.bool(),
         wantsSnapshot: reader.bool(),
         sentAt: reader.float(),
         supports: reader.uint(),
@@ -269,7 +269,7 @@ const readReplication = (reader: Reader, _tag: ReplicationTag, head: Head): Mess
         supports: reader.uint(),
         recovering: reader.bool()
       }
-    case "SnapshotPiece": {
+    case "SnapshotChunk": {
       const meta = readMeta(reader)
       const offset = reader.uint()
       const data = reader.blob()

@@ -142,7 +142,7 @@ export const writeProposal = (writer: Writer, proposal: Proposal): void => {
 
 export const readProposal = (reader: Reader): Proposal => {
   const kind = itemAt(KINDS, reader.byte(), "a proposal kind")
-  if (kind === "part" || kind === "noop" || kind === "configuration" || kind === "damaged") {
+  if (kind === "part" || kind === "noop" || kind === "configuration" || kind === "corrupted") {
     throw new MalformedBytes(`a proposal of kind ${kind}`, 0)
   }
   const session = reader.uint()

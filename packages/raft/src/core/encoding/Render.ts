@@ -35,7 +35,7 @@ export const renderEntry = (entry: Entry): string => {
         ? ` ${printable(entry.data)}`
         : ""
   const kind = entry.kind === "command" ? "" : ` ${entry.kind}`
-  if (entry.kind === "damaged") return `${entry.index} damaged`
+  if (entry.kind === "corrupted") return `${entry.index} corrupted`
   return `${entry.index}/${entry.term}${kind}${session}${data}`
 }
 
@@ -65,12 +65,12 @@ const renderBody = (m: Message): string => {
     case "AppendReply":
       if (m.ok) return `ok index=${m.index}`
       if (m.wantsSnapshot) return `wants a snapshot of ${m.hintIndex} or later`
-      return `refused prev=${m.index} hint=${m.hintIndex}/${m.hintTerm}${m.damaged ? " damaged" : ""}`
+      return `refused prev=${m.index} hint=${m.hintIndex}/${m.hintTerm}${m.corrupted ? " corrupted" : ""}`
     case "Heartbeat":
       return `commit=${m.commit} match=${m.match} last=${m.lastIndex} round=${m.round}`
     case "HeartbeatReply":
       return `round=${m.round}`
-    case "SnapshotPiece":
+    case "SnapshotChunk":
       return `snapshot=${m.meta.index}/${m.meta.term} ${m.offset}+${m.data.length} of ${m.meta.bytes}${m.done ? " done" : ""}`
     case "SnapshotReply":
       return m.installed ? `snapshot=${m.index} installed` : `snapshot=${m.index} wants ${m.offset}`
@@ -138,12 +138,12 @@ export const renderEvent = (event: RaftEvent): string => {
       return event.hung ? "disk hangs" : "disk answers again"
     case "DiskFailed":
       return `disk failed: ${event.reason}`
-    case "DamageFound":
-      return `damage in ${event.from}..${event.to}`
-    case "DamageRepaired":
-      return "damage repaired"
-    case "DamageOnMajority":
-      return `no peer has ${event.from}..${event.to}: a majority is damaged or away, nothing is given up`
+    case "CorruptionFound":
+      return `corruption in ${event.from}..${event.to}`
+    case "CorruptionRepaired":
+      return "corruption repaired"
+    case "CorruptionOnMajority":
+      return `no peer has ${event.from}..${event.to}: a majority is corrupted or away, nothing is given up`
     case "LogLost":
       return `log lost: no votes before ${event.recoverTo}`
     case "Recovered":
@@ -156,7 +156,7 @@ export const renderOutput = (output: Output): ReadonlyArray<string> => [
   ...output.events.map((event) => renderEvent(event)),
   ...output.messages.map((message) => `send ${renderMessage(message)}`),
   ...(output.persist === undefined ? [] : [renderPersist(output.persist)]),
-  ...output.pieces.map(({ data, meta, offset }) => `piece of snapshot ${meta.index}: ${offset}+${data.length}`),
+  ...output.chunks.map(({ data, meta, offset }) => `chunk of snapshot ${meta.index}: ${offset}+${data.length}`),
   ...(output.install === undefined
     ? []
     : [`install snapshot ${output.install.meta.index}${output.install.keepLog ? ", keep the log after it" : ""}`]),
@@ -164,7 +164,7 @@ export const renderOutput = (output: Output): ReadonlyArray<string> => [
   ...output.replies.map(renderReply),
   ...output.reads.map(renderRead),
   ...(output.snapshotWanted > 0 ? [`snapshot wanted of ${output.snapshotWanted}`] : []),
-  ...output.pieceReads.map(({ meta, offset, to }) => `read snapshot ${meta.index} at ${offset} for ${to}`)
+  ...output.chunkReads.map(({ meta, offset, to }) => `read snapshot ${meta.index} at ${offset} for ${to}`)
 ]
 
 /** One line for the node's state, and one for each peer of a leader. */
@@ -173,7 +173,9 @@ export const renderView = (view: RaftView): ReadonlyArray<string> => [
     `log=${view.firstIndex}..${view.lastIndex}/${view.lastTerm} durable=${view.durableIndex} commit=${view.commit} ` +
     `applied=${view.applied}` +
     (view.snapshot === undefined ? "" : ` snapshot=${view.snapshot.index}/${view.snapshot.term}`) +
-    (view.damaged.length === 0 ? "" : ` damaged=${view.damaged.map(({ from, to }) => `${from}..${to}`).join(",")}`) +
+    (view.corrupted.length === 0
+      ? ""
+      : ` corrupted=${view.corrupted.map(({ from, to }) => `${from}..${to}`).join(",")}`) +
     (view.recoverTo === 0 ? "" : ` recoverTo=${view.recoverTo === Number.MAX_SAFE_INTEGER ? "?" : view.recoverTo}`) +
     (view.diskHung ? " hung" : "") +
     (view.failed ? " failed" : "") +

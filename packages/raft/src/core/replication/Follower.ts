@@ -33,7 +33,7 @@ const refuseAppend = (
   prevIndex: Index,
   hintIndex: Index,
   hintTerm: Term,
-  damaged: boolean
+  corrupted: boolean
 ): void => {
   sendOnceVoteDurable(s, {
     _tag: "AppendReply",
@@ -44,7 +44,7 @@ const refuseAppend = (
     index: prevIndex,
     hintIndex,
     hintTerm,
-    damaged,
+    corrupted,
     wantsSnapshot: false,
     sentAt: message.sentAt,
     supports: s.supports,
@@ -53,7 +53,7 @@ const refuseAppend = (
 }
 
 /** Acknowledges the log before the hole, and asks for everything from the first missing entry on. */
-const refuseForDamage = (s: State, message: Append | Heartbeat, { firstLost, firstMissing }: Hole): void =>
+const refuseForCorruption = (s: State, message: Append | Heartbeat, { firstLost, firstMissing }: Hole): void =>
   refuseAppend(s, message, firstLost - 1, firstMissing - 1, Math.max(0, s.log.termAt(firstMissing - 1)), true)
 
 /** A snapshot must reach this index to help this node: its log starts there, or its disk has a newer snapshot. */
@@ -70,7 +70,7 @@ const refuseForSnapshot = (s: State, message: Append | Heartbeat): void => {
     index: 0,
     hintIndex: lowestUsefulSnapshot(s),
     hintTerm: 0,
-    damaged: false,
+    corrupted: false,
     wantsSnapshot: true,
     sentAt: message.sentAt,
     supports: s.supports,
@@ -83,7 +83,7 @@ export const receiveAppend = (s: State, message: Append): void => {
   if (s.needsSnapshot) return refuseForSnapshot(s, message)
   const { log } = s
   const hole = firstHole(s)
-  if (hole !== undefined && message.prevIndex >= hole.firstMissing) return refuseForDamage(s, message, hole)
+  if (hole !== undefined && message.prevIndex >= hole.firstMissing) return refuseForCorruption(s, message, hole)
   const last = message.prevIndex + message.entries.length
   // Entries below the compacted prefix are committed, and therefore equal.
   if (last <= log.compactedTo) return acknowledge(s, message, log.compactedTo)
@@ -101,18 +101,18 @@ export const receiveAppend = (s: State, message: Append): void => {
   )
   endRecovery(s)
   if (remainingHole === undefined) acknowledge(s, message, last)
-  else refuseForDamage(s, message, remainingHole)
+  else refuseForCorruption(s, message, remainingHole)
   commitTo(s, Math.min(message.commit, last))
 }
 
-/** Appends new entries, replaces damaged ones, and truncates at the first conflict of terms. */
+/** Appends new entries, replaces corrupted ones, and truncates at the first conflict of terms. */
 const mergeEntries = (s: State, entries: ReadonlyArray<Entry>): void => {
   const { log } = s
   for (const entry of entries) {
     if (entry.index <= log.compactedTo) continue
     if (entry.index <= log.lastIndex) {
       const own = log.at(entry.index)
-      if (own.kind === "damaged") {
+      if (own.kind === "corrupted") {
         restoreEntry(s, entry)
         continue
       }
@@ -156,7 +156,7 @@ export const sendAcknowledgement = (s: State): void => {
     index: ack.index,
     hintIndex: 0,
     hintTerm: 0,
-    damaged: false,
+    corrupted: false,
     wantsSnapshot: false,
     sentAt: ack.sentAt,
     supports: s.supports,
@@ -183,8 +183,8 @@ export const receiveHeartbeat = (s: State, message: Heartbeat): void => {
     else {
       commitTo(s, Math.min(message.commit, message.match))
       const hole = firstHole(s)
-      // Report the damage here, too: a leader with nothing to append would not hear of it.
-      if (hole !== undefined) refuseForDamage(s, message, hole)
+      // Report the corruption here, too: a leader with nothing to append would not hear of it.
+      if (hole !== undefined) refuseForCorruption(s, message, hole)
     }
     updateRecovery(s, message)
   }

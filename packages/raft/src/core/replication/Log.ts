@@ -3,7 +3,7 @@
  * messages and the storage's queue share them. The log itself is mutable.
  *
  * Invariants: indexes are contiguous from `compactedTo + 1` to `lastIndex`. Terms never decrease along the log (paper,
- * 5.3), except for entries of kind "damaged", whose term is unknown (-1).
+ * 5.3), except for entries of kind "corrupted", whose term is unknown (-1).
  */
 import { invariant } from "../invariant.ts"
 import type { Entry, EntryKind, Index, Term } from "../Types.ts"
@@ -11,7 +11,7 @@ import type { Entry, EntryKind, Index, Term } from "../Types.ts"
 /** Bytes that an entry costs in addition to its data. Every limit in bytes includes them. */
 export const ENTRY_OVERHEAD_BYTES = 48
 
-/** Term of an entry that is compacted, damaged or missing. */
+/** Term of an entry that is compacted, corrupted or missing. */
 export const TERM_UNKNOWN: Term = -1
 
 export const entryBytes = (entry: Entry): number => entry.data.length + ENTRY_OVERHEAD_BYTES
@@ -29,7 +29,7 @@ export const makeEntry = (index: Index, term: Term, kind: EntryKind, data: Uint8
 })
 
 /** Placeholder in memory for an entry that the disk has lost. */
-export const damagedEntry = (index: Index): Entry => makeEntry(index, TERM_UNKNOWN, "damaged")
+export const corruptedEntry = (index: Index): Entry => makeEntry(index, TERM_UNKNOWN, "corrupted")
 
 /** Usually one entry is asked for. An array literal is then faster than `slice`. */
 const sliceOf = (list: ReadonlyArray<Entry>, start: number, end: number): ReadonlyArray<Entry> =>
@@ -41,7 +41,7 @@ export class Log {
   /** Term of that entry; `TERM_UNKNOWN` if it is not known after a restart. */
   compactedTerm: Term
   lastIndex: Index
-  /** Term of the last entry. Stored apart, because it may be known although the entry is damaged (`Restored.tail`). */
+  /** Term of the last entry. Stored apart, because it may be known although the entry is corrupted (`Restored.tail`). */
   lastTerm: Term
   /** Bytes of all entries in memory, `ENTRY_OVERHEAD_BYTES` included. */
   bytes = 0
@@ -88,7 +88,7 @@ export class Log {
       () => `${entry.index} after ${this.lastIndex}`
     )
     invariant(
-      entry.kind === "damaged" || entry.term >= this.lastTerm,
+      entry.kind === "corrupted" || entry.term >= this.lastTerm,
       "terms never fall along the log (5.3)",
       () => `${entry.index}: term ${entry.term} after ${this.lastTerm}`
     )
@@ -99,10 +99,14 @@ export class Log {
     this.cached = undefined
   }
 
-  /** Replaces a damaged entry with the repaired one. */
-  replaceDamaged(entry: Entry): void {
+  /** Replaces a corrupted entry with the repaired one. */
+  replaceCorrupted(entry: Entry): void {
     const old = this.at(entry.index)
-    invariant(old.kind === "damaged", "only a damaged entry is replaced in place", () => `${entry.index} (${old.kind})`)
+    invariant(
+      old.kind === "corrupted",
+      "only a corrupted entry is replaced in place",
+      () => `${entry.index} (${old.kind})`
+    )
     this.list[entry.index - this.compactedTo - 1] = entry
     this.bytes += entryBytes(entry) - entryBytes(old)
     if (entry.index === this.lastIndex) this.lastTerm = entry.term

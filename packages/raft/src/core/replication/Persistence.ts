@@ -100,7 +100,7 @@ const withRepairedEntries = (
   const joined = [...repaired, ...tail]
   if (isContiguous(joined)) return { entries: joined }
   const rewritten = log.range(first, log.lastIndex)
-  if (rewritten.every(({ kind }) => kind !== "damaged")) return { entries: rewritten, truncateFrom: first }
+  if (rewritten.every(({ kind }) => kind !== "corrupted")) return { entries: rewritten, truncateFrom: first }
   invariant(tail.length === 0, "nothing is appended beyond a hole", () => `${dirtyFrom} of ${log.lastIndex}`)
   let length = 1
   while (isContiguous(repaired, length + 1)) length++

@@ -4,7 +4,7 @@
  *
  * - `probe`: the leader does not know up to where the logs agree. One append is in flight at a time.
  * - `replicate`: the logs agree up to `match`. Appends are sent without waiting for answers, within the window.
- * - `snapshot`: the peer needs entries that the leader has dropped. It gets pieces of a snapshot and no appends.
+ * - `snapshot`: the peer needs entries that the leader has dropped. It gets chunks of a snapshot and no appends.
  *
  * Invariant: match < next.
  */
@@ -17,17 +17,17 @@ export interface SnapshotTransfer {
   readonly meta: SnapshotMeta
   /** The peer has everything before this. */
   acknowledgedOffset: number
-  /** The next piece to send begins here. */
+  /** The next chunk to send begins here. */
   sentOffset: number
-  /** The next piece to request from the driver begins here. */
+  /** The next chunk to request from the driver begins here. */
   requestedOffset: number
-  /** Pieces that the driver is reading. */
-  piecesBeingRead: number
+  /** Chunks that the driver is reading. */
+  chunksBeingRead: number
   /** Clock of the last progress, in ticks. */
   progressAt: number
   /** Repetitions since the last progress. Each waits twice as long, because the link may only be slow. */
   repeats: number
-  /** Clock when the peer last reported a loss. Its answers to earlier pieces report the same one. */
+  /** Clock when the peer last reported a loss. Its answers to earlier chunks report the same one. */
   repeatedAt: number
 }
 
@@ -54,7 +54,7 @@ export class Progress {
   commitSent: Index = 0
   commitWanted: Index = 0
   transfer: SnapshotTransfer | undefined = undefined
-  /** Lowest index of a snapshot that helps this peer, because its own snapshot is damaged; 0: any. */
+  /** Lowest index of a snapshot that helps this peer, because its own snapshot is corrupted; 0: any. */
   minSnapshotIndex: Index = 0
   /** Removed from the configuration. The leader keeps sending until the peer knows, or until `leavingUntil`. */
   isLeaving = false
@@ -121,7 +121,7 @@ export class Progress {
       acknowledgedOffset: 0,
       sentOffset: 0,
       requestedOffset: 0,
-      piecesBeingRead: 0,
+      chunksBeingRead: 0,
       progressAt: now,
       repeats: 0,
       repeatedAt: -Infinity
@@ -137,7 +137,7 @@ export class Progress {
     this.match = Math.min(this.match, match)
     const next = Math.min(filled, lastIndex) + 1
     if (this.state === "probe" && this.isProbing && (late || this.next === next)) return
-    // Let a transfer in progress continue. Every answer to a heartbeat reports the same damage and would restart it.
+    // Let a transfer in progress continue. Every answer to a heartbeat reports the same corruption and would restart it.
     if (this.state === "snapshot") return
     this.becomeProbe(next)
   }

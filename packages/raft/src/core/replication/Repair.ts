@@ -2,8 +2,8 @@
  * Repairs log entries that a disk has lost. They are fetched from other nodes, never truncated. The method follows the
  * paper "Protocol-Aware Recovery for Consensus-Based Storage" (CTRL/PAR, FAST 2018).
  *
- * Damaged entries are holes in the log. While there is a leader, its appends fill them. The node refuses any append
- * that does not start before its first hole (`damaged`), and acknowledges nothing beyond it. Without a leader it asks
+ * Corrupted entries are holes in the log. While there is a leader, its appends fill them. The node refuses any append
+ * that does not start before its first hole (`corrupted`), and acknowledges nothing beyond it. Without a leader it asks
  * all members. A node with holes votes, because it knows its last index and term, but does not campaign.
  *
  * A hole is closed once the entries that fill it are known to belong to the same log as the entries after it. Either an
@@ -31,10 +31,10 @@ import {
   type Term
 } from "../Types.ts"
 
-/** After this many unsuccessful rounds of asking all members, the node reports that a majority may be damaged. */
+/** After this many unsuccessful rounds of asking all members, the node reports that a majority may be corrupted. */
 const REPAIR_ROUNDS_BEFORE_REPORT = 3
 
-/** The damaged entries with the lowest indexes. */
+/** The corrupted entries with the lowest indexes. */
 export const firstHole = (s: State): Hole | undefined => s.holes[0]
 
 const announceRepaired = (s: State): void => {
@@ -42,12 +42,12 @@ const announceRepaired = (s: State): void => {
   if (s.holes.length > 0 || !s.isRepairing) return
   s.isRepairing = false
   s.repairReported = false
-  s.events.push({ _tag: "DamageRepaired" })
+  s.events.push({ _tag: "CorruptionRepaired" })
 }
 
 /** Puts the entry back in memory. It is written to the disk when the hole is closed. */
 export const restoreEntry = (s: State, entry: Entry): void => {
-  s.log.replaceDamaged(entry)
+  s.log.replaceCorrupted(entry)
   if (entry.kind !== "configuration") return
   s.configurations.insert(entry.index, decodeConfiguration(entry.data))
   handleNewConfiguration(s)
@@ -141,8 +141,8 @@ export const giveUpLog = (s: State): void => {
 }
 
 /** A running node's disk has lost entries. They are still in memory and are written again, so no peer is asked. */
-export const rewriteDamaged = (s: State, from: Index, to: Index): void => {
-  s.events.push({ _tag: "DamageFound", from, to })
+export const rewriteCorrupted = (s: State, from: Index, to: Index): void => {
+  s.events.push({ _tag: "CorruptionFound", from, to })
   if (to > s.log.compactedTo) s.rewriteFrom = Math.min(s.rewriteFrom, from)
 }
 
@@ -164,7 +164,7 @@ export const reportLostLog = (s: State, message: Heartbeat): void => {
     // In an old log, only committed entries are certain to match the leader's.
     hintIndex: s.commit,
     hintTerm: Math.max(0, s.log.termAt(s.commit)),
-    damaged: true,
+    corrupted: true,
     wantsSnapshot: false,
     sentAt: message.sentAt,
     supports: s.supports,
@@ -213,14 +213,14 @@ export const requestMissingEntries = (s: State): void => {
   s.repairRounds++
   if (s.repairRounds <= REPAIR_ROUNDS_BEFORE_REPORT || s.repairReported) return
   s.repairReported = true
-  s.events.push({ _tag: "DamageOnMajority", from: hole.firstMissing, to: hole.lastMissing })
+  s.events.push({ _tag: "CorruptionOnMajority", from: hole.firstMissing, to: hole.lastMissing })
 }
 
 /** Returns a run of entries of one log. It never crosses the end of this node's own holes, where two logs may meet. */
 export const receiveEntriesWanted = (s: State, message: EntriesWanted): void => {
   const { limits, log } = s
   let top = Math.min(message.toIndex, log.lastIndex)
-  while (top > log.compactedTo && log.at(top).kind === "damaged") top--
+  while (top > log.compactedTo && log.at(top).kind === "corrupted") top--
   let bottom = top + 1
   let bytes = 0
   while (bottom - 1 >= Math.max(message.fromIndex, log.compactedTo + 1)) {
@@ -228,7 +228,7 @@ export const receiveEntriesWanted = (s: State, message: EntriesWanted): void => 
     bytes += entryBytes(entry)
     // Always include two entries: a single one would prove nothing.
     const full = bottom < top && (bytes > limits.maxAppendBytes || top - bottom + 2 > limits.maxAppendEntries)
-    if (entry.kind === "damaged" || full) break
+    if (entry.kind === "corrupted" || full) break
     if (bottom <= top && s.holes.some((hole) => hole.lastMissing === bottom - 1)) break
     bottom--
   }

@@ -8,7 +8,7 @@ import { ENTRY_OVERHEAD_BYTES, TERM_UNKNOWN } from "./Log.ts"
 import type { Progress } from "./Progress.ts"
 import { finishConfirmedRounds } from "../clients/ReadIndex.ts"
 import { appendNoop } from "../clients/Requests.ts"
-import { resendPieces, sendSnapshot, requestPieces } from "../snapshots/SnapshotSend.ts"
+import { resendChunks, sendSnapshot, requestChunks } from "../snapshots/SnapshotSend.ts"
 import { isActive, type State } from "../State.ts"
 import { continueTransfer } from "../election/Transfer.ts"
 import type { AppendReply, Entry, HeartbeatReply, Index, Term } from "../Types.ts"
@@ -77,7 +77,7 @@ export const replicateAll = (s: State): void => {
 
 const noteAnswer = (s: State, peer: Progress, message: AppendReply | HeartbeatReply): void => {
   // What was sent while the peer was away is probably lost.
-  if (peer.transfer !== undefined && !isActive(s, peer)) resendPieces(s, peer)
+  if (peer.transfer !== undefined && !isActive(s, peer)) resendChunks(s, peer)
   peer.heardAt = s.now
   peer.answeredSentAt = Math.max(peer.answeredSentAt, message.sentAt)
   peer.supports = message.supports
@@ -101,7 +101,7 @@ export const receiveAppendReply = (s: State, message: AppendReply): void => {
   const wasDue = s.isReplicationDue
   s.isReplicationDue = true
   if (message.wantsSnapshot) return replacePeerSnapshot(s, peer, message.hintIndex)
-  if (message.damaged) return handleDamagedPeer(s, peer, message)
+  if (message.corrupted) return handleCorruptedPeer(s, peer, message)
   if (!message.ok) return handleRefusal(s, peer, message)
   if (message.index > s.log.lastIndex) return
   const hasAdvanced = peer.acknowledge(message.index)
@@ -118,7 +118,7 @@ export const receiveAppendReply = (s: State, message: AppendReply): void => {
  * The peer has lost entries. If it already has all of this leader's log and still misses some, the rest might be of
  * this term, so it must not truncate. Each no-op appended here fills one more index, until the peer's hole is closed.
  */
-const handleDamagedPeer = (s: State, peer: Progress, message: AppendReply): void => {
+const handleCorruptedPeer = (s: State, peer: Progress, message: AppendReply): void => {
   const { lastIndex, lastTerm } = s.log
   peer.handleLoss(message.index, message.hintIndex, lastIndex, message.sentAt < peer.appendedAt)
   if (message.hintIndex === lastIndex && message.hintTerm === lastTerm && s.transfer === undefined) appendNoop(s)
@@ -152,7 +152,7 @@ export const receiveHeartbeatReply = (s: State, message: HeartbeatReply): void =
   } else if (peer.state === "replicate" && peer.match < peer.next - 1 && message.sentAt > peer.appendedAt) {
     // Heartbeats are answered, but the last appends are not. Send an empty append: cheap if they are only slow.
     if (peer.next - 1 >= s.log.compactedTo) sendAppend(s, peer, peer.next - 1, [])
-  } else if (peer.state === "snapshot") requestPieces(s, peer)
+  } else if (peer.state === "snapshot") requestChunks(s, peer)
   if (message.round > peer.round) {
     peer.round = message.round
     finishConfirmedRounds(s)

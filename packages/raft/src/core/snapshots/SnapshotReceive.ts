@@ -1,5 +1,5 @@
 /**
- * Receives a snapshot from the leader (Raft paper, figure 13). Its pieces go to the driver in order, and are
+ * Receives a snapshot from the leader (Raft paper, figure 13). Its chunks go to the driver in order, and are
  * acknowledged once the disk has taken them. So the leader sends no faster than this disk stores. After the last one,
  * the driver installs the snapshot in one durable step. Until it has reported that, this node appends nothing, casts no
  * votes and does not campaign.
@@ -11,7 +11,7 @@ import { handleNewConfiguration } from "../membership/Membership.ts"
 import { isLost, firstHole, giveUpLog, removeInstalledHoles } from "../replication/Repair.ts"
 import { answerBySnapshot } from "../clients/Requests.ts"
 import type { IncomingSnapshot, State } from "../State.ts"
-import type { Index, NodeId, PieceStored, SnapshotMeta, SnapshotPiece } from "../Types.ts"
+import type { Index, NodeId, ChunkStored, SnapshotMeta, SnapshotChunk } from "../Types.ts"
 
 const reply = (s: State, to: NodeId, index: Index, offset: number, installed: boolean, sentAt: number): void => {
   sendOnceVoteDurable(s, { _tag: "SnapshotReply", from: s.id, to, term: s.term, index, offset, installed, sentAt })
@@ -24,7 +24,7 @@ const isOld = (s: State, meta: SnapshotMeta): boolean => {
   return meta.index <= s.commit && (hole === undefined || hole.firstLost > meta.index)
 }
 
-export const receiveSnapshotPiece = (s: State, message: SnapshotPiece): void => {
+export const receiveSnapshotChunk = (s: State, message: SnapshotChunk): void => {
   if (s.installing !== undefined) return
   const { meta } = message
   if (isOld(s, meta)) {
@@ -37,7 +37,7 @@ export const receiveSnapshotPiece = (s: State, message: SnapshotPiece): void => 
   const incoming = s.incomingSnapshot as IncomingSnapshot
   incoming.sentAt = sentAt
   if (offset !== incoming.offset) return requestFrom(s, incoming, incoming.offset)
-  s.pieces.push({ meta, offset, data })
+  s.chunks.push({ meta, offset, data })
   incoming.offset += data.length
   if (!message.done) return
   const term = s.log.termAt(meta.index)
@@ -54,8 +54,8 @@ const requestFrom = (s: State, incoming: IncomingSnapshot, offset: number): void
   reply(s, incoming.from, incoming.meta.index, offset, false, incoming.sentAt)
 }
 
-/** The disk has taken a piece. The last one is not acknowledged before the install, because that may fail. */
-export const pieceStored = (s: State, { end, index }: PieceStored): void => {
+/** The disk has taken a chunk. The last one is not acknowledged before the install, because that may fail. */
+export const chunkStored = (s: State, { end, index }: ChunkStored): void => {
   const incoming = s.incomingSnapshot
   if (incoming === undefined || incoming.meta.index !== index) return
   const stored = Math.min(end, incoming.offset)
@@ -97,7 +97,7 @@ export const snapshotInstalled = (s: State, index: Index): void => {
   s.snapshot = meta
   s.bytesSinceSnapshot = 0
   s.keptBytes = 0
-  // A log dropped for its damage may have been committed beyond the snapshot. Those entries must come back from the
+  // A log dropped for its corruption may have been committed beyond the snapshot. Those entries must come back from the
   // leader before this node votes again (`recoverTo`).
   s.commit = keepLog ? Math.max(s.commit, index) : index
   s.applied = index
@@ -107,7 +107,7 @@ export const snapshotInstalled = (s: State, index: Index): void => {
   reply(s, installing.from, index, meta.bytes, true, installing.sentAt)
 }
 
-/** Received bytes were incomplete or damaged. Nothing has changed. The next piece restarts the transfer. */
+/** Received bytes were incomplete or corrupted. Nothing has changed. The next chunk restarts the transfer. */
 export const installFailed = (s: State, index: Index): void => {
   installingOf(s, index)
   s.installing = undefined

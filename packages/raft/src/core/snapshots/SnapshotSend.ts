@@ -1,13 +1,13 @@
 /**
  * Sends a snapshot to a node that needs log entries which the leader has dropped (Raft paper, section 7). Several
- * pieces are in flight, within the limits for appends. The peer takes them in order only, so after a loss they are sent
+ * chunks are in flight, within the limits for appends. The peer takes them in order only, so after a loss they are sent
  * again from there. The driver reads the bytes. Its answer may come late.
  */
 import { advanceCommit } from "../replication/Commit.ts"
 import type { Progress, SnapshotTransfer } from "../replication/Progress.ts"
 import { appendNoop } from "../clients/Requests.ts"
 import type { State } from "../State.ts"
-import type { Index, PieceRead, SnapshotPiece, SnapshotReply } from "../Types.ts"
+import type { Index, ChunkRead, SnapshotChunk, SnapshotReply } from "../Types.ts"
 
 /** The pause between two repetitions grows up to `snapshotRetryTicks` times 2 to this power. */
 const MAX_DOUBLINGS = 3
@@ -20,27 +20,27 @@ export const sendSnapshot = (s: State, peer: Progress): void => {
     return
   }
   peer.becomeSnapshot(meta, s.now)
-  requestPieces(s, peer)
+  requestChunks(s, peer)
 }
 
-/** Requests as many pieces as the window allows. */
-export const requestPieces = (s: State, { id, transfer }: Progress): void => {
+/** Requests as many chunks as the window allows. */
+export const requestChunks = (s: State, { id, transfer }: Progress): void => {
   if (transfer === undefined) return
-  const { snapshotPieceBytes, windowBytes, windowMessages } = s.limits
-  const window = Math.max(snapshotPieceBytes, Math.min(windowBytes, windowMessages * snapshotPieceBytes))
+  const { snapshotChunkBytes, windowBytes, windowMessages } = s.limits
+  const window = Math.max(snapshotChunkBytes, Math.min(windowBytes, windowMessages * snapshotChunkBytes))
   const { acknowledgedOffset, meta } = transfer
   while (
     transfer.requestedOffset < meta.bytes &&
-    transfer.requestedOffset + snapshotPieceBytes <= acknowledgedOffset + window
+    transfer.requestedOffset + snapshotChunkBytes <= acknowledgedOffset + window
   ) {
-    const length = Math.min(snapshotPieceBytes, meta.bytes - transfer.requestedOffset)
-    s.pieceReads.push({ to: id, meta, offset: transfer.requestedOffset, length })
+    const length = Math.min(snapshotChunkBytes, meta.bytes - transfer.requestedOffset)
+    s.chunkReads.push({ to: id, meta, offset: transfer.requestedOffset, length })
     transfer.requestedOffset += length
-    transfer.piecesBeingRead++
+    transfer.chunksBeingRead++
   }
 }
 
-/** Continues at `offset`, because the pieces after it are lost. */
+/** Continues at `offset`, because the chunks after it are lost. */
 const resendFrom = (s: State, transfer: SnapshotTransfer, offset: number): void => {
   transfer.acknowledgedOffset = Math.min(transfer.acknowledgedOffset, offset)
   transfer.sentOffset = offset
@@ -48,31 +48,31 @@ const resendFrom = (s: State, transfer: SnapshotTransfer, offset: number): void 
   transfer.progressAt = s.now
 }
 
-/** The newest snapshot is damaged. Another one needs a later entry. */
+/** The newest snapshot is corrupted. Another one needs a later entry. */
 const replaceUnreadable = (s: State, peer: Progress, index: Index): void => {
   peer.minSnapshotIndex = index + 1
   if (s.log.lastIndex === index && s.transfer === undefined) appendNoop(s)
 }
 
-/** The driver has read a piece, or that snapshot no longer exists or is damaged. */
-export const sendPiece = (s: State, input: PieceRead): void => {
+/** The driver has read a chunk, or that snapshot no longer exists or is corrupted. */
+export const sendChunk = (s: State, input: ChunkRead): void => {
   const peer = s.progress.get(input.to)
   const transfer = peer?.transfer
   if (peer === undefined || transfer === undefined || transfer.meta.index !== input.index) return
-  transfer.piecesBeingRead--
+  transfer.chunksBeingRead--
   if (input.data === undefined) {
     if (transfer.meta.index === s.snapshot?.index) replaceUnreadable(s, peer, transfer.meta.index)
     peer.becomeProbe(peer.match + 1)
     s.isReplicationDue = true
     return
   }
-  // Pieces that were read before a repetition come too early now.
+  // Chunks that were read before a repetition come too early now.
   if (transfer.sentOffset !== input.offset) return
   const { meta, sentOffset: offset } = transfer
   transfer.sentOffset += input.data.length
   transfer.progressAt = s.now
   s.messages.push({
-    _tag: "SnapshotPiece",
+    _tag: "SnapshotChunk",
     from: s.id,
     to: peer.id,
     term: s.term,
@@ -109,32 +109,32 @@ export const receiveSnapshotReply = (s: State, message: SnapshotReply): void => 
     resendFrom(s, transfer, message.offset)
     transfer.repeatedAt = s.now
   }
-  requestPieces(s, peer)
+  requestChunks(s, peer)
 }
 
-/** The transport had no room for a piece. Continues there after the peer's next answer. */
-export const resendDropped = (s: State, message: SnapshotPiece): void => {
+/** The transport had no room for a chunk. Continues there after the peer's next answer. */
+export const resendDropped = (s: State, message: SnapshotChunk): void => {
   const transfer = s.progress.get(message.to)?.transfer
   if (transfer === undefined || transfer.meta.index !== message.meta.index || message.offset >= transfer.sentOffset)
     return
   resendFrom(s, transfer, message.offset)
 }
 
-/** Sends pieces again that were not answered in time. */
-export const resendLatePieces = (s: State): void => {
+/** Sends chunks again that were not answered in time. */
+export const resendLateChunks = (s: State): void => {
   for (const peer of s.peers) {
     const { transfer } = peer
-    if (transfer === undefined || transfer.piecesBeingRead > 0) continue
+    if (transfer === undefined || transfer.chunksBeingRead > 0) continue
     if (s.now - transfer.progressAt < s.limits.snapshotRetryTicks * 2 ** Math.min(transfer.repeats, MAX_DOUBLINGS))
       continue
     transfer.repeats++
-    resendPieces(s, peer)
+    resendChunks(s, peer)
   }
 }
 
 /** Sends everything again that the peer has not acknowledged, because the connection was lost. */
-export const resendPieces = (s: State, peer: Progress): void => {
+export const resendChunks = (s: State, peer: Progress): void => {
   if (peer.transfer === undefined) return
   resendFrom(s, peer.transfer, peer.transfer.acknowledgedOffset)
-  requestPieces(s, peer)
+  requestChunks(s, peer)
 }

@@ -270,13 +270,13 @@ const messages = (roll: (n: number) => number): ReadonlyArray<Message> => {
       index: 9,
       hintIndex: 3,
       hintTerm: -1,
-      damaged: true,
+      corrupted: true,
       wantsSnapshot: false,
       ...odd
     },
     { _tag: "Heartbeat", ...head, commit: 1, match: 2, matchTerm: 1, lastIndex: 3, round: 4, sentAt: odd.sentAt },
     { _tag: "HeartbeatReply", ...head, round: 7, ...odd },
-    { _tag: "SnapshotPiece", ...head, meta, offset: 5, data: new Uint8Array(roll(9)), done: true, sentAt: -1 },
+    { _tag: "SnapshotChunk", ...head, meta, offset: 5, data: new Uint8Array(roll(9)), done: true, sentAt: -1 },
     { _tag: "SnapshotReply", ...head, index: 8, offset: 5, installed: false, sentAt: odd.sentAt },
     { _tag: "TimeoutNow", ...head },
     { _tag: "Forward", ...head, requestId: 7, runId: 2 ** 32 - 1, proposal },
@@ -324,10 +324,10 @@ describe(`codec (seed ${seed})`, () => {
       const entry = randomEntry(roll, 1 + roll(1e9))
       assert.deepStrictEqual(decodeEntry(encodeEntry(entry)), entry)
     }
-    const piece = messages(roll).find((message) => message._tag === "SnapshotPiece")
-    assert.isTrue(piece?._tag === "SnapshotPiece")
-    if (piece?._tag === "SnapshotPiece")
-      assert.deepStrictEqual(decodeSnapshotMeta(encodeSnapshotMeta(piece.meta)), piece.meta)
+    const chunk = messages(roll).find((message) => message._tag === "SnapshotChunk")
+    assert.isTrue(chunk?._tag === "SnapshotChunk")
+    if (chunk?._tag === "SnapshotChunk")
+      assert.deepStrictEqual(decodeSnapshotMeta(encodeSnapshotMeta(chunk.meta)), chunk.meta)
   })
 
   it("bytes truncated at any position are refused, never read as something else", () => {

@@ -11,7 +11,7 @@ import type {
   Input,
   Message,
   PersistWork,
-  PieceReadWanted,
+  ChunkReadWanted,
   RaftEvent,
   RaftOptions,
   ReadReady,
@@ -44,8 +44,8 @@ export class Server {
   readonly events: Array<RaftEvent> = []
   /** Indexes of the snapshots that were requested. */
   readonly snapshots: Array<number> = []
-  /** Pieces of a snapshot to be read. */
-  wanted: Array<PieceReadWanted> = []
+  /** Chunks of a snapshot to be read. */
+  wanted: Array<ChunkReadWanted> = []
   disk: "auto" | "hold" = "auto"
   private messages: Array<Message> = []
   private time = 0
@@ -62,9 +62,9 @@ export class Server {
       {
         hardState: { term, vote, commit, recoverTo: 0 },
         snapshot: undefined,
-        snapshotDamaged: false,
+        snapshotCorrupted: false,
         entries,
-        damaged: [],
+        corrupted: [],
         tail: undefined,
         ...restored
       }
@@ -133,10 +133,10 @@ export class Server {
       this.replies.push(...output.replies)
       this.reads.push(...output.reads)
       this.events.push(...output.events)
-      this.wanted.push(...output.pieceReads)
+      this.wanted.push(...output.chunkReads)
       if (output.snapshotWanted > 0) this.snapshots.push(output.snapshotWanted)
-      for (const { data, meta, offset } of output.pieces) {
-        this.raft.step({ _tag: "PieceStored", index: meta.index, end: offset + data.length })
+      for (const { data, meta, offset } of output.chunks) {
+        this.raft.step({ _tag: "ChunkStored", index: meta.index, end: offset + data.length })
       }
       if (output.persist === undefined) continue
       this.works.push(output.persist)
@@ -188,7 +188,7 @@ export class Server {
         index,
         hintIndex: 0,
         hintTerm: 0,
-        damaged: false,
+        corrupted: false,
         wantsSnapshot: false,
         sentAt,
         supports: 0,
@@ -209,7 +209,7 @@ export class Server {
         index: prevIndex,
         hintIndex,
         hintTerm,
-        damaged: false,
+        corrupted: false,
         wantsSnapshot: false,
         sentAt: this.time,
         supports: 0,

@@ -29,7 +29,7 @@ describe("a late write", () => {
     const configuration = normalConfiguration({ voters: ["a", "b", "c"] })
     const meta = { index: 3, term: 3, configuration, configurationIndex: 1, bytes: 1 }
     const data = new Uint8Array(1)
-    a.receive({ _tag: "SnapshotPiece", from: "b", to: "a", term: 3, meta, offset: 0, data, done: true, sentAt: 0 })
+    a.receive({ _tag: "SnapshotChunk", from: "b", to: "a", term: 3, meta, offset: 0, data, done: true, sentAt: 0 })
     a.step({ _tag: "SnapshotInstalled", index: 3 }).persistAll()
     assert.deepStrictEqual([a.raft.lastIndex, a.raft.durableIndex], [3, 3])
   })

@@ -1,35 +1,35 @@
-/** Repair of damaged logs, beyond the paper (after CTRL/PAR, FAST'18), case by case. */
+/** Repair of corrupted logs, beyond the paper (after CTRL/PAR, FAST'18), case by case. */
 import { assert, describe, it } from "@effect/vitest"
 import { encodeConfiguration, normalConfiguration } from "../../../src/core/membership/Configurations.ts"
 import { makeEntry } from "../../../src/core/replication/Log.ts"
-import type { DamagedRange, Entry, Message } from "../../../src/core/Types.ts"
-import { log, without } from "./damage.ts"
+import type { CorruptedRange, Entry, Message } from "../../../src/core/Types.ts"
+import { log, without } from "./corruption.ts"
 import { append, command, heartbeat, Server, vote } from "./kit.ts"
 
-const damaged = (terms: ReadonlyArray<number>, ranges: ReadonlyArray<DamagedRange>, commit = 1) =>
+const corrupted = (terms: ReadonlyArray<number>, ranges: ReadonlyArray<CorruptedRange>, commit = 1) =>
   new Server({ log: [terms[terms.length - 1] as number], restored: without(log(...terms), ranges, commit) })
 
 const kinds = (a: Server) =>
-  a.raft.entries(a.raft.firstIndex, a.raft.lastIndex).map(({ kind, term }) => (kind === "damaged" ? 0 : term))
+  a.raft.entries(a.raft.firstIndex, a.raft.lastIndex).map(({ kind, term }) => (kind === "corrupted" ? 0 : term))
 
-describe("damage, with a leader", () => {
+describe("corruption, with a leader", () => {
   it("an append after the first hole is refused, whatever else matches; the hint is the entry before the hole", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 3, to: 3 }])
-    assert.deepInclude(a.receive(append(2, 5, 2))[0], { ok: false, damaged: true, hintIndex: 2, hintTerm: 2 })
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 3, to: 3 }])
+    assert.deepInclude(a.receive(append(2, 5, 2))[0], { ok: false, corrupted: true, hintIndex: 2, hintTerm: 2 })
     assert.deepStrictEqual(kinds(a), [1, 2, 0, 2, 2])
   })
 
-  it("the answer to a heartbeat reports the damage, too: the leader may have nothing to append", () => {
-    const a = damaged([1, 2, 2], [{ from: 2, to: 2 }])
+  it("the answer to a heartbeat reports the corruption, too: the leader may have nothing to append", () => {
+    const a = corrupted([1, 2, 2], [{ from: 2, to: 2 }])
     assert.deepInclude(a.receive(heartbeat(2, { match: 3, lastIndex: 3 }))[0], {
       _tag: "AppendReply",
-      damaged: true,
+      corrupted: true,
       hintIndex: 1
     })
   })
 
   it("an append that covers the hole and the entry after it repairs the log: nothing is truncated, only the hole is written", () => {
-    const a = damaged([1, 2, 2, 2], [{ from: 2, to: 2 }])
+    const a = corrupted([1, 2, 2, 2], [{ from: 2, to: 2 }])
     const [, ...entries] = log(1, 2, 2, 2)
     assert.deepInclude(a.receive(append(2, 1, 1, entries))[0], { ok: true, index: 4 })
     assert.deepStrictEqual(
@@ -37,18 +37,18 @@ describe("damage, with a leader", () => {
       [2]
     )
     assert.strictEqual(a.works[a.works.length - 1]?.truncateFrom, 0)
-    assert.isTrue(a.events.some(({ _tag }) => _tag === "DamageRepaired"))
+    assert.isTrue(a.events.some(({ _tag }) => _tag === "CorruptionRepaired"))
   })
 
   it("entry by entry: nothing is acknowledged or written before an append reaches past the hole", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     const entries = log(1, 2, 2, 2, 2)
     const works = a.works.length
     const [first] = a.receive(append(2, 1, 1, [entries[1] as Entry]))
-    assert.deepInclude(first, { ok: false, damaged: true, index: 1, hintIndex: 2 })
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [{ from: 3, to: 3 }])
+    assert.deepInclude(first, { ok: false, corrupted: true, index: 1, hintIndex: 2 })
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 3, to: 3 }])
     a.receive(append(2, 2, 2, [entries[2] as Entry]))
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [{ from: 4, to: 3 }], "filled, not confirmed")
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 4, to: 3 }], "filled, not confirmed")
     a.wait(10).step({ _tag: "Campaign" })
     assert.strictEqual(a.raft.role, "follower", "no candidate with a log that may be joined of two")
     assert.deepStrictEqual(
@@ -57,7 +57,7 @@ describe("damage, with a leader", () => {
       "a crash here finds the hole again"
     )
     assert.deepInclude(a.receive(append(2, 3, 2, [entries[3] as Entry]))[0], { ok: true, index: 4 })
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [])
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [])
     assert.deepStrictEqual(
       a.works.slice(works).flatMap((work) => work.entries.map(({ index }) => index)),
       [2, 3]
@@ -67,25 +67,25 @@ describe("damage, with a leader", () => {
   })
 
   it("a conflict after the hole truncates the rest of the log", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 2 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 2 }])
     a.receive(append(5, 1, 1, [command(2, 2), command(3, 5)]))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 2, 5], []])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 5], []])
   })
 
   it("an entry of a later term in the hole truncates the rest at once: terms never decrease along a log", () => {
-    const a = damaged([1, 2, 2, 2], [{ from: 2, to: 2 }])
+    const a = corrupted([1, 2, 2, 2], [{ from: 2, to: 2 }])
     a.receive(append(5, 1, 1, [command(2, 5)]))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 5], []])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 5], []])
   })
 
   it("a conflict before the hole truncates the hole, too", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 4, to: 4 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 4, to: 4 }])
     a.receive(append(5, 1, 1, [command(2, 5)]))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 5], []])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 5], []])
   })
 
   it("a conflict between two holes leaves the first", () => {
-    const a = damaged(
+    const a = corrupted(
       [1, 2, 2, 2, 2, 2],
       [
         { from: 2, to: 2 },
@@ -93,11 +93,11 @@ describe("damage, with a leader", () => {
       ]
     )
     a.receive(append(5, 1, 1, [command(2, 2), command(3, 2), command(4, 5)]))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 2, 2, 5], []])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 2, 5], []])
   })
 
   it("two holes, the second one still open: the first is closed, the second is reported", () => {
-    const a = damaged(
+    const a = corrupted(
       [1, 2, 2, 2, 2, 2],
       [
         { from: 2, to: 2 },
@@ -105,13 +105,13 @@ describe("damage, with a leader", () => {
       ]
     )
     const [answer] = a.receive(append(2, 1, 1, [command(2, 2), command(3, 2)]))
-    assert.deepInclude(answer, { damaged: true, index: 4, hintIndex: 4 })
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [{ from: 5, to: 5 }])
-    assert.deepInclude(a.receive(append(2, 6, 2))[0], { damaged: true, hintIndex: 4 })
+    assert.deepInclude(answer, { corrupted: true, index: 4, hintIndex: 4 })
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 5, to: 5 }])
+    assert.deepInclude(a.receive(append(2, 6, 2))[0], { corrupted: true, hintIndex: 4 })
   })
 
   it("nothing beyond a hole is applied, though it is committed", () => {
-    const a = damaged([1, 2, 2, 2], [{ from: 3, to: 3 }], 4)
+    const a = corrupted([1, 2, 2, 2], [{ from: 3, to: 3 }], 4)
     assert.deepStrictEqual(
       a.applied.map(({ index }) => index),
       [1, 2]
@@ -136,7 +136,7 @@ describe("damage, with a leader", () => {
   })
 })
 
-describe("damage, without a leader", () => {
+describe("corruption, without a leader", () => {
   const found = (entries: ReadonlyArray<Entry>, commit = 1): Message => ({
     _tag: "EntriesFound",
     from: "b",
@@ -147,7 +147,7 @@ describe("damage, without a leader", () => {
   })
 
   it("asks every member, from the entry before the hole to the one after it, once an election timeout", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     a.tick(9)
     assert.deepStrictEqual(
       a.takeOf("EntriesWanted").map(({ fromIndex, to, toIndex }) => [to, fromIndex, toIndex]),
@@ -159,52 +159,52 @@ describe("damage, without a leader", () => {
   })
 
   it("a run that ends in an intact entry equals the lost entries (Log Matching)", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     a.receive(found(log(1, 2, 2, 2).slice(1)))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 2, 2, 2, 2], []])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 2, 2, 2], []])
   })
 
   it("the end of a long hole first, then the rest", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 4 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 4 }])
     a.receive(found(log(1, 2, 2, 2, 2).slice(3)))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 0, 0, 2, 2], [{ from: 2, to: 3 }]])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 0, 0, 2, 2], [{ from: 2, to: 3 }]])
     a.tick(12)
     assert.deepInclude(a.takeOf("EntriesWanted")[0], { fromIndex: 1, toIndex: 4 })
     a.receive(found(log(1, 2, 2, 2).slice(1)))
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [])
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [])
   })
 
   it("a run that ends in another entry is ignored, unless it is committed", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     const other = [command(2, 1), command(3, 1), command(4, 1)]
     a.receive(found(other))
     assert.deepStrictEqual(kinds(a), [1, 0, 0, 2, 2])
     a.receive(found([command(2, 2), command(3, 2), command(4, 3)], 2))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 2, 0, 2, 2], [{ from: 3, to: 3 }]])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 0, 2, 2], [{ from: 3, to: 3 }]])
     a.receive(found([command(3, 2), command(4, 3)], 3))
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [{ from: 3, to: 3 }], "on what do these stand?")
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 3, to: 3 }], "on what do these stand?")
     a.receive(found([command(2, 2), command(3, 2), command(4, 3)], 3))
     assert.deepStrictEqual(
-      a.raft.snapshot().damaged,
+      a.raft.snapshot().corrupted,
       [{ from: 4, to: 3 }],
       "filled; what follows may be of another branch"
     )
     a.tick(12)
     assert.deepInclude(a.takeOf("EntriesWanted")[0], { fromIndex: 3, toIndex: 4 })
     a.receive(found([command(4, 2)], 3))
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [{ from: 4, to: 3 }])
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 4, to: 3 }])
     a.receive(found([command(3, 1), command(4, 2)], 3))
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [{ from: 4, to: 3 }], "not of one log with what was filled")
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 4, to: 3 }], "not of one log with what was filled")
     a.receive(found([command(3, 2), command(4, 2)], 3))
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [])
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [])
   })
 
   it("a lost tail whose term is known", () => {
-    const a = damaged([1, 2, 2, 2], [{ from: 3, to: 4 }])
+    const a = corrupted([1, 2, 2, 2], [{ from: 3, to: 4 }])
     a.receive(found([command(3, 2), command(4, 3)]))
     assert.deepStrictEqual(kinds(a), [1, 2, 0, 0], "another tail")
     a.receive(found([command(3, 2), command(4, 2)]))
-    assert.deepStrictEqual([kinds(a), a.raft.snapshot().damaged], [[1, 2, 2, 2], []])
+    assert.deepStrictEqual([kinds(a), a.raft.snapshot().corrupted], [[1, 2, 2, 2], []])
   })
 
   it("sends the intact entries it has, the end of the range first, within the limits of an append", () => {
@@ -218,7 +218,7 @@ describe("damage, without a leader", () => {
     assert.deepStrictEqual(wanted(a, 7, 9), [])
     const bytes = new Server({ log: [1, 2, 2, 2, 2], limits: { maxAppendBytes: 60 } })
     assert.deepStrictEqual(wanted(bytes, 1, 4), [3, 4], "two entries always fit")
-    const holed = damaged(
+    const holed = corrupted(
       [1, 2, 2, 2, 2],
       [
         { from: 3, to: 3 },
@@ -230,17 +230,17 @@ describe("damage, without a leader", () => {
   })
 
   it("reports once that no peer can help, and keeps asking", () => {
-    const a = damaged([1, 2, 2, 2], [{ from: 2, to: 2 }])
+    const a = corrupted([1, 2, 2, 2], [{ from: 2, to: 2 }])
     a.tick(80)
-    assert.strictEqual(a.events.filter(({ _tag }) => _tag === "DamageOnMajority").length, 1)
+    assert.strictEqual(a.events.filter(({ _tag }) => _tag === "CorruptionOnMajority").length, 1)
     a.take()
     a.tick(10)
     assert.isAbove(a.takeOf("EntriesWanted").length, 0)
   })
 })
 
-describe("damage found while the node runs", () => {
-  const scrub = (from: number, to: number) => ({ _tag: "DamageFound", from, to }) as const
+describe("corruption found while the node runs", () => {
+  const scrub = (from: number, to: number) => ({ _tag: "CorruptionFound", from, to }) as const
   /** The runs of indexes in each write since `works`, and where it truncates. */
   const written = (a: Server, works: number) =>
     a.works.slice(works).map(({ entries, truncateFrom }) => [truncateFrom, ...entries.map(({ index }) => index)])
@@ -270,7 +270,7 @@ describe("damage found while the node runs", () => {
   })
 
   it("is written again once a hole from before the start is closed", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 3, to: 3 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 3, to: 3 }])
     const works = a.works.length
     a.step(scrub(4, 5), scrub(2, 2))
     assert.deepStrictEqual(written(a, works), [])
@@ -282,7 +282,7 @@ describe("damage found while the node runs", () => {
   })
 })
 
-describe("damage and snapshots", () => {
+describe("corruption and snapshots", () => {
   const meta = (index: number, term: number) => ({
     index,
     term,
@@ -294,7 +294,7 @@ describe("damage and snapshots", () => {
     a.raft.step({
       _tag: "Receive",
       message: {
-        _tag: "SnapshotPiece",
+        _tag: "SnapshotChunk",
         from: "b",
         to: "a",
         term: 3,
@@ -316,16 +316,16 @@ describe("damage and snapshots", () => {
   }
 
   it("a snapshot that covers the hole repairs it, and the log after it stays", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     assert.isTrue(install(a, 4, 2))
-    assert.deepStrictEqual([a.raft.firstIndex, kinds(a), a.raft.snapshot().damaged], [5, [2], []])
+    assert.deepStrictEqual([a.raft.firstIndex, kinds(a), a.raft.snapshot().corrupted], [5, [2], []])
   })
 
   it("a snapshot that ends inside the hole replaces the log, and the node casts no vote before it has a leader's log", () => {
     for (const index of [2, 3]) {
-      const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+      const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
       assert.isFalse(install(a, index, 2))
-      assert.deepStrictEqual([a.raft.lastIndex, a.raft.snapshot().damaged, a.raft.recoverTo], [index, [], 5])
+      assert.deepStrictEqual([a.raft.lastIndex, a.raft.snapshot().corrupted, a.raft.recoverTo], [index, [], 5])
       a.wait(10)
       assert.deepInclude(a.receive(vote(4, 9, 3, "c"))[0], { granted: false })
       a.receive(append(5, index, 2, log(1, 2, 2, 2, 2).slice(index)))
@@ -334,25 +334,25 @@ describe("damage and snapshots", () => {
   })
 
   it("after such a snapshot, a later leader's shorter log is enough", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     install(a, 3, 2)
     a.receive(heartbeat(3, { lastIndex: 4 }))
     a.receive(append(3, 3, 2, [command(4, 3)]))
     assert.strictEqual(a.raft.recoverTo, 0)
   })
 
-  it("an answer to a damaged node never crosses the end of the sender's own hole, where two logs may meet", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
+  it("an answer to a corrupted node never crosses the end of the sender's own hole, where two logs may meet", () => {
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     const entries = log(1, 2, 2, 2, 2)
     a.receive(append(2, 1, 1, entries.slice(1, 3)))
-    assert.deepStrictEqual(a.raft.snapshot().damaged, [{ from: 4, to: 3 }])
+    assert.deepStrictEqual(a.raft.snapshot().corrupted, [{ from: 4, to: 3 }])
     const [answer] = a.receive({ _tag: "EntriesWanted", from: "b", to: "a", term: 2, fromIndex: 1, toIndex: 5 })
     assert.deepStrictEqual(answer?._tag === "EntriesFound" ? answer.entries.map(({ index }) => index) : [], [4, 5])
   })
 
   it("a snapshot that contradicts the log replaces it with its holes", () => {
-    const a = damaged([1, 2, 2, 2, 2], [{ from: 2, to: 2 }])
+    const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 2 }])
     assert.isFalse(install(a, 4, 3))
-    assert.deepStrictEqual([a.raft.lastIndex, a.raft.snapshot().damaged], [4, []])
+    assert.deepStrictEqual([a.raft.lastIndex, a.raft.snapshot().corrupted], [4, []])
   })
 })

@@ -1,12 +1,12 @@
 /**
- * Repairs damaged logs with random histories. Damaged nodes must end up with exactly their lost entries, from a leader
+ * Repairs corrupted logs with random histories. Corrupted nodes must end up with exactly their lost entries, from a leader
  * and from each other. `SEED=n npx vitest run packages/raft/test/core/paper/repairRandom.test.ts` replays a run.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Raft } from "../../../src/core/Raft.ts"
 import { nextRandom, makeRandom } from "../../../src/core/Random.ts"
-import type { DamagedRange, Entry, Limits, Message, Restored } from "../../../src/core/Types.ts"
-import { log, without } from "./damage.ts"
+import type { CorruptedRange, Entry, Limits, Message, Restored } from "../../../src/core/Types.ts"
+import { log, without } from "./corruption.ts"
 import { command } from "./kit.ts"
 
 const seed = Number(process.env["SEED"] ?? 7)
@@ -29,7 +29,7 @@ const history = (roll: (n: number) => number): ReadonlyArray<ReadonlyArray<Entry
   return logs
 }
 
-const randomHoles = (roll: (n: number) => number, length: number): ReadonlyArray<DamagedRange> => {
+const randomHoles = (roll: (n: number) => number, length: number): ReadonlyArray<CorruptedRange> => {
   const lost = Array.from({ length: length - 1 }, (_, i) => i + 2).filter(() => roll(4) === 0)
   return lost.map((index) => ({ from: index, to: index }))
 }
@@ -62,7 +62,7 @@ const pump = (nodes: ReadonlyArray<Node>, roll: (n: number) => number, loss: num
 
 const limits: Partial<Limits> = { maxAppendEntries: 2, windowMessages: 2 }
 
-describe(`damage at random (seed ${seed})`, () => {
+describe(`corruption at random (seed ${seed})`, () => {
   const dice = (run: number) => {
     const random = makeRandom(seed * 1000 + run)
     return (n: number): number => Math.floor(nextRandom(random) * n)
@@ -89,13 +89,13 @@ describe(`damage at random (seed ${seed})`, () => {
           raft: raft("c", without(others[1] as ReadonlyArray<Entry>, randomHoles(roll, (others[1] ?? []).length)))
         }
       ]
-      mended += nodes.reduce((sum, node) => sum + node.raft.snapshot().damaged.length, 0)
+      mended += nodes.reduce((sum, node) => sum + node.raft.snapshot().corrupted.length, 0)
       const leader = (nodes[0] as Node).raft
       const same = () => {
         for (const { raft: one } of nodes) {
           for (let index = 2; index <= one.commit; index++) {
             const entry = one.entry(index)
-            if (entry?.kind !== "damaged")
+            if (entry?.kind !== "corrupted")
               assert.deepStrictEqual(entry, leader.entry(index), `run ${run} entry ${index}`)
           }
         }
@@ -116,14 +116,14 @@ describe(`damage at random (seed ${seed})`, () => {
       assert.strictEqual(leader.role, "leader", `run ${run}`)
       const whole = leader.entries(1, leader.lastIndex)
       for (const node of nodes) {
-        assert.deepStrictEqual(node.raft.snapshot().damaged, [], `run ${run} ${node.id}`)
+        assert.deepStrictEqual(node.raft.snapshot().corrupted, [], `run ${run} ${node.id}`)
         assert.deepStrictEqual(node.raft.entries(1, node.raft.lastIndex), whole, `run ${run} ${node.id}`)
       }
     }
     assert.isAbove(mended, 200)
   })
 
-  it("without a leader, damaged nodes repair each other with exactly the lost entries", () => {
+  it("without a leader, corrupted nodes repair each other with exactly the lost entries", () => {
     let mended = 0
     let open = 0
     for (let run = 0; run < 150; run++) {
@@ -136,7 +136,7 @@ describe(`damage at random (seed ${seed})`, () => {
         const all = ranges.length > 0 ? ranges : [{ from: 2, to: 2 }].filter(() => original.length > 1)
         return { id, raft: new Raft({ id, seed: run, limits }, without(original, all)) }
       })
-      const before = nodes.reduce((sum, { raft }) => sum + raft.snapshot().damaged.length, 0)
+      const before = nodes.reduce((sum, { raft }) => sum + raft.snapshot().corrupted.length, 0)
       for (let now = 10; now < 60; now += 10) {
         for (const { raft } of nodes) raft.step({ _tag: "Tick", now })
         if (nodes.some(({ raft }) => raft.role !== "follower")) break
@@ -144,11 +144,11 @@ describe(`damage at random (seed ${seed})`, () => {
       }
       for (const { id, raft } of nodes) {
         for (const entry of raft.entries(1, raft.lastIndex)) {
-          if (entry.kind === "damaged") continue
+          if (entry.kind === "corrupted") continue
           assert.deepStrictEqual(entry, originals.get(id)?.[entry.index - 1], `run ${run}: ${id} entry ${entry.index}`)
         }
       }
-      const after = nodes.reduce((sum, { raft }) => sum + raft.snapshot().damaged.length, 0)
+      const after = nodes.reduce((sum, { raft }) => sum + raft.snapshot().corrupted.length, 0)
       mended += before - after
       open += after
     }

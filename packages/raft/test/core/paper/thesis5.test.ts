@@ -1,7 +1,7 @@
 /** Thesis (Ongaro 2014), chapter 5: log compaction, with figure 13 of the paper (InstallSnapshot). */
 import { assert, describe, it } from "@effect/vitest"
 import { normalConfiguration } from "../../../src/core/membership/Configurations.ts"
-import type { SnapshotMeta, SnapshotPiece } from "../../../src/core/Types.ts"
+import type { SnapshotMeta, SnapshotChunk } from "../../../src/core/Types.ts"
 import { append, command, Server, vote } from "./kit.ts"
 
 const configuration = normalConfiguration({ voters: ["a", "b", "d"] })
@@ -14,8 +14,8 @@ const meta = (index: number, term: number, bytes = 4): SnapshotMeta => ({
   bytes
 })
 
-const piece = (of: SnapshotMeta, offset: number, length: number, term = 3): SnapshotPiece => ({
-  _tag: "SnapshotPiece",
+const chunk = (of: SnapshotMeta, offset: number, length: number, term = 3): SnapshotChunk => ({
+  _tag: "SnapshotChunk",
   from: "b",
   to: "a",
   term,
@@ -74,7 +74,7 @@ describe("thesis 5.1: snapshots of memory-based state machines", () => {
 
 describe("figure 13: InstallSnapshot, sender", () => {
   it("a leader that has discarded the next entry for a follower sends its snapshot", () => {
-    const a = new Server({ log: [1, 1, 1, 1], commit: 4, limits: { ...compacting, snapshotPieceBytes: 4 } })
+    const a = new Server({ log: [1, 1, 1, 1], commit: 4, limits: { ...compacting, snapshotChunkBytes: 4 } })
     a.step({ _tag: "SnapshotMade", index: 4, bytes: 10 })
     a.lead("b")
     a.raft.step({
@@ -88,17 +88,17 @@ describe("figure 13: InstallSnapshot, sender", () => {
         index: 4,
         hintIndex: 1,
         hintTerm: 1,
-        damaged: false,
+        corrupted: false,
         wantsSnapshot: false,
         sentAt: 0,
         supports: 0,
         recovering: false
       }
     })
-    const [wanted] = a.raft.ready().pieceReads
+    const [wanted] = a.raft.ready().chunkReads
     assert.deepInclude(wanted, { to: "c", offset: 0, length: 4 })
-    a.step({ _tag: "PieceRead", to: "c", index: 4, offset: 0, data: new Uint8Array(4) })
-    assert.deepInclude(a.takeOf("SnapshotPiece")[0], { to: "c", offset: 0, done: false })
+    a.step({ _tag: "ChunkRead", to: "c", index: 4, offset: 0, data: new Uint8Array(4) })
+    assert.deepInclude(a.takeOf("SnapshotChunk")[0], { to: "c", offset: 0, done: false })
     a.propose()
     assert.deepStrictEqual(
       a.takeOf("Append").map(({ to }) => to),
@@ -112,12 +112,12 @@ describe("figure 13: InstallSnapshot, sender", () => {
     assert.deepInclude(a.takeOf("Append")[0], { to: "c", prevIndex: 4 })
   })
 
-  it("if a snapshot no longer exists when a piece is read, the transfer restarts with the newest", () => {
+  it("if a snapshot no longer exists when a chunk is read, the transfer restarts with the newest", () => {
     const a = new Server({ log: [1, 1, 1, 1], commit: 4, limits: compacting })
     a.step({ _tag: "SnapshotMade", index: 4, bytes: 10 })
     a.lead("b").refuse("c", 4, 1, 1)
     a.ack("b", 5).step({ _tag: "SnapshotMade", index: 5, bytes: 10 })
-    a.step({ _tag: "PieceRead", to: "c", index: 4, offset: 0, data: undefined })
+    a.step({ _tag: "ChunkRead", to: "c", index: 4, offset: 0, data: undefined })
     assert.deepInclude(
       a.raft.snapshot().peers.find(({ id }) => id === "c"),
       { state: "snapshot" }
@@ -136,33 +136,33 @@ describe("figure 13: InstallSnapshot, receiver", () => {
     }
     return outputs
   }
-  const give = (a: Server, message: SnapshotPiece) => {
+  const give = (a: Server, message: SnapshotChunk) => {
     a.raft.step({ _tag: "Receive", message })
     return drain(a)
   }
 
   it("1. reply at once if term < currentTerm", () => {
     const a = server()
-    assert.deepInclude(a.receive(piece(meta(9, 2), 0, 4, 1))[0], { term: 2 })
+    assert.deepInclude(a.receive(chunk(meta(9, 2), 0, 4, 1))[0], { term: 2 })
     assert.strictEqual(a.raft.lastIndex, 4)
   })
 
   it("2. create a new snapshot at offset 0, 3. write data at the offset, 4. wait for more until done", () => {
     const a = server()
-    const [first] = give(a, piece(meta(9, 3), 0, 2))
-    assert.deepInclude(first?.pieces[0], { offset: 0 })
+    const [first] = give(a, chunk(meta(9, 3), 0, 2))
+    assert.deepInclude(first?.chunks[0], { offset: 0 })
     assert.strictEqual(first?.install, undefined)
-    const outputs = give(a, piece(meta(9, 3), 2, 2))
-    assert.deepInclude(outputs[0]?.pieces[0], { offset: 2 })
+    const outputs = give(a, chunk(meta(9, 3), 2, 2))
+    assert.deepInclude(outputs[0]?.chunks[0], { offset: 2 })
     assert.deepInclude(outputs[0]?.install, { keepLog: false })
   })
 
-  it("a piece out of order is ignored; the answer has the expected offset", () => {
+  it("a chunk out of order is ignored; the answer has the expected offset", () => {
     const a = server()
-    give(a, piece(meta(9, 3), 0, 1))
-    const outputs = give(a, piece(meta(9, 3), 2, 2))
+    give(a, chunk(meta(9, 3), 0, 1))
+    const outputs = give(a, chunk(meta(9, 3), 2, 2))
     assert.deepStrictEqual(
-      outputs.flatMap(({ pieces }) => pieces),
+      outputs.flatMap(({ chunks }) => chunks),
       []
     )
     const reply = outputs.flatMap(({ messages }) => messages)[0]
@@ -171,7 +171,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
 
   it("6. an existing entry of the same index and term: keep the entries that follow", () => {
     const a = server()
-    const outputs = give(a, piece(meta(3, 2), 0, 4))
+    const outputs = give(a, chunk(meta(3, 2), 0, 4))
     assert.deepInclude(outputs[0]?.install, { keepLog: true })
     a.step({ _tag: "SnapshotInstalled", index: 3 })
     assert.deepStrictEqual([a.raft.firstIndex, a.raft.lastIndex, a.raft.commit], [4, 4, 3])
@@ -179,7 +179,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
 
   it("7. else discard the entire log, 8. load the configuration of the snapshot", () => {
     const a = server()
-    give(a, piece(meta(3, 3), 0, 4))
+    give(a, chunk(meta(3, 3), 0, 4))
     a.step({ _tag: "SnapshotInstalled", index: 3 })
     assert.deepStrictEqual([a.raft.firstIndex, a.raft.lastIndex, a.raft.applied], [4, 3, 3])
     assert.deepStrictEqual(a.raft.configuration.configuration.voters, ["a", "b", "d"])
@@ -187,7 +187,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
 
   it("the answer waits until the snapshot is installed", () => {
     const a = server()
-    const before = give(a, piece(meta(9, 3), 0, 4)).flatMap(({ messages }) => messages)
+    const before = give(a, chunk(meta(9, 3), 0, 4)).flatMap(({ messages }) => messages)
     assert.deepStrictEqual(before, [])
     a.step({ _tag: "SnapshotInstalled", index: 9 })
     assert.deepInclude(a.take()[0], { _tag: "SnapshotReply", index: 9, installed: true })
@@ -195,7 +195,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
 
   it("until then it appends nothing and casts no votes", () => {
     const a = server()
-    give(a, piece(meta(9, 3), 0, 4))
+    give(a, chunk(meta(9, 3), 0, 4))
     assert.deepStrictEqual(a.receive(append(3, 4, 2, [command(5, 3)])), [])
     a.wait(10)
     assert.deepInclude(a.receive(vote(4, 99, 3, "c"))[0], { granted: false })
@@ -205,9 +205,9 @@ describe("figure 13: InstallSnapshot, receiver", () => {
 
   it("an old snapshot (at or below the commit index) is not installed, and answered as there", () => {
     const a = server()
-    const outputs = give(a, piece(meta(2, 2), 0, 4))
+    const outputs = give(a, chunk(meta(2, 2), 0, 4))
     assert.deepStrictEqual(
-      outputs.flatMap(({ pieces }) => pieces),
+      outputs.flatMap(({ chunks }) => chunks),
       []
     )
     assert.deepInclude(outputs.flatMap(({ messages }) => messages)[0], {
@@ -217,12 +217,12 @@ describe("figure 13: InstallSnapshot, receiver", () => {
     })
   })
 
-  it("incomplete or damaged bytes change nothing, and the next piece restarts the transfer", () => {
+  it("incomplete or corrupted bytes change nothing, and the next chunk restarts the transfer", () => {
     const a = server()
-    give(a, piece(meta(9, 3), 0, 4))
+    give(a, chunk(meta(9, 3), 0, 4))
     a.step({ _tag: "InstallFailed", index: 9 })
     assert.strictEqual(a.raft.lastIndex, 4)
-    const outputs = give(a, piece(meta(9, 3), 2, 2))
+    const outputs = give(a, chunk(meta(9, 3), 2, 2))
     assert.deepInclude(outputs.flatMap(({ messages }) => messages)[0], { offset: 0, installed: false })
   })
 })
@@ -251,7 +251,7 @@ describe("thesis 5.1.3: when to snapshot", () => {
             index: a.raft.lastIndex,
             hintIndex: 0,
             hintTerm: 0,
-            damaged: false,
+            corrupted: false,
             wantsSnapshot: false,
             sentAt: 0,
             supports: 0,

@@ -53,8 +53,8 @@ export const runOn = (
     .then((problems) => ({ history: recorder.history(), problems }))
 }
 
-/** Throws unless the run kept its invariant and its history is strictly serializable. Returns how many transactions were judged. */
-export const judge = ({ history, problems }: Ran, replay: string): number => {
+/** Throws unless the run kept its invariant and its history is strictly serializable. Returns how many transactions were validated. */
+export const validate = ({ history, problems }: Ran, replay: string): number => {
   if (problems.length > 0) {
     throw new Error(`${problems.length} problems; ${replay}\n${problems.slice(0, 10).join("\n")}`)
   }

@@ -4,7 +4,7 @@ import { Effect, Stream } from "effect"
 import { onRedis } from "../services/onRedis.ts"
 import { open } from "./support.ts"
 
-/** Commits in one batch, and batches. A follower keeps fewer commits in memory than these are together. */
+/** Commits in one batch, and batches. A change reader keeps fewer commits in memory than these are together. */
 const size = 1000
 const batches = 10
 

@@ -40,7 +40,7 @@ interface Batch {
   readonly records: ReadonlyArray<CommitRecord>
 }
 
-export class Follower {
+export class ChangeReader {
   private readonly connection: Connection
   private readonly readStatus: () => Promise<Answer>
   private history = ""
@@ -78,7 +78,7 @@ export class Follower {
         return [{ _tag: "Gap", from, to: version, reason: "epoch" }]
       if (from < kept) return [{ _tag: "Gap", from, to: version, reason: "trimmed" }]
       if (this.remembers(from)) continue
-      // The follower has not reached `from` yet.
+      // The change reader has not reached `from` yet.
       if (from > this.version) await this.nextCommit(signal)
       else {
         const records = await this.readAfter(history, from)
@@ -96,8 +96,8 @@ export class Follower {
   }
 
   /** Reads the stream directly. Returns `undefined` if it does not continue from there. */
-  private async readAfter(history: string, from: Version.Version): Promise<Follower | undefined> {
-    const reader = new Follower(this.connection, this.readStatus)
+  private async readAfter(history: string, from: Version.Version): Promise<ChangeReader | undefined> {
+    const reader = new ChangeReader(this.connection, this.readStatus)
     reader.setStart(history, from)
     for (const entry of this.adaptCount(await this.connection.readStream(`${from}-1`, this.batchesPerRead)))
       // With more commits than it keeps, it would forget the first ones, and report a gap.

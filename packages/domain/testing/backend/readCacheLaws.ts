@@ -1,4 +1,4 @@
-/** Tests that every store must pass if it has a `mirror`: a copy in memory for reads that may be outdated. */
+/** Tests that every store must pass if it has a `readCache`: a copy in memory for reads that may be outdated. */
 import * as Effect from "effect/Effect"
 import type { Key } from "../../src/core/keys/Key.ts"
 import { Prng } from "../Prng.ts"
@@ -17,8 +17,8 @@ import {
   type Store
 } from "./Law.ts"
 
-const skipWithoutMirror: Law["skip"] = (_, { store }) =>
-  store.mirror === undefined ? "the store has no mirror" : undefined
+const skipWithoutReadCache: Law["skip"] = (_, { store }) =>
+  store.readCache === undefined ? "the store has no read cache" : undefined
 
 const keys: ReadonlyArray<Key> = Array.from({ length: 12 }, (_, i) => `m${i}`)
 
@@ -46,21 +46,21 @@ const describeCell = (key: Key, cell: Cell | "unknown" | undefined): string =>
 const describeRange = ({ end, start }: Range, entries: ReadonlyArray<Entry>): string =>
   `${start} to ${end}: ${entries.map(({ cell, key }) => describeCell(key, cell)).join(", ")}`
 
-/** If a mirror and a read have the same version, they must agree. Returns how many cells and ranges were compared. */
+/** If a read cache and a read have the same version, they must agree. Returns how many cells and ranges were compared. */
 const compare = (store: Store) =>
   Effect.gen(function* () {
-    const mirror = store.mirror!
-    const mirrorVersion = mirror.version()
-    const known = keys.filter((key) => mirrorVersion >= 0 && mirror.cell(key) !== "unknown")
-    const cells = known.map((key) => describeCell(key, mirror.cell(key)))
-    const knownRanges = ranges.filter((range) => mirrorVersion >= 0 && mirror.range(range) !== undefined)
-    const entries = knownRanges.map((range) => describeRange(range, mirror.range(range)!))
+    const readCache = store.readCache!
+    const readCacheVersion = readCache.version()
+    const known = keys.filter((key) => readCacheVersion >= 0 && readCache.cell(key) !== "unknown")
+    const cells = known.map((key) => describeCell(key, readCache.cell(key)))
+    const knownRanges = ranges.filter((range) => readCacheVersion >= 0 && readCache.range(range) !== undefined)
+    const entries = knownRanges.map((range) => describeRange(range, readCache.range(range)!))
     const reply = yield* store.read({ keys: known, ranges: knownRanges })
     assert.ok(
-      mirrorVersion <= reply.version,
-      `the mirror is of version ${mirrorVersion}, ahead of the store at ${reply.version}`
+      readCacheVersion <= reply.version,
+      `the read cache is of version ${readCacheVersion}, ahead of the store at ${reply.version}`
     )
-    if (mirrorVersion !== reply.version) return { cells: 0, ranges: 0 }
+    if (readCacheVersion !== reply.version) return { cells: 0, ranges: 0 }
     assert.deepEqual(
       cells,
       known.map((key, i) => describeCell(key, reply.cells[i]))
@@ -72,10 +72,10 @@ const compare = (store: Store) =>
     return { cells: known.length, ranges: knownRanges.length }
   })
 
-export const mirrorLaws: ReadonlyArray<Law> = [
+export const readCacheLaws: ReadonlyArray<Law> = [
   {
-    name: "a mirror returns the cells and ranges of the version that it names, and reports missing keys as absent",
-    skip: skipWithoutMirror,
+    name: "a read cache returns the cells and ranges of the version that it names, and reports missing keys as absent",
+    skip: skipWithoutReadCache,
     run: (context) =>
       Effect.gen(function* () {
         const prng = new Prng(context.seed)
@@ -100,50 +100,53 @@ export const mirrorLaws: ReadonlyArray<Law> = [
           const requests = Array.from({ length: prng.between(1, 3) }, () => ({ writes: drawWrites(prng) }))
           yield* sessions[sessionIndex].commit(...requests)
           yield* compareAndCount
-          // A read may fill the mirror.
+          // A read may fill the read cache.
           yield* store.read({ keys, ranges })
           yield* compareAndCount
         }
-        assert.ok(compared.cells > 0, "the mirror never had the current version of a cell: nothing was compared")
-        assert.ok(compared.ranges > 0, "the mirror never had the current version of a range: nothing was compared")
+        assert.ok(compared.cells > 0, "the read cache never had the current version of a cell: nothing was compared")
+        assert.ok(compared.ranges > 0, "the read cache never had the current version of a range: nothing was compared")
       })
   },
   {
-    name: "a mirror never goes back, and is never ahead of the store",
-    skip: skipWithoutMirror,
+    name: "a read cache never goes back, and is never ahead of the store",
+    skip: skipWithoutReadCache,
     run: ({ store }) =>
       Effect.gen(function* () {
         const client = new Client(store, "one")
         let last = 0
         for (let i = 0; i < 20; i++) {
           yield* client.commitOne({ writes: [set("a", `${i}`)] })
-          const mirrorVersion = store.mirror!.version()
-          if (mirrorVersion < 0) continue
-          assert.ok(mirrorVersion >= last, `the mirror is of version ${mirrorVersion} after it was of ${last}`)
-          last = mirrorVersion
+          const readCacheVersion = store.readCache!.version()
+          if (readCacheVersion < 0) continue
+          assert.ok(
+            readCacheVersion >= last,
+            `the read cache is of version ${readCacheVersion} after it was of ${last}`
+          )
+          last = readCacheVersion
           const version = yield* versionOf(store)
           assert.ok(
-            mirrorVersion <= version,
-            `the mirror is of version ${mirrorVersion}, ahead of the store at ${version}`
+            readCacheVersion <= version,
+            `the read cache is of version ${readCacheVersion}, ahead of the store at ${version}`
           )
         }
       })
   },
   {
-    name: "a mirror never shows a request that was not committed",
-    skip: skipWithoutMirror,
+    name: "a read cache never shows a request that was not committed",
+    skip: skipWithoutReadCache,
     run: ({ store }) =>
       Effect.gen(function* () {
         const client = new Client(store, "one")
         const version = expectCommitted(yield* client.commitOne({ writes: [set("a", "1")] }))
         yield* client.commitOne({ reads: [{ key: "a", version: version - 1 }], writes: [set("a", "2"), set("b", "2")] })
         yield* client.commitOne({ writes: [] })
-        const mirror = store.mirror!
-        if (mirror.version() < 0) return
-        const [a, b] = [mirror.cell("a"), mirror.cell("b")]
+        const readCache = store.readCache!
+        if (readCache.version() < 0) return
+        const [a, b] = [readCache.cell("a"), readCache.cell("b")]
         if (a !== "unknown") assert.equal(a?.version, version)
         if (b !== "unknown") assert.equal(b, undefined)
-        const only = mirror.range({ start: "a", end: "c" })
+        const only = readCache.range({ start: "a", end: "c" })
         if (only !== undefined) {
           assert.deepEqual(
             only.map(({ cell, key }) => [key, cell.version]),

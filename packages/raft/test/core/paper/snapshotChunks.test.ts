@@ -1,24 +1,24 @@
-/** Snapshots with several pieces in flight: the window, losses, full transports and slow disks. */
+/** Snapshots with several chunks in flight: the window, losses, full transports and slow disks. */
 import { assert, describe, it } from "@effect/vitest"
 import { normalConfiguration } from "../../../src/core/membership/Configurations.ts"
-import type { SnapshotPiece } from "../../../src/core/Types.ts"
+import type { SnapshotChunk } from "../../../src/core/Types.ts"
 import { heartbeat, Server } from "./kit.ts"
 
-/** Leader `a` sends a snapshot of 100 bytes to `c`, in pieces of 10 bytes. Three may be in flight. */
+/** Leader `a` sends a snapshot of 100 bytes to `c`, in chunks of 10 bytes. Three may be in flight. */
 const makeLeader = () => {
-  const limits = { keepEntries: 0, snapshotPieceBytes: 10, windowBytes: 30, snapshotRetryTicks: 5 }
+  const limits = { keepEntries: 0, snapshotChunkBytes: 10, windowBytes: 30, snapshotRetryTicks: 5 }
   const a = new Server({ log: [1, 1, 1, 1], commit: 4, limits })
   a.step({ _tag: "SnapshotMade", index: 4, bytes: 100 })
   a.lead("b").refuse("c", 4, 0, 0).refuse("c", 1, 0, 0)
-  /** Answers all requests for pieces. Returns the messages that were sent. */
-  const read = (): ReadonlyArray<SnapshotPiece> => {
+  /** Answers all requests for chunks. Returns the messages that were sent. */
+  const read = (): ReadonlyArray<SnapshotChunk> => {
     const { wanted } = a
     a.wanted = []
     a.take()
     for (const { length, meta, offset, to } of wanted) {
-      a.step({ _tag: "PieceRead", to, index: meta.index, offset, data: new Uint8Array(length) })
+      a.step({ _tag: "ChunkRead", to, index: meta.index, offset, data: new Uint8Array(length) })
     }
-    return a.takeOf("SnapshotPiece")
+    return a.takeOf("SnapshotChunk")
   }
   const offsets = (): ReadonlyArray<number> => read().map(({ offset }) => offset)
   const answer = (offset: number, sentAt: number): void => {
@@ -29,7 +29,7 @@ const makeLeader = () => {
 }
 
 describe("a leader that sends a snapshot", () => {
-  it("has several pieces in flight, within the window", () => {
+  it("has several chunks in flight, within the window", () => {
     const { answer, offsets } = makeLeader()
     assert.deepStrictEqual(offsets(), [0, 10, 20])
     assert.deepStrictEqual(offsets(), [])
@@ -39,7 +39,7 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual(offsets(), [50, 60, 70])
   })
 
-  it("marks the last piece", () => {
+  it("marks the last chunk", () => {
     const { answer, read } = makeLeader()
     for (let offset = 0; offset < 70; offset += 10) {
       assert.isFalse(read().some(({ done }) => done))
@@ -51,7 +51,7 @@ describe("a leader that sends a snapshot", () => {
     )
   })
 
-  it("after a loss continues there, once, although every later piece reports it", () => {
+  it("after a loss continues there, once, although every later chunk reports it", () => {
     const { a, answer, offsets } = makeLeader()
     offsets()
     answer(10, 10)
@@ -66,7 +66,7 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual(offsets(), [0, 10, 20], "the receiver has restarted")
   })
 
-  it("after a silence sends the pieces again, but not while it is still reading them", () => {
+  it("after a silence sends the chunks again, but not while it is still reading them", () => {
     const { a, offsets } = makeLeader()
     a.tick(4).heartbeatReply("b", 0).heartbeatReply("c", 0).tick(4)
     assert.deepStrictEqual(offsets(), [0, 10, 20])
@@ -103,7 +103,7 @@ describe("a leader that sends a snapshot", () => {
     offsets()
     a.tick(4).heartbeatReply("b", 0).heartbeatReply("c", 0).tick(1)
     assert.deepStrictEqual(offsets(), [30, 40, 50])
-    // It answers the repeated pieces, which were sent at this moment.
+    // It answers the repeated chunks, which were sent at this moment.
     answer(0, 15)
     assert.deepStrictEqual(offsets(), [0, 10, 20])
   })
@@ -126,19 +126,19 @@ describe("a leader that sends a snapshot", () => {
   })
 })
 
-describe("a leader whose own snapshot is damaged", () => {
+describe("a leader whose own snapshot is corrupted", () => {
   it("makes another one, instead of reading it again and again", () => {
     const { a } = makeLeader()
     a.ack("b", 5).step({ _tag: "SnapshotMade", index: 5, bytes: 10 })
     a.wanted = []
-    a.step({ _tag: "PieceRead", to: "c", index: 4, offset: 0, data: undefined })
+    a.step({ _tag: "ChunkRead", to: "c", index: 4, offset: 0, data: undefined })
     assert.deepStrictEqual(
       a.wanted.map(({ meta }) => meta.index),
       [5],
       "a newer one has replaced it"
     )
     a.wanted = []
-    a.step({ _tag: "PieceRead", to: "c", index: 5, offset: 0, data: undefined })
+    a.step({ _tag: "ChunkRead", to: "c", index: 5, offset: 0, data: undefined })
     assert.deepStrictEqual(a.wanted, [])
     // Nothing has changed since. Another snapshot needs another entry.
     a.ack("b", 6)
@@ -154,36 +154,36 @@ describe("a leader whose own snapshot is damaged", () => {
 describe("a node that receives a snapshot", () => {
   const configuration = normalConfiguration({ voters: ["a", "b", "c"] })
   const meta = { index: 9, term: 1, configuration, configurationIndex: 1, bytes: 30 }
-  const piece = (offset: number, term = 1): SnapshotPiece => {
+  const chunk = (offset: number, term = 1): SnapshotChunk => {
     const data = new Uint8Array(10)
-    return { _tag: "SnapshotPiece", from: "b", to: "a", term, meta, offset, data, done: offset === 20, sentAt: offset }
+    return { _tag: "SnapshotChunk", from: "b", to: "a", term, meta, offset, data, done: offset === 20, sentAt: offset }
   }
   const take = (a: Server) =>
     a.takeOf("SnapshotReply").map(({ installed, offset }) => (installed ? "installed" : offset))
 
-  it("acknowledges a piece when its disk has taken it, and the last one after the install", () => {
+  it("acknowledges a chunk when its disk has taken it, and the last one after the install", () => {
     const a = new Server()
     a.receive(heartbeat(1))
-    a.raft.step({ _tag: "Receive", message: piece(0) })
-    a.raft.step({ _tag: "Receive", message: piece(10) })
-    assert.lengthOf(a.raft.ready().pieces, 2)
+    a.raft.step({ _tag: "Receive", message: chunk(0) })
+    a.raft.step({ _tag: "Receive", message: chunk(10) })
+    assert.lengthOf(a.raft.ready().chunks, 2)
     a.step()
     assert.deepStrictEqual(take(a), [])
-    a.step({ _tag: "PieceStored", index: 9, end: 10 })
+    a.step({ _tag: "ChunkStored", index: 9, end: 10 })
     assert.deepStrictEqual(take(a), [10])
-    a.step({ _tag: "PieceStored", index: 9, end: 20 }, { _tag: "Receive", message: piece(20) })
+    a.step({ _tag: "ChunkStored", index: 9, end: 20 }, { _tag: "Receive", message: chunk(20) })
     assert.deepStrictEqual(take(a), [20])
     a.step({ _tag: "SnapshotInstalled", index: 9 })
     assert.deepStrictEqual(take(a), ["installed"])
   })
 
-  it("begins again with the pieces of a later leader, although its disk still works on earlier ones", () => {
+  it("begins again with the chunks of a later leader, although its disk still works on earlier ones", () => {
     const a = new Server()
-    a.step({ _tag: "Receive", message: piece(0) })
+    a.step({ _tag: "Receive", message: chunk(0) })
     a.take()
-    a.step({ _tag: "Receive", message: piece(10, 2) })
+    a.step({ _tag: "Receive", message: chunk(10, 2) })
     assert.deepStrictEqual(take(a), [0])
-    a.step({ _tag: "PieceStored", index: 9, end: 10 })
+    a.step({ _tag: "ChunkStored", index: 9, end: 10 })
     assert.deepStrictEqual(take(a), [])
   })
 })

@@ -1,19 +1,19 @@
-/** Creates logs and damaged disks for the repair tests. */
+/** Creates logs and corrupted disks for the repair tests. */
 import { encodeConfiguration, normalConfiguration } from "../../../src/core/membership/Configurations.ts"
 import { makeEntry } from "../../../src/core/replication/Log.ts"
-import { type DamagedRange, emptyRestored, type Entry, type Restored } from "../../../src/core/Types.ts"
+import { type CorruptedRange, emptyRestored, type Entry, type Restored } from "../../../src/core/Types.ts"
 import { command } from "./kit.ts"
 
 const configuration = encodeConfiguration(normalConfiguration({ voters: ["a", "b", "c"] }))
 
 /** The contents restored from a disk that has lost these ranges of these entries. */
-export const without = (entries: ReadonlyArray<Entry>, ranges: ReadonlyArray<DamagedRange>, commit = 1): Restored => {
+export const without = (entries: ReadonlyArray<Entry>, ranges: ReadonlyArray<CorruptedRange>, commit = 1): Restored => {
   const last = entries[entries.length - 1] as Entry
   return {
     ...emptyRestored,
     hardState: { term: last.term, vote: undefined, commit, recoverTo: 0 },
     entries: entries.filter(({ index }) => !ranges.some(({ from, to }) => from <= index && index <= to)),
-    damaged: ranges,
+    corrupted: ranges,
     tail: { index: last.index, term: last.term }
   }
 }

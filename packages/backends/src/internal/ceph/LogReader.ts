@@ -16,7 +16,7 @@ import { locking, type Cluster, type Locking } from "./Cluster.ts"
 import type { HeadObject } from "./Head.ts"
 import { randomTag, type Head } from "./headCodec.ts"
 import { toStoreError, outcomeOf } from "./radosError.ts"
-import type { Replica } from "./Replica.ts"
+import type { LocalState } from "./LocalState.ts"
 import { SharedRun } from "./SharedRun.ts"
 
 /** How long a read may wait for writers before the log is read without waiting, in milliseconds. */
@@ -52,10 +52,10 @@ export const notifiedObject = "news"
 
 const noCommits = new LogWriter().encode([]).slice()
 
-export class Follower {
+export class LogReader {
   private readonly cluster: Cluster
   private readonly head: HeadObject
-  private readonly replica: Replica
+  private readonly localState: LocalState
   private readonly storeLabel: string
   private readonly safeReads = new SharedRun(() => this.readSafely())
   private readonly quickReads = new SharedRun(() => this.readHead(locking.skip))
@@ -73,10 +73,10 @@ export class Follower {
   private hasListeners = true
   private isClosed = false
 
-  constructor(cluster: Cluster, head: HeadObject, replica: Replica, storeLabel: string) {
+  constructor(cluster: Cluster, head: HeadObject, localState: LocalState, storeLabel: string) {
     this.cluster = cluster
     this.head = head
-    this.replica = replica
+    this.localState = localState
     this.storeLabel = storeLabel
   }
 
@@ -85,7 +85,7 @@ export class Follower {
     return this.reloads.run()
   }
 
-  /** Waits until the replica has every commit that was acknowledged before this call, and these are safe. */
+  /** Waits until the local state has every commit that was acknowledged before this call, and these are safe. */
   catchUpSafely(): Promise<void> {
     return this.safeReads.run()
   }
@@ -97,14 +97,14 @@ export class Follower {
 
   /** Waits until row `seq` is safe. Returns `false` if it was undone, or if the whole log was loaded again. */
   async isSafe(seq: number, loadCount: number): Promise<boolean> {
-    if (this.replica.safeSeq < seq && this.replica.loadCount === loadCount) await this.catchUpSafely()
-    return this.replica.loadCount === loadCount
+    if (this.localState.safeSeq < seq && this.localState.loadCount === loadCount) await this.catchUpSafely()
+    return this.localState.loadCount === loadCount
   }
 
   /** Waits until the store has another version than `from`, or is closed. Forgets the caller if `signal` is aborted. */
   waitForChange(from: Version.Version, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
-    if (this.isClosed || this.replica.version !== from) return Promise.resolve()
+    if (this.isClosed || this.localState.version !== from) return Promise.resolve()
     if (!this.isWatching) {
       this.isWatching = true
       void this.watch()
@@ -124,7 +124,7 @@ export class Follower {
     this.poll = undefined
   }
 
-  /** Wakes the callers of `waitForChange`. Call it when the replica has a new version. */
+  /** Wakes the callers of `waitForChange`. Call it when the local state has a new version. */
   wake(): void {
     const { waiters } = this
     if (waiters.size === 0) return
@@ -187,15 +187,15 @@ export class Follower {
 
   /** After a moment, reads the head without waiting, and again until its last row is safe. */
   private async readPastWriters(isOver: () => boolean): Promise<void> {
-    const { replica } = this
+    const { localState } = this
     await sleep(waitForWritersMillis)
     if (isOver()) return
     await this.readHead(locking.skip)
-    const { loadCount, seq } = replica
-    while (!isOver() && replica.loadCount === loadCount && replica.safeSeq < seq) {
+    const { loadCount, seq } = localState
+    while (!isOver() && localState.loadCount === loadCount && localState.safeSeq < seq) {
       // The read that waits may have ended before row `seq` came, and perhaps no other row follows.
       await Promise.race([this.readAfterWriters(), sleep(rereadMillis)])
-      if (replica.safeSeq < seq) await this.readHead(locking.skip)
+      if (localState.safeSeq < seq) await this.readHead(locking.skip)
     }
   }
 
@@ -209,13 +209,13 @@ export class Follower {
   }
 
   private async readHead(flags: Locking): Promise<void> {
-    const { replica } = this
+    const { localState } = this
     for (;;) {
-      const { loadCount, seq, version } = replica
+      const { loadCount, seq, version } = localState
       const rows = await this.head.readAfter(seq, flags)
-      if (replica.loadCount === loadCount) {
-        if (rows !== undefined && replica.applyRows(rows, flags === locking.wait)) {
-          if (replica.version !== version) this.wake()
+      if (localState.loadCount === loadCount) {
+        if (rows !== undefined && localState.applyRows(rows, flags === locking.wait)) {
+          if (localState.version !== version) this.wake()
           return
         }
         await this.reloads.run()
@@ -225,24 +225,24 @@ export class Follower {
 
   /** Reads everything. Begins a new epoch if commits that this process has seen were lost. */
   private async reload(): Promise<void> {
-    const { head, replica } = this
+    const { head, localState } = this
     for (;;) {
       const rows = await head.readAfter(0, locking.skip)
       if (rows === undefined) {
-        const version = replica.loadCount === 0 ? Version.none : Version.nextEpoch(replica.version)
+        const version = localState.loadCount === 0 ? Version.none : Version.nextEpoch(localState.version)
         const shards = [{ start: "", object: `cells-${randomBytes(9).toString("base64url")}` }]
         await this.append(undefined, { seq: 1, version, flushedTo: 0, first: 1, tag: randomTag(), shards })
         continue
       }
-      replica.loadLog(rows)
-      if (replica.lostVersion === undefined) return this.wake()
+      localState.loadLog(rows)
+      if (localState.lostVersion === undefined) return this.wake()
       await this.raiseEpoch()
     }
   }
 
   /** Begins a new epoch, unless another process commits first. */
   async raiseEpoch(): Promise<void> {
-    const { head, lostVersion, version } = this.replica
+    const { head, lostVersion, version } = this.localState
     const next = Version.nextEpoch(Math.max(version, lostVersion ?? version))
     await this.append(head, { ...head, seq: head.seq + 1, version: next, tag: randomTag() })
   }

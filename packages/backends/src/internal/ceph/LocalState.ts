@@ -43,7 +43,7 @@ const isSameShards = (a: ReadonlyArray<Shard>, b: ReadonlyArray<Shard>): boolean
 
 const noHead: Head = { seq: 0, version: Version.none, flushedTo: 0, first: 0, tag: "", shards: [] }
 
-export class Replica implements Apply.View {
+export class LocalState implements Apply.View {
   readonly limits: Limits.Limits
   version: Version.Version = Version.none
   head: Head = noHead

@@ -5,7 +5,7 @@
  * Commits of this process update the cache, unless other processes have committed in between. Each read reports what
  * others have changed.
  */
-import type { Mirror } from "@weft/domain/Backend"
+import type * as Backend from "@weft/domain/Backend"
 import type {
   Cell,
   CommitRequest,
@@ -40,7 +40,7 @@ interface CachedRange {
   readonly entries: ReadonlyArray<Entry>
 }
 
-export class LocalCache implements Mirror {
+export class ReadCache implements Backend.ReadCache {
   private readonly server: Server
   private readonly cells = new CellCache(cellBytes)
   private ranges = new Map<string, CachedRange>()

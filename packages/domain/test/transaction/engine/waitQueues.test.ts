@@ -44,7 +44,7 @@ describe.each(setups)("a line of takers, $name", ({ layer }) => {
         assert.deepStrictEqual(all, [...all.keys()], `WEFT_SEED=${seed}, round ${round}`)
         assert.strictEqual(all.length, offered, `WEFT_SEED=${seed}, round ${round}`)
       }
-      assert.strictEqual(engine.waitingLines.size, 0)
+      assert.strictEqual(engine.waitQueues.size, 0)
     })
     await Effect.runPromise(Effect.provide(program, layer()))
   })

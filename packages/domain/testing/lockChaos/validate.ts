@@ -54,7 +54,7 @@ const areIncompatible = (a: Span, b: Span): boolean => {
  * 3. No write finds a greater token than its own.
  * 4. Conflicting requests are granted in the order of their stamps.
  */
-export const judge = (log: ReadonlyArray<Entry>): Verdict => {
+export const validate = (log: ReadonlyArray<Entry>): Verdict => {
   const problems: Array<string> = []
   for (const { id, greaterToken, token } of log) {
     if (greaterToken !== undefined) problems.push(`${id} wrote with token ${token} after ${greaterToken}`)

@@ -1,12 +1,12 @@
 /**
- * Takes the changes of a transaction back out of the mirror of a file store if the file refuses it, for example because
+ * Takes the changes of a transaction back out of the read cache of a file store if the file refuses it, for example because
  * the disk is full. Otherwise the store would have to read its whole log again. No I/O.
  */
 import type { Delta } from "@weft/domain/core/commits/Apply"
 import type { Outcomes } from "@weft/domain/core/machine/Outcomes"
 import type { UnflushedCells } from "./UnflushedCells.ts"
 
-export class MirrorUndo {
+export class ReadCacheUndo {
   private readonly unflushed: UnflushedCells
   private readonly outcomes: Outcomes
   private readonly steps: Array<() => void> = []
@@ -17,7 +17,7 @@ export class MirrorUndo {
     this.outcomes = outcomes
   }
 
-  /** Call it before the mirror gets the changes and outcomes of a batch. */
+  /** Call it before the read cache gets the changes and outcomes of a batch. */
   save({ commits, outcomes }: Delta): void {
     for (const { changes } of commits) {
       for (const { key } of changes) {

@@ -22,7 +22,7 @@ interface Line {
 }
 
 /** The lines of one engine. */
-export class WaitingLines {
+export class WaitQueues {
   private readonly lines = new Map<object, Line>()
 
   get size(): number {
