@@ -4,16 +4,26 @@
  * Start with `Operation.make`: it turns a synchronous function over a `TxView` into an effect that joins transactions
  * and runs on every store. These names may change between minor versions.
  */
-export { codecOf, Collection, isExpiredNow } from "./collections/Collection.ts"
-export { inSmallSteps } from "./collections/scan.ts"
-export { Codec } from "./collections/schema/Codec.ts"
-export { ShardedCapacity } from "./collections/ShardedCapacity.ts"
-export { outsideLocks, releaseInBackground } from "./transaction/run/eventually.ts"
-export type { StoreKey, StoreShape } from "./transaction/engine/StoreKey.ts"
-export { inMillis, millisOf } from "./transaction/run/durations.ts"
-export { GroupTake, shapeOf, type Source } from "./transaction/run/GroupTake.ts"
-export { wholeOption } from "./transaction/run/numbers.ts"
+
+// Operations: read and write cells, wait for a change, and name the store that they run on.
 export * as Operation from "./transaction/run/Operation.ts"
-export { limitsOf } from "./transaction/run/refusals.ts"
 export { type Item, retry, type TxView } from "./transaction/run/TxView.ts"
+export type { StoreKey, StoreShape } from "./transaction/engine/StoreKey.ts"
 export { versionedOf } from "./transaction/run/withVersion.ts"
+
+// Values with a Schema, which the store records, and with an expiry time.
+export { codecOf, Collection, isExpiredNow } from "./collections/Collection.ts"
+export { Codec } from "./collections/schema/Codec.ts"
+
+// Work that must stay within the limits of a store, or within a capacity.
+export { limitsOf } from "./transaction/run/refusals.ts"
+export { inSmallSteps } from "./collections/scan.ts"
+export { ShardedCapacity } from "./collections/ShardedCapacity.ts"
+
+// Takes of many fibers in one commit, and cleanup that must happen although its caller is interrupted.
+export { GroupTake, shapeOf, type Source } from "./transaction/run/GroupTake.ts"
+export { outsideLocks, releaseInBackground } from "./transaction/run/eventually.ts"
+
+// Options that are durations or whole numbers.
+export { inMillis, millisOf } from "./transaction/run/durations.ts"
+export { wholeOption } from "./transaction/run/numbers.ts"
