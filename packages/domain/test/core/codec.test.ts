@@ -7,6 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
+import * as SchemaTransformation from "effect/SchemaTransformation"
 import { describe, expect, it } from "vitest"
 import { Codec, NeedsEffect } from "../../src/collections/schema/Codec.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
@@ -213,6 +214,46 @@ describe("value codec", () => {
     )
     const codec = new Codec(Rounded)
     expect(codec.decode(codec.encode(1.4, 1, key), key)).toBe(1)
+  })
+
+  it("refuses a value that would read back as another, and says which part", () => {
+    const nested = (depth: number): Tree => ({ label: "", children: depth === 0 ? [] : [nested(depth - 1)] })
+    const Named = Schema.TaggedStruct("Named", { id: Schema.Int, name: Schema.String })
+    class Employee extends Person.extend<Employee>("Employee")({ desk: Schema.Int }) {}
+    for (const [schema, value, why] of [
+      [Schema.Unknown, new Date(0), 'would read back as "1970-01-01T00:00:00.000Z"'],
+      [Schema.Struct({ data: Schema.Any }), { data: [1, NaN] }, 'NaN at ["data"][1] would read back as null'],
+      [Schema.Record(Schema.String, Schema.Unknown), { a: { b: undefined } }, "would read back as absent"],
+      [Schema.Option(Schema.Unknown), Option.some(new Map([[1, 2]])), "would read back as {}"],
+      [Schema.ReadonlyMap(Schema.String, Schema.Json), new Map([["a", -0]]), "would read back as 0"],
+      [Schema.fromJsonString(Schema.Unknown), { at: new Date(0) }, 'at ["at"]'],
+      [Schema.Union([Schema.Int, Schema.DateFromMillis]), new Date(5), "would read back as 5"],
+      [Schema.Union([Schema.Struct({ id: Schema.Int }), Named]), Named.make({ id: 1, name: "a" }), "as absent"],
+      [
+        Schema.Union([Named, Schema.Record(Schema.String, Schema.Json)]),
+        { ...Named.make({ id: 1, name: "a" }), x: 1 },
+        '["x"]'
+      ],
+      [Schema.OptionFromNullOr(Schema.NullOr(Schema.String)), Option.some(null), "would read back as none()"],
+      [Schema.Record(Schema.NonEmptyString, Schema.Int), { "": 1 }, "would read back as absent"],
+      [Schema.Union([Person, Schema.Unknown]), new Employee({ name: "a", age: 1, desk: 2 }), "would read back"],
+      [Tree, nested(600), "it would not read back"]
+    ] as const) {
+      const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))
+      expect(reason._tag).toBe("InvalidInput")
+      expect(reason.message).toContain(why)
+    }
+  })
+
+  it("does not refuse the losses that a Schema asks for", () => {
+    const schema = Schema.Struct({
+      json: Schema.Unknown,
+      defect: Schema.Defect(),
+      lower: Schema.String.pipe(Schema.decode(SchemaTransformation.toLowerCase()))
+    })
+    const codec = new Codec<typeof schema.Type>(schema, true)
+    const value = { json: { a: [1] }, defect: new TypeError("no"), lower: "Ada", undeclared: 1 }
+    expect(codec.decode(codec.encode(value, 1, key), key)).toMatchObject({ json: { a: [1] }, lower: "ada" })
   })
 
   it("rejects an invalid value, with key, reason and value", () => {

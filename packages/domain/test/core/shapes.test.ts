@@ -1,241 +1,211 @@
 /**
- * The rule that decides whether values of an old Schema can be read with a new one (`core/values/Shape.ts`). It must
- * never misread a value, and must accept the usual changes. Replay with `WEFT_SEED=<seed> npx vitest run
- * packages/domain/test/core/shapes.test.ts`.
+ * The rule that decides whether values of an old Schema can be read with a new one (`ShapeDifference.ts`), checked
+ * against the real codec in both directions. Replay with `WEFT_SEED=<seed>`.
  */
+import * as DateTime from "effect/DateTime"
 import * as Schema from "effect/Schema"
-import { SchemaBinary } from "effect/encoding"
-import { isDeepStrictEqual } from "node:util"
+import * as SchemaTransformation from "effect/SchemaTransformation"
+import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { describe, expect, it } from "vitest"
+import { StoreError } from "../../src/backend/StoreError.ts"
 import { Codec } from "../../src/collections/schema/Codec.ts"
+import { KeyOf } from "../../src/collections/schema/Key.ts"
 import { restoreSchema } from "../../src/collections/schema/restoreSchema.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import * as Shape from "../../src/core/values/Shape.ts"
 import { differences } from "../../src/core/values/ShapeDifference.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import * as Prng from "../../testing/Prng.ts"
+import { drawAllowedChange, drawOtherChange } from "../../testing/schemas/changes.ts"
+import { exactText } from "../../testing/schemas/exactText.ts"
+import { build, drawPlan, formatPlan, type Plan } from "../../testing/schemas/Plan.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/shapes.test.ts`
+const scale = process.env["WEFT_SCALE"] === "full" ? 100 : 1
 const key = encode(["c"])
 const S = Schema
-const diff = (old: Schema.Constraint, next: Schema.Constraint) => differences(Shape.of(old), Shape.of(next))
 
-/** A description from which a Schema, a changed Schema and values are made. */
-type Plan =
-  | { readonly t: "string" | "number" | "int" | "int32" | "boolean" | "bigint" | "date" }
-  | { readonly t: "literals"; readonly of: ReadonlyArray<string> }
-  | { readonly t: "struct"; readonly fields: ReadonlyArray<readonly [string, boolean, Plan]> }
-  | { readonly t: "array"; readonly of: Plan }
-  | { readonly t: "nullOr"; readonly of: Plan }
-  | {
-      readonly t: "tagged"
-      readonly cases: ReadonlyArray<readonly [string, ReadonlyArray<readonly [string, boolean, Plan]>]>
-    }
+/** As after a restart: the old shape comes from the store, as JSON. */
+const diff = (old: Schema.Constraint, next: Schema.Constraint) =>
+  differences(JSON.parse(JSON.stringify(Shape.of(old))) as Shape.Shape, Shape.of(next))
 
-const leaves = ["string", "number", "int", "int32", "boolean", "bigint", "date"] as const
-const names = ["a", "b", "c", "d", "e"]
-
-const drawFields = (random: Prng.Prng, depth: number) =>
-  names.filter(() => random.chance(0.5)).map((name) => [name, random.chance(0.4), draw(random, depth + 1)] as const)
-
-const draw = (random: Prng.Prng, depth = 0): Plan => {
-  switch (random.below(depth > 2 ? 7 : 11)) {
-    case 6:
-      return { t: "literals", of: names.slice(0, random.between(1, 3)) }
-    case 7:
-    case 8:
-      return { t: "struct", fields: drawFields(random, depth) }
-    case 9:
-      return random.chance(0.5)
-        ? { t: "array", of: draw(random, depth + 1) }
-        : { t: "nullOr", of: draw(random, depth + 1) }
-    case 10:
-      return {
-        t: "tagged",
-        cases: ["x", "y", "z"].slice(0, random.between(1, 3)).map((tag) => [tag, drawFields(random, depth)] as const)
-      }
-    default:
-      return { t: random.pick(leaves) }
-  }
-}
-
-const changeFields = (random: Prng.Prng, fields: ReadonlyArray<readonly [string, boolean, Plan]>) => {
-  let out = fields.map(
-    ([name, optional, plan]) => [name, random.chance(0.15) ? !optional : optional, change(random, plan)] as const
-  )
-  if (random.chance(0.2)) out = out.filter(() => random.chance(0.8))
-  const free = names.filter((name) => !out.some(([other]) => other === name))
-  if (free.length > 0 && random.chance(0.5))
-    out = [...out, [random.pick(free), random.chance(0.8), draw(random, 2)] as const]
-  return random.chance(0.3) ? random.shuffle(out) : out
-}
-
-/** Mostly the same, here and there something else, as people change Schemas. */
-const change = (random: Prng.Prng, plan: Plan): Plan => {
-  if (random.chance(0.04)) return draw(random, 2)
-  if (random.chance(0.04)) return { t: "nullOr", of: plan }
-  switch (plan.t) {
-    case "struct":
-      return { t: "struct", fields: changeFields(random, plan.fields) }
-    case "array":
-      return { t: "array", of: change(random, plan.of) }
-    case "nullOr":
-      return random.chance(0.1) ? plan.of : { t: "nullOr", of: change(random, plan.of) }
-    case "literals":
-      return random.chance(0.4) ? { t: "literals", of: names.slice(0, random.between(1, 4)) } : plan
-    case "tagged": {
-      const cases = plan.cases.map(([tag, fields]) => [tag, changeFields(random, fields)] as const)
-      return { t: "tagged", cases: random.chance(0.4) ? [...cases, ["w", drawFields(random, 2)] as const] : cases }
-    }
-    case "int":
-      return random.chance(0.2) ? { t: random.pick(["number", "int32"]) } : plan
-    case "int32":
-    case "number":
-      return random.chance(0.1) ? { t: "int" } : plan
-    default:
-      return plan
-  }
-}
-
-const fieldsOf = (fields: ReadonlyArray<readonly [string, boolean, Plan]>): Record<string, Schema.Top> =>
-  Object.fromEntries(
-    fields.map(([name, optional, plan]) => [name, optional ? S.optionalKey(schemaOf(plan)) : schemaOf(plan)])
-  )
-
-const schemaOf = (plan: Plan): Schema.Top => {
-  switch (plan.t) {
-    case "string":
-      return S.String
-    case "number":
-      return S.Number
-    case "int":
-      return S.Int
-    case "int32":
-      return SchemaBinary.int32
-    case "boolean":
-      return S.Boolean
-    case "bigint":
-      return S.BigInt
-    case "date":
-      return S.Date
-    case "literals":
-      return S.Literals(plan.of as [string, ...Array<string>])
-    case "struct":
-      return S.Struct(fieldsOf(plan.fields))
-    case "array":
-      return S.Array(schemaOf(plan.of))
-    case "nullOr":
-      return S.NullOr(schemaOf(plan.of))
-    case "tagged":
-      return S.Union(plan.cases.map(([tag, fields]) => S.Struct({ kind: S.Literal(tag), ...fieldsOf(fields) })))
-  }
-}
-
-const drawObject = (
-  random: Prng.Prng,
-  fields: ReadonlyArray<readonly [string, boolean, Plan]>
-): Record<string, unknown> =>
-  Object.fromEntries(
-    fields
-      .filter(([, optional]) => !optional || random.chance(0.6))
-      .map(([name, , plan]) => [name, valueOf(random, plan)])
-  )
-
-const valueOf = (random: Prng.Prng, plan: Plan): unknown => {
-  switch (plan.t) {
-    case "string":
-      return random.pick(["", "a", "é", "x".repeat(random.below(50))])
-    case "number":
-      return random.pick([0, 1.5, -1e9, 300, NaN])
-    case "int":
-    case "int32":
-      return random.between(-300, 70_000)
-    case "boolean":
-      return random.chance(0.5)
-    case "bigint":
-      return BigInt(random.between(-1000, 1000)) ** 5n
-    case "date":
-      return new Date(random.below(2 ** 31))
-    case "literals":
-      return random.pick(plan.of)
-    case "struct":
-      return drawObject(random, plan.fields)
-    case "array":
-      return Array.from({ length: random.below(4) }, () => valueOf(random, plan.of))
-    case "nullOr":
-      return random.chance(0.3) ? null : valueOf(random, plan.of)
-    case "tagged": {
-      const [tag, fields] = random.pick(plan.cases)
-      return { kind: tag, ...drawObject(random, fields) }
-    }
-  }
-}
-
-const codecOf = (schema: Schema.Constraint): Codec<unknown> | undefined => {
+/** What a value of one codec reads as under another. */
+const readAs = (writer: Codec<unknown>, reader: Codec<unknown>, value: unknown): string => {
+  const { bytes } = writer.encode(value, 1, key)
   try {
-    return new Codec(schema)
-  } catch {
-    return undefined
+    return exactText(reader.decode(new Value(bytes), key))
+  } catch (error) {
+    if (error instanceof StoreError) return error.message
+    throw error
   }
 }
+
+const readsTheSame = (old: Schema.Constraint, next: Schema.Constraint, value: unknown): boolean =>
+  readAs(new Codec(old, true), new Codec(next, true), value) === exactText(value)
+
+/** Draws values of `old` until one reads differently under `next`, and describes it. */
+const findMisread = (random: Prng.Prng, old: Plan, next: Plan, tries: number): string | undefined => {
+  const { drawValue, schema } = build(old)
+  const [writer, reader] = [new Codec<unknown>(schema, true), new Codec<unknown>(build(next).schema, true)]
+  for (let i = 0; i < tries; i++) {
+    const value = drawValue(random)
+    const read = readAs(writer, reader, value)
+    if (read !== exactText(value)) return `${exactText(value)} reads as ${read}`
+  }
+  return undefined
+}
+
+const planDiff = (old: Plan, next: Plan) => diff(build(old).schema, build(next).schema)
+const labelOf = (old: Plan, next: Plan) => `${formatPlan(old)}\n${formatPlan(next)}\n${replay}\n`
+
+describe("generated changes of Schemas", { timeout: 60_000 * scale }, () => {
+  it("accepts up to three allowed changes in a row, and old values read the same", () => {
+    const random = Prng.make(seed)
+    for (let i = 0; i < 250 * scale; i++) {
+      const old = drawPlan(random)
+      let next = old
+      for (let steps = random.between(1, 3); steps > 0; steps--) next = drawAllowedChange(random, next)?.plan ?? next
+      expect(planDiff(old, next), labelOf(old, next)).toEqual([])
+      expect(findMisread(random, old, next, 6), labelOf(old, next)).toBeUndefined()
+    }
+  })
+
+  it("accepts another change only if old values read the same, and refuses almost none of those", () => {
+    const random = Prng.make(seed)
+    const counts = { accepted: 0, refused: 0 }
+    const needless: Array<string> = []
+    for (let i = 0; i < 600 * scale; i++) {
+      const old = drawPlan(random, random.between(1, 2))
+      const change = drawOtherChange(random, old)
+      if (change === undefined) continue
+      const isAccepted = planDiff(old, change.plan).length === 0
+      counts[isAccepted ? "accepted" : "refused"]++
+      const misread = findMisread(random, old, change.plan, isAccepted ? 30 : 500)
+      if (isAccepted) expect(misread, labelOf(old, change.plan)).toBeUndefined()
+      else if (misread === undefined) needless.push(change.text)
+    }
+    expect(counts.accepted, replay).toBeGreaterThan(5 * scale)
+    // About 1 in 800: the drawn values miss a rare case, or `Boolean` has become `true | false`.
+    expect(needless.length, `${needless.join("\n")}\n${replay}`).toBeLessThan(counts.refused / 40)
+  })
+
+  it("a Schema made from the shape of another one reads its bytes, and writes them again", () => {
+    const random = Prng.make(seed)
+    for (let i = 0; i < 150 * scale; i++) {
+      const plan = drawPlan(random)
+      const { drawValue, schema } = build(plan)
+      const codec = new Codec<unknown>(schema, true)
+      const restored = new Codec<unknown>(restoreSchema(codec.shape).schema, true)
+      const value = drawValue(random)
+      const read = restored.decode(new Value(codec.encode(value, 1, key).bytes), key)
+      expect(readAs(restored, codec, read), `${formatPlan(plan)}\n${replay}`).toBe(exactText(value))
+    }
+  })
+})
+
+const wide = (count: number) =>
+  S.Struct(Object.fromEntries(Array.from({ length: count }, (_, i) => [`f${i}`, S.optionalKey(S.Int)])))
+
+const inField = (schema: Schema.Top) => S.Struct({ field: S.optionalKey(schema) })
+
+class Money {
+  readonly amount: number
+  constructor(amount: number) {
+    this.amount = amount
+  }
+}
+
+/** A type of the user's own, which is stored as a struct with one field of this name. */
+const moneyAs = (name: string) =>
+  S.instanceOf(Money, {
+    toCodecJson: () =>
+      S.link<Money>()(
+        S.Struct({ [name]: S.optionalKey(S.Number) }),
+        SchemaTransformation.transform({
+          decode: (stored) => new Money(stored[name] ?? 0),
+          encode: ({ amount }) => ({ [name]: amount })
+        })
+      )
+  })
+
+const timesTen = SchemaTransformation.transform({ decode: (n: number) => n * 10, encode: (n: number) => n / 10 })
+
+class Both extends S.Class<Both>("Both")({ a: S.Int, b: S.Int }) {}
+class One extends S.Class<One>("One")({ a: S.Int }) {}
+
+describe("changes that look harmless", () => {
+  const Point = S.Struct({ x: S.Int })
+  const Open = S.TaggedStruct("Open", { x: S.Int })
+  const stateOf = (state: Schema.Top) => inField(S.NullOr(S.Struct({ state })))
+  const traps: Record<string, readonly [old: Schema.Top, next: Schema.Top, value: unknown]> = {
+    "a literal of another type": [inField(S.Literals([10, 100])), inField(S.Literals([10, 100, "all"])), { field: 10 }],
+    "optionalKey to optional": [inField(S.Int), S.Struct({ field: S.optional(S.Int) }), { field: 1 }],
+    "a 31st field in an array": [S.Array(wide(30)), S.Array(wide(31)), [{ f0: 1 }, { f0: 2 }]],
+    "a second literal in the field of a member": [
+      stateOf(S.Literal("on")),
+      stateOf(S.Literals(["on", "off"])),
+      { field: { state: "on" } }
+    ],
+    "a suspended tag": [
+      stateOf(S.Literal("on")),
+      stateOf(S.suspend(() => S.Literal("on"))),
+      { field: { state: "on" } }
+    ],
+    "a tagged struct to a union": [inField(Open), inField(S.Union([Open])), { field: { _tag: "Open", x: 1 } }],
+    "a new member that takes old values": [S.NullOr(Open), S.Union([Point, Open, S.Null]), { _tag: "Open", x: 1 }],
+    "a check anywhere, if a member takes another's values": [
+      S.Struct({ u: S.Union([S.Struct({ x: S.Number }), S.TaggedStruct("T", { x: S.Number })]) }),
+      S.Struct({
+        u: S.Union([S.Struct({ x: S.Number }), S.TaggedStruct("T", { x: S.Number })]),
+        n: S.optionalKey(S.Int)
+      }),
+      { u: { _tag: "T", x: 1 } }
+    ],
+    "an integer to a number in a union": [S.NullOr(S.Int), S.NullOr(S.Number), 2 ** 50],
+    "literals to strings in an array of an array's struct": [
+      S.Array(S.Struct({ tags: S.Array(S.Literals(["ab", "cd"])) })),
+      S.Array(S.Struct({ tags: S.Array(S.String) })),
+      [{ tags: ["ab", "cd"] }]
+    ],
+    "NonEmptyArray written out": [
+      S.NonEmptyArray(Point),
+      S.TupleWithRest(S.Tuple([S.Struct({ x: S.Int })]), [Point]),
+      [{ x: 1 }]
+    ],
+    "hex to base64": [S.Uint8ArrayFromHex, S.Uint8ArrayFromBase64, Uint8Array.of(171, 205)],
+    "an HTTP date to an ISO date": [S.DateTimeUtcFromString, S.DateTimeUtcFromHttpDate, DateTime.makeUnsafe(1)],
+    "a field gone from a class in a JSON string": [
+      S.fromJsonString(Both),
+      S.fromJsonString(One),
+      new Both({ a: 1, b: 2 })
+    ],
+    "another codec of a type of one's own": [moneyAs("cents"), moneyAs("amount"), new Money(5)],
+    "another transformation that says so": [
+      S.Number.pipe(S.decode(SchemaTransformation.passthrough())),
+      S.Number.pipe(S.decode(timesTen)).annotate({ storedAs: "tens" }),
+      3
+    ]
+  }
+
+  it.each(Object.entries(traps))("refuses %s, which the codec misreads", (_, [old, next, value]) => {
+    expect(readsTheSame(old, old, value)).toBe(true)
+    expect(readsTheSame(old, next, value)).toBe(false)
+    expect(diff(old, next)).not.toEqual([])
+  })
+
+  it("compares keys by their values alone, because their bytes don't depend on the Schema", () => {
+    const keyDiff = (old: Schema.Top, next: Schema.Top) =>
+      differences(new KeyOf(old, "").shape, new KeyOf(next, "").shape)
+    const [old, next] = [S.Tuple([S.Literals([1, 2]), S.Int]), S.Tuple([S.Literals([1, 2, "all"]), S.NullOr(S.Number)])]
+    expect(keyDiff(old, next)).toEqual([])
+    expect(new KeyOf(next, "").encode(key, [2, 7])).toBe(new KeyOf(old, "").encode(key, [2, 7]))
+    expect(keyDiff(next, old)).not.toEqual([])
+    expect(keyDiff(S.FiniteFromString, S.Union([S.String, S.FiniteFromString]))).not.toEqual([])
+  })
+})
 
 describe("the rule of compatible schemas", () => {
-  it("every accepted change reads every old value as the same value", () => {
-    const random = Prng.make(seed)
-    const runs = process.env["WEFT_SCALE"] === "full" ? 200_000 : 6_000
-    let changed = 0
-    let passed = 0
-    for (let i = 0; i < runs; i++) {
-      const oldPlan = draw(random)
-      const newPlan = change(random, oldPlan)
-      const [oldSchema, newSchema] = [schemaOf(oldPlan), schemaOf(newPlan)]
-      const [oldCodec, newCodec] = [codecOf(oldSchema), codecOf(newSchema)]
-      if (oldCodec === undefined || newCodec === undefined) continue
-      const isSame = Shape.equal(Shape.of(oldSchema), Shape.of(newSchema))
-      if (!isSame) changed++
-      if (differences(Shape.of(oldSchema), Shape.of(newSchema)).length > 0) continue
-      if (!isSame) passed++
-      for (let j = 0; j < 6; j++) {
-        const value = valueOf(random, oldPlan)
-        const bytes = oldCodec.encode(value, 1, key).bytes
-        let seen: unknown
-        try {
-          seen = newCodec.decode(new Value(bytes), key)
-        } catch (error) {
-          seen = error
-        }
-        if (!isDeepStrictEqual(seen, value)) {
-          expect.fail(
-            `${JSON.stringify(oldPlan)} -> ${JSON.stringify(newPlan)}\nread ${String(JSON.stringify(seen, big))} for ${JSON.stringify(value, big)}; ${replay}`
-          )
-        }
-      }
-    }
-    // A rule that lets nothing pass would be sound too.
-    expect(passed).toBeGreaterThan(changed / 20)
-  })
-
-  it("a Schema made from the description of another one reads its values, and writes what it can read", () => {
-    const random = Prng.make(seed)
-    let checked = 0
-    for (let i = 0; i < (process.env["WEFT_SCALE"] === "full" ? 50_000 : 300); i++) {
-      const plan = draw(random)
-      const schema = schemaOf(plan)
-      const codec = codecOf(schema)
-      if (codec === undefined) continue
-      const made = restoreSchema(Shape.of(schema)).schema
-      expect(Shape.of(made), replay).toEqual(Shape.of(schema))
-      const other = new Codec<unknown>(made)
-      const value = valueOf(random, plan)
-      const read = other.decode(new Value(codec.encode(value, 1, key).bytes), key)
-      expect(read, `${JSON.stringify(plan)}; ${replay}`).toEqual(value)
-      expect(codec.decode(new Value(other.encode(read, 1, key).bytes), key), replay).toEqual(value)
-      checked++
-    }
-    expect(checked).toBeGreaterThan(150)
-  })
-
   it("accepts the usual changes", () => {
     const User = S.Struct({ id: S.Int, name: S.String })
     const passes: ReadonlyArray<readonly [Schema.Constraint, Schema.Constraint]> = [
@@ -247,6 +217,13 @@ describe("the rule of compatible schemas", () => {
       [S.Literals(["a", "b"]), S.Literals(["b", "a", "c"])],
       [S.TaggedUnion({ A: { n: S.Int } }), S.TaggedUnion({ A: { n: S.Int }, B: { s: S.String } })],
       [S.NonEmptyString, S.String],
+      [S.Int.check(S.isBetween({ minimum: 1, maximum: 5 })), S.Int.check(S.isBetween({ minimum: 0, maximum: 9 }))],
+      [User, S.Struct({ id: S.Number, name: S.String })],
+      [S.Literals(["a", "b"]), S.String],
+      [S.NullOr(S.String), S.NullishOr(S.String)],
+      [S.Array(wide(29)), S.Array(wide(30))],
+      [S.Array(wide(31)), S.Array(wide(32))],
+      [S.OptionFromNullOr(User), S.OptionFromNullOr(S.Struct({ ...User.fields, nick: S.optional(S.String) }))],
       [S.String.check(S.isMinLength(2), S.isMaxLength(9)), S.String.check(S.isMaxLength(9))],
       [
         class A extends S.Class<A>("A")({ n: S.Int }) {},
@@ -271,25 +248,18 @@ describe("the rule of compatible schemas", () => {
         S.Struct({ id: S.Int, name: S.String, nick: S.optionalKey(S.NullOr(S.String)) }),
         "value.nick: was String"
       ],
-      [User, S.Struct({ id: S.Number, name: S.String, nick: S.optionalKey(S.String) }), "value.id: was an integer"],
+      [S.Array(S.Int), S.Array(S.Number), "value[]: was an integer, is Number: its bytes differ"],
+      [S.String.check(S.isMaxLength(9)), S.String.check(S.isMaxLength(8)), "is new"],
       [User, S.Struct({ id: S.Int, title: S.String, nick: S.optionalKey(S.String) }), "value.name: the field is gone"],
       [S.String, S.NonEmptyString, "is new, and stored values may fail it"],
       [S.String, S.Number, "was String, is Number"],
       [S.Literals(["a", "b"]), S.Literals(["a"]), '"b" is gone'],
       [S.Date, S.DateTimeUtc, "Date"],
-      [SchemaBinary.int32, SchemaBinary.uint32, "its bytes differ"],
-      [S.Record(S.String, S.Number), S.Record(S.String, S.String), "index signatures"],
+      [inField(SchemaBinary.int32), inField(SchemaBinary.uint32), "its bytes differ"],
+      [S.Record(S.String, S.Number), S.Record(S.String, S.String), "value[key]: was Number"],
       [S.Tuple([S.String]), S.Tuple([S.String, S.Int]), "its elements were"]
     ]
     for (const [old, next, why] of refused) expect(diff(old, next).join("\n")).toContain(why)
-  })
-
-  it("SchemaBinary drops an optional field that was widened to a union, so this is rejected", () => {
-    const old = S.Struct({ nick: S.optionalKey(S.String) })
-    const next = S.Struct({ nick: S.optionalKey(S.Union([S.String, S.Number])) })
-    const bytes = S.encodeUnknownSync(SchemaBinary.toCodec(old))({ nick: "ada" }).slice()
-    expect(S.decodeUnknownSync(SchemaBinary.toCodec(next))(bytes)).not.toEqual({ nick: "ada" })
-    expect(diff(old, next)).not.toEqual([])
   })
 
   it("compares recursive Schemas", () => {
@@ -302,5 +272,3 @@ describe("the rule of compatible schemas", () => {
     expect(diff(tree({}), tree({ label: S.String }))).not.toEqual([])
   })
 })
-
-const big = (_: string, value: unknown): unknown => (typeof value === "bigint" ? `${value}n` : value)

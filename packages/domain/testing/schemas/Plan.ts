@@ -142,7 +142,8 @@ const structOf = (plan: StructPlan, outer: (() => Part) | undefined): Part => {
     ...(plan.tag === undefined ? [] : [["_tag", Schema.tag(plan.tag)]]),
     ...parts.map(({ name, presence, schema }) => [name, presence === "required" ? schema : Schema[presence](schema)])
   ])
-  const schema: Schema.Top = plan.isClass === true ? Schema.Class<object>("Generated")(fields) : Schema.Struct(fields)
+  const schema: Schema.Top =
+    plan.isClass === true ? Schema.Class<object>(`Class${plan.tag ?? ""}`)(fields) : Schema.Struct(fields)
   const draw = (random: Prng, depth: number) => {
     const value: Record<string, unknown> = plan.tag === undefined ? {} : { _tag: plan.tag }
     for (const part of parts) {

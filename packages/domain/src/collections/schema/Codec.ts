@@ -1,6 +1,6 @@
 /**
  * Converts the values of a collection to bytes and back, as their Schema says. A value is validated once, when it is
- * set.
+ * set. If the Schema may not return it as it was written, it is also read back then, and refused if it differs.
  *
  * A decoded value is cached beside its bytes, so it is not decoded again. It is shared between readers only if nobody
  * can modify it: primitives, and frozen copies of plain structs and arrays. Objects passed in by the caller are never
@@ -17,7 +17,9 @@ import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
+import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 import * as Shape from "../../core/values/Shape.ts"
+import { Layouts } from "../../core/values/ShapeLayout.ts"
 import { type Encoder, encoderOf, quickTestOf } from "../../core/values/PlainCodec.ts"
 import { type LateEncoder, Value } from "../../core/values/Value.ts"
 import * as Bytes from "../../core/values/ValueCodec.ts"
@@ -25,13 +27,16 @@ import { type Copier, copierOf, deepFreeze, isShareable } from "../../core/value
 import { hasReplacementCharacter, findLoneSurrogate } from "../../core/values/WellFormed.ts"
 import { InvalidInput, make as storeError, StoreError, Undecodable } from "../../backend/StoreError.ts"
 
+/** Encodes or decodes a value. The message of its error says why the value does not fit. */
+type Conversion = Effect.Effect<unknown, Error, unknown>
+
 /**
  * Thrown by `encode` and `decode` if a Schema suspends or needs services. Run `effect` outside the operation, then run
  * the operation again with its result.
  */
 export class NeedsEffect {
-  readonly effect: Effect.Effect<unknown, Schema.SchemaError, unknown>
-  constructor(effect: Effect.Effect<unknown, Schema.SchemaError, unknown>) {
+  readonly effect: Conversion
+  constructor(effect: Conversion) {
     this.effect = effect
   }
 }
@@ -43,7 +48,7 @@ interface Format {
   readonly fromBytes: (bytes: Uint8Array) => unknown
 }
 
-type RunSchema = (input: unknown) => Effect.Effect<unknown, Schema.SchemaError, unknown>
+type RunSchema = (input: unknown) => Conversion
 
 /** The codec of one Schema. Making one takes about 100 µs, so make one per collection. */
 export class Codec<A> implements LateEncoder {
@@ -76,13 +81,15 @@ export class Codec<A> implements LateEncoder {
     this.#schema = schema
     this.shape = Shape.of(schema)
     this.mayNeedEffect = !isSynchronous && hasTransformation(schema.ast, new Set())
-    this.#format = formatOf(schema)
+    this.#format = formatOf(schema, this.shape)
     this.#hasRightType = typeTestOf(schema.ast)
     const encodable = this.#format.schema as Schema.Codec<unknown, unknown, never, never>
     this.#passesQuickTest = quickTestOf(schema.ast)
     this.#structEncoder = encoderOf(schema.ast)
-    this.#encode = this.#hasRightType === undefined ? (Schema.encodeUnknownEffect(encodable) as RunSchema) : undefined
     this.#decode = this.#hasRightType === undefined ? (Schema.decodeUnknownEffect(encodable) as RunSchema) : undefined
+    const encode = this.#hasRightType === undefined ? (Schema.encodeUnknownEffect(encodable) as RunSchema) : undefined
+    this.#encode =
+      encode !== undefined && mayLose(schema.ast) ? withReadBack(schema.ast, encode, this.#decode!) : encode
     this.#isPrimitive = isPrimitive(SchemaAST.toType(schema.ast))
     this.#isStoredAsIs = this.#isPrimitive && !hasTransformation(schema.ast, new Set())
     this.#isNumber = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeNumber
@@ -179,11 +186,11 @@ export class Codec<A> implements LateEncoder {
   }
 
   /** A success is already an Exit. Failures, and Schemas that need an effect, are not. */
-  #runSync(effect: Effect.Effect<unknown, Schema.SchemaError, unknown>): Exit.Exit<unknown, Schema.SchemaError> {
+  #runSync(effect: Conversion): Exit.Exit<unknown, Error> {
     // `isExit` loses the type parameters.
-    if (Exit.isExit(effect)) return effect as Exit.Exit<unknown, Schema.SchemaError>
+    if (Exit.isExit(effect)) return effect as Exit.Exit<unknown, Error>
     if (this.mayNeedEffect) throw new NeedsEffect(effect)
-    return Effect.runSyncExit(effect as Effect.Effect<unknown, Schema.SchemaError>)
+    return Effect.runSyncExit(effect as Effect.Effect<unknown, Error>)
   }
 
   /** Finishes `decode` with the result of a `NeedsEffect`. */
@@ -196,9 +203,23 @@ export class Codec<A> implements LateEncoder {
   }
 }
 
-const formatOf = (schema: Schema.Constraint): Format => {
-  const encoded = SchemaAST.toEncoded(schema.ast)
-  switch (encoded._tag) {
+/** Encodes, then decodes the result and compares it with the input. Stays an Exit as long as both steps are. */
+const withReadBack =
+  (ast: SchemaAST.AST, encode: RunSchema, decode: RunSchema): RunSchema =>
+  (input) =>
+    Effect.flatMapEager(encode(input), (encoded) => {
+      const readBack = Effect.mapErrorEager(
+        decode(encoded),
+        ({ message }) => new Error(`it would not read back: ${message}`)
+      )
+      return Effect.flatMapEager(readBack, (read) => {
+        const loss = findLoss(ast, input, read)
+        return loss === undefined ? Exit.succeed(encoded) : Exit.fail(new Error(formatLoss(loss)))
+      })
+    })
+
+const formatOf = (schema: Schema.Constraint, shape: Shape.Shape): Format => {
+  switch (new Layouts(shape).primitiveKind(shape)) {
     case "Number":
       return { schema, toBytes: Bytes.encodeNumber, fromBytes: Bytes.decodeNumber }
     case "String":

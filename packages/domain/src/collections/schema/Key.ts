@@ -62,7 +62,7 @@ export class KeyOf<K> {
   readonly #label: string
 
   constructor(schema: Schema.Constraint, label: string) {
-    this.shape = Shape.of(schema)
+    this.shape = Shape.ofKey(schema)
     this.#primitiveType = primitiveTypeOf(schema.ast)
     // `Check` has ensured that it needs no services.
     const codec = schema as Schema.Codec<unknown, unknown, never, never>

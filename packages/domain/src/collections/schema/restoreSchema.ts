@@ -12,6 +12,7 @@ import {
   fieldIdKey,
   fixedWidthKey,
   type Shape,
+  type ShapeOf,
   symbolPrefix,
   widthPrefix
 } from "../../core/values/Shape.ts"
@@ -99,12 +100,7 @@ class Builder {
           checks: this.#checks(shape.checks)
         }
       case "array":
-        return {
-          _tag: "Arrays",
-          elements: shape.elements.map((element) => this.#field(element, path)),
-          rest: shape.rest.map((element) => this.build(element, path)),
-          checks: this.#checks(shape.checks)
-        }
+        return { _tag: "Arrays", ...this.#elements(shape, path), checks: this.#checks(shape.checks) }
       case "union":
         return {
           _tag: "Union",
@@ -122,6 +118,16 @@ class Builder {
         }
       }
     }
+  }
+
+  #elements({ elements, isUniform, rest }: ShapeOf<"array">, path: ReadonlyArray<Ancestor>) {
+    const built = rest.map((element) => this.build(element, path))
+    if (isUniform !== true) return { elements: elements.map((element) => this.#field(element, path)), rest: built }
+    // The bytes depend on all elements being one Schema object.
+    const $ref = `part${this.#nodes++}`
+    this.references[$ref] = built[0]!
+    const type: Representation = { _tag: "Reference", $ref }
+    return { elements: elements.map(() => ({ isOptional: false, type })), rest: [type] }
   }
 
   #leaf(kind: string, checks: ReadonlyArray<SchemaRepresentation.Check>): Representation {

@@ -1,26 +1,15 @@
 /**
- * Describes a Schema as data that the store can keep. Also defines when values written under an old Schema can be read
- * under a new one.
+ * Describes a Schema as data that the store can keep. A shape has everything that decides which bytes a value gets, and
+ * what they mean, as far as the Schema shows it. `ShapeDifference.ts` compares two shapes.
  *
- * Comparing JSON Schemas is not enough. `SchemaBinary` silently drops an optional field that was widened to a union,
- * and an integer that became a number has other bytes. So this rule follows the bytes.
- *
- * `differences(old, new)` is empty only if every value written under `old` reads as the same value under `new`:
- * - Equal shapes are compatible. Checks may be removed, except `isInt` and fixed widths, which change the bytes. They
- *   can't be added.
- * - A struct may gain optional fields, and required fields may become optional. It can't lose or rename a field, or
- *   require a new one.
- * - A union may gain members if the old ones stay, and a literal or a distinct kind identifies each member.
- * - Nothing may become a union, or stop being one.
- *
- * Anything else needs a migration. One change goes unnoticed: a transformation whose code changed between the same two
- * shapes.
+ * The code of a transformation or a check is not in the shape. A program names the version of a transformation by the
+ * annotation `storedAs`.
  */
-import type * as Schema from "effect/Schema"
+import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
 /** One node. `t` is its kind. A reference (`ref`) counts nodes from the root down. */
-export type Shape =
+export type Shape = (
   | { readonly t: "leaf"; readonly kind: string; readonly checks?: ReadonlyArray<string> | undefined }
   | { readonly t: "literal"; readonly value: string }
   | {
@@ -33,6 +22,8 @@ export type Shape =
       readonly t: "array"
       readonly elements: ReadonlyArray<Field>
       readonly rest: ReadonlyArray<Shape>
+      /** The elements and the rest are one Schema object, as in `NonEmptyArray`. Structs then have other bytes. */
+      readonly isUniform?: true | undefined
       readonly checks?: ReadonlyArray<string> | undefined
     }
   | { readonly t: "union"; readonly of: ReadonlyArray<Shape>; readonly checks?: ReadonlyArray<string> | undefined }
@@ -40,10 +31,24 @@ export type Shape =
       readonly t: "declared"
       readonly id: string
       readonly of: ReadonlyArray<Shape>
+      /** What it is stored as, unless `SchemaBinary` has a format for it. A `Map` is stored as an array of pairs. */
+      readonly encoded?: Shape | undefined
       readonly checks?: ReadonlyArray<string> | undefined
     }
-  | { readonly t: "coded"; readonly type: Shape; readonly encoded: Shape }
+  | {
+      readonly t: "coded"
+      readonly type: Shape
+      readonly encoded: Shape
+      /** Tells transformations between the same two shapes apart, such as "hex" and "base64". */
+      readonly storedAs?: string | undefined
+    }
   | { readonly t: "ref"; readonly depth: number }
+) & {
+  /** Set in the root of a key's shape. Keys have an encoding of their own, which does not depend on the Schema. */
+  readonly isKey?: true | undefined
+}
+
+export type ShapeOf<T extends Shape["t"]> = Extract<Shape, { readonly t: T }>
 
 export interface Field {
   readonly optional: boolean
@@ -53,64 +58,142 @@ export interface Field {
 }
 
 /** Returns the shape of a Schema. Equal Schemas have equal shapes. */
-export const of = (schema: Schema.Constraint): Shape => walk(schema.ast, [])
+export const of = (schema: Pick<Schema.Constraint, "ast">): Shape => walk(schema.ast, [])
 
-const walk = (ast: SchemaAST.AST, above: ReadonlyArray<SchemaAST.AST>): Shape => {
+/** Returns the shape of a Schema for keys. */
+export const ofKey = (schema: Schema.Constraint): Shape => ({ ...of(schema), isKey: true })
+
+/** One entry for each node from the root down to the parent. `undefined`: nothing can refer to that node. */
+type Path = ReadonlyArray<SchemaAST.AST | undefined>
+
+const walk = (ast: SchemaAST.AST, above: Path): Shape => {
+  if (ast._tag === "Suspend" && ast.encoding === undefined) return behindSuspend(ast, above)
   const seen = above.indexOf(ast)
   if (seen !== -1) return { t: "ref", depth: seen }
-  const path = [...above, ast]
-  if (ast.encoding !== undefined) {
-    const encoded = walk(ast.encoding.at(-1)!.to, path)
-    // A class is compared by its fields. Renaming it changes no bytes.
-    const type =
-      SchemaAST.isDeclaration(ast) && representationOf(ast.annotations) === undefined
-        ? withChecks({ t: "declared", id: "class", of: [] } as const, ast)
-        : node(ast, path)
-    return { t: "coded", type, encoded }
-  }
-  return node(ast, path)
+  return ast.encoding === undefined ? node(ast, [...above, ast]) : coded(ast, ast.encoding, [...above, ast])
 }
 
-const node = (ast: SchemaAST.AST, path: ReadonlyArray<SchemaAST.AST>): Shape => {
+/** A suspended literal is no tag of its struct, so it gets the shape that has the same bytes. */
+const behindSuspend = (ast: SchemaAST.Suspend, above: Path): Shape => {
+  const shape = walk(ast.thunk(), above)
+  return shape.t === "literal" ? { t: "union", of: [shape] } : shape
+}
+
+/** One node for each step of a transformation. */
+const coded = (ast: SchemaAST.AST, links: ReadonlyArray<SchemaAST.Link>, path: Path): Shape => {
+  const [link, ...later] = links as readonly [SchemaAST.Link, ...ReadonlyArray<SchemaAST.Link>]
+  const encoded = later.length === 0 ? walk(link.to, path) : coded(link.to, later, [...path, undefined])
+  const storedAs = storedAsOf(ast) ?? knownTransformations().get(link.transformation)
+  return { t: "coded", type: typeSide(ast, path), encoded, ...(storedAs === undefined ? {} : { storedAs }) }
+}
+
+const typeSide = (ast: SchemaAST.AST, path: Path): Shape => {
+  if (ast._tag === "Suspend") return walk(ast.thunk(), path)
+  if (ast._tag !== "Declaration") return node(ast, [...path, undefined])
+  // A class is compared by its fields, on the encoded side. Renaming it changes no bytes.
+  if (representationOf(ast.annotations) === undefined) return withChecks({ t: "declared", id: "class", of: [] }, ast)
+  return withChecks(declaredShape(ast, [...path, undefined]), ast)
+}
+
+const storedAsOf = (ast: SchemaAST.AST): string | undefined => {
+  // `annotate` writes to the last check, if there is one.
+  const found = [ast, ...(ast.checks ?? [])].findLast(({ annotations }) => annotations?.["storedAs"] !== undefined)
+  return found === undefined ? undefined : String(found.annotations!["storedAs"])
+}
+
+let known: ReadonlyMap<unknown, string> | undefined
+
+/** Effect's transformations that share both their shapes with another one. */
+const knownTransformations = (): ReadonlyMap<unknown, string> =>
+  (known ??= new Map(
+    Object.entries({
+      base64: [Schema.StringFromBase64, Schema.Uint8ArrayFromBase64],
+      base64url: [Schema.StringFromBase64Url, Schema.Uint8ArrayFromBase64Url],
+      hex: [Schema.StringFromHex, Schema.Uint8ArrayFromHex],
+      "URI component": [Schema.StringFromUriComponent],
+      "HTTP date": [Schema.DateTimeUtcFromHttpDate],
+      "ISO 8601": [Schema.DurationFromIsoString]
+    }).flatMap(([name, schemas]) => schemas.map(({ ast }) => [ast.encoding![0].transformation, name] as const))
+  ))
+
+const node = (ast: SchemaAST.AST, path: Path): Shape => {
   switch (ast._tag) {
-    case "Suspend":
-      return walk(ast.thunk(), path)
     case "Literal":
       return { t: "literal", value: literalText(ast.literal) }
     case "Enum":
-      return { t: "union", of: ast.enums.map(([, value]) => ({ t: "literal", value: literalText(value) }) as const) }
+      return withChecks(
+        { t: "union", of: ast.enums.map(([, value]) => ({ t: "literal", value: literalText(value) })) },
+        ast
+      )
     case "Objects":
       return withChecks(structShape(ast, path), ast)
     case "Arrays":
-      return withChecks(
-        {
-          t: "array",
-          elements: ast.elements.map((element) => fieldShape(element, path)),
-          rest: ast.rest.map((element) => walk(element, path))
-        } as const,
-        ast
-      )
-    case "Union":
-      return withChecks({ t: "union", of: ast.types.map((type) => walk(type, path)) } as const, ast)
-    case "Declaration":
-      return withChecks(
-        {
-          t: "declared",
-          id: representationOf(ast.annotations) ?? String(ast.annotations?.["identifier"] ?? "anonymous"),
-          of: ast.typeParameters.map((type) => walk(type, path))
-        } as const,
-        ast
-      )
+      return withChecks(arrayShape(ast, path), ast)
+    case "Union": {
+      const shape = { t: "union", of: ast.types.map((type) => walk(type, path)) } as const
+      return withChecks(shape, ast, ast.options?.mode === "oneOf" ? [oneOf] : [])
+    }
+    case "Declaration": {
+      const link = linkOf(ast)
+      const shape = declaredShape(ast, path)
+      return withChecks(link === undefined ? shape : { ...shape, encoded: walk(link.to, path) }, ast)
+    }
     case "UniqueSymbol":
       return { t: "literal", value: symbolPrefix + String(Symbol.keyFor(ast.symbol)) }
     case "TemplateLiteral":
-      return { t: "leaf", kind: `template ${JSON.stringify(ast.parts.map((part) => walk(part, path)))}` }
+      return withChecks({ t: "leaf", kind: `template ${JSON.stringify(ast.parts.map((part) => walk(part, [])))}` }, ast)
     default:
-      return withChecks({ t: "leaf", kind: ast._tag } as const, ast)
+      return withChecks({ t: "leaf", kind: ast._tag }, ast)
   }
 }
 
-const structShape = (ast: SchemaAST.Objects, path: ReadonlyArray<SchemaAST.AST>) => {
+/** Stands among the checks of a union of which exactly one member may fit. */
+export const oneOf = "oneOf"
+
+/** Whether `Schema.Class` or one of its like has made the Schema. */
+export const isClass = (ast: SchemaAST.Declaration): boolean => ast.annotations?.["~constructor"] !== undefined
+
+const declaredShape = (ast: SchemaAST.Declaration, path: Path): ShapeOf<"declared"> => {
+  if (isClass(ast) && representationOf(ast.annotations) === undefined) return { t: "declared", id: "class", of: [] }
+  const id = representationOf(ast.annotations) ?? String(ast.annotations?.["identifier"] ?? "anonymous")
+  return { t: "declared", id, of: ast.typeParameters.map((type) => walk(type, path)) }
+}
+
+/** The types for which `SchemaBinary` has a format. */
+const builtInTypes =
+  /^effect\/schema\/(Date|DateTime(Utc|Zoned)|Duration|BigDecimal|Uint8Array|Option|Result|Exit|Cause(Reason)?|(Mutable)?Json)$/
+
+type LinkMaker = (parameters: ReadonlyArray<Schema.Constraint>) => SchemaAST.Link | undefined
+
+/** How `SchemaBinary` converts a declared type to one that it can write. */
+const linkOf = ({ annotations, typeParameters }: SchemaAST.Declaration): SchemaAST.Link | undefined => {
+  if (builtInTypes.test(representationOf(annotations) ?? "")) return undefined
+  const parameters = typeParameters.map((type) => Schema.make<Schema.Constraint>(type))
+  const linkBy = (name: string) => (annotations?.[name] as LinkMaker | undefined)?.(parameters)
+  return linkBy("toCodecJson") ?? linkBy("toCodec")
+}
+
+const arrayShape = ({ elements, rest }: SchemaAST.Arrays, path: Path): Shape => {
+  const isRest = (element: SchemaAST.AST) =>
+    !SchemaAST.isOptional(element) && storedAst(element) === storedAst(rest[0]!)
+  const isUniform = elements.length > 0 && rest.length === 1 && elements.every(isRest)
+  return {
+    t: "array",
+    elements: elements.map((element) => fieldShape(element, path)),
+    rest: rest.map((element) => walk(element, path)),
+    ...(isUniform ? { isUniform } : {})
+  }
+}
+
+const lastEncoding = (ast: SchemaAST.AST): SchemaAST.AST =>
+  ast.encoding === undefined ? ast : lastEncoding(ast.encoding.at(-1)!.to)
+
+const storedAst = (ast: SchemaAST.AST): SchemaAST.AST => {
+  const encoded = lastEncoding(ast)
+  return encoded._tag === "Suspend" ? storedAst(encoded.thunk()) : encoded
+}
+
+const structShape = (ast: SchemaAST.Objects, path: Path) => {
   const signatures = [...ast.propertySignatures].sort((a, b) => (String(a.name) < String(b.name) ? -1 : 1))
   return {
     t: "struct",
@@ -140,8 +223,8 @@ export const fixedWidthOf = (ast: SchemaAST.AST): string | undefined => {
 /** What the checks of a number with a fixed width begin with. */
 export const widthPrefix = "fixed width "
 
-const fieldShape = (ast: SchemaAST.AST, path: ReadonlyArray<SchemaAST.AST>): Field => {
-  const encoded = ast.encoding === undefined ? ast : ast.encoding.at(-1)!.to
+const fieldShape = (ast: SchemaAST.AST, path: Path): Field => {
+  const encoded = lastEncoding(ast)
   const id = encoded.context?.annotations?.[fieldIdKey] ?? ast.context?.annotations?.[fieldIdKey]
   const field = { optional: SchemaAST.isOptional(encoded), shape: walk(ast, path) }
   return typeof id === "number" ? { ...field, id } : field
@@ -163,16 +246,20 @@ const representationOf = (annotations: { readonly [key: string]: unknown } | und
     : `${representation.id} ${JSON.stringify(representation.payload)}`
 }
 
+export const isInt = "effect/schema/isInt"
+
 const checkText = (check: SchemaAST.Check<never>): ReadonlyArray<string> => {
   const annotations = check.annotations as { readonly [key: string]: unknown } | undefined
-  const known = representationOf(annotations)
-  if (known !== undefined) return [known]
-  if (check._tag === "FilterGroup") return check.checks.flatMap(checkText)
+  const name = representationOf(annotations)
+  const inner = check._tag === "FilterGroup" ? check.checks.flatMap(checkText) : undefined
+  // `isInt` decides the bytes, also inside a group that has a name.
+  if (name !== undefined) return inner?.includes(isInt) === true ? [name, isInt] : [name]
+  if (inner !== undefined) return inner
   return [`custom ${String(annotations?.["identifier"] ?? annotations?.["title"] ?? annotations?.["expected"] ?? "")}`]
 }
 
-const withChecks = <S extends Shape>(shape: S, ast: SchemaAST.AST): Shape => {
-  const checks = (ast.checks ?? []).flatMap((check) => checkText(check as SchemaAST.Check<never>)).sort()
+const withChecks = (shape: Shape, ast: SchemaAST.AST, more: ReadonlyArray<string> = []): Shape => {
+  const checks = [...(ast.checks ?? []).flatMap((check) => checkText(check as SchemaAST.Check<never>)), ...more].sort()
   const width = fixedWidthOf(ast)
   if (width !== undefined) checks.push(widthPrefix + width)
   return checks.length === 0 ? shape : ({ ...shape, checks } as Shape)

@@ -1,8 +1,15 @@
 /**
  * Explains why values written under an old Schema can't be read under a new one. A shape is the description of a Schema
  * that the store keeps.
+ *
+ * Two things must hold. The new Schema accepts every old value, as the same member of each union. And `SchemaBinary`
+ * lays the value out alike under both (`ShapeLayout.ts`). If it does not, it may drop an optional field or misread a
+ * number without an error. `docs/internals/COLLECTIONS.md` has the rules as a table, and `shapes.test.ts` checks them
+ * against the codec.
  */
-import { equal, type Field, type Shape, widthPrefix } from "./Shape.ts"
+import { equal, type Field, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
+import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
+import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
 
 /**
  * Returns the reasons why `next` can't read all values written under `old`, one line each with its path. Empty if every
@@ -10,136 +17,251 @@ import { equal, type Field, type Shape, widthPrefix } from "./Shape.ts"
  */
 export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyArray<string> => {
   if (equal(old, next)) return []
-  if (old.t !== next.t) return [`${path}: was ${describe(old)}, is ${describe(next)}`]
-  switch (old.t) {
-    case "leaf":
-      return leafDifferences(old, next as typeof old, path)
-    case "struct":
-      return [...structDifferences(old, next as typeof old, path), ...newChecks(old, next, path)]
-    case "array":
-      return [...arrayDifferences(old, next as typeof old, path), ...newChecks(old, next, path)]
-    case "union":
-      return [...unionDifferences(old, next as typeof old, path), ...newChecks(old, next, path)]
-    case "declared":
-      return [...declaredDifferences(old, next as typeof old, path), ...newChecks(old, next, path)]
-    case "coded": {
-      const other = next as typeof old
-      return [
-        ...differences(old.type, other.type, path),
-        ...differences(old.encoded, other.encoded, `${path} (stored)`)
-      ]
+  const comparison = new Comparison(old, next)
+  comparison.compareRoots(old, next, path)
+  return [...comparison.found]
+}
+
+/** Where a part is written. The same change keeps the bytes in one position and changes them in another. */
+type Position =
+  /** Its bytes don't depend on the Schema: a key, a whole primitive, or the input of a transformation. */
+  | "free"
+  /** A field of a struct, or an entry of a record. */
+  | "field"
+  /** A struct in an array. */
+  | "row"
+  /** A field of such a struct. */
+  | "rowField"
+  /** A member of a union, behind the bytes that name it. */
+  | "member"
+  | "other"
+
+const checksOf = (shape: Shape): ReadonlyArray<string> =>
+  shape.t === "literal" ? checksOfLiteral(shape.value) : (("checks" in shape ? shape.checks : undefined) ?? [])
+
+/** Whether the Schema returns what it is given, without converting it or dropping fields. */
+const isPassedOn = (shape: Shape): boolean => shape.t === "leaf" || shape.t === "literal" || kindOf(shape) === "json"
+
+class Comparison {
+  readonly found = new Set<string>()
+  readonly #layouts: Layouts
+  /** Pairs that are compared already. A recursive Schema comes back to them. */
+  readonly #seen = new Map<Shape, Array<readonly [Shape, Position]>>()
+
+  constructor(old: Shape, next: Shape) {
+    this.#layouts = new Layouts(old, next)
+  }
+
+  compareRoots(old: Shape, next: Shape, path: string): void {
+    if (old.isKey === true || next.isKey === true) return this.#compare(old, next, "free", path)
+    const kind = this.#layouts.primitiveKind(old)
+    if (kind !== this.#layouts.primitiveKind(next)) return this.#changed(old, next, path)
+    this.#compare(old, next, kind === undefined ? "other" : "free", path)
+  }
+
+  #report(path: string, why: string): void {
+    this.found.add(`${path}: ${why}`)
+  }
+
+  #changed(old: Shape, next: Shape, path: string, why = ""): void {
+    this.#report(path, `was ${describe(old)}, is ${describe(next)}${why}`)
+  }
+
+  #compare(givenOld: Shape, givenNext: Shape, given: Position, path: string): void {
+    const layouts = this.#layouts
+    const [old, next] = [layouts.resolve(givenOld), layouts.resolve(givenNext)]
+    const seen = this.#seen.get(old) ?? []
+    if (seen.some(([shape, position]) => shape === next && position === given)) return
+    this.#seen.set(old, [...seen, [next, given]])
+    if (layouts.members(old).length === 0) return
+    let position = given
+    if (given !== "free" && given !== "member") {
+      const hasSelector = layouts.hasSelector(old)
+      if (hasSelector !== layouts.hasSelector(next)) return this.#changed(old, next, path, selectorAdvice(hasSelector))
+      if (hasSelector) position = "member"
     }
-    default:
-      return [`${path}: was ${describe(old)}, is ${describe(next)}`]
+    if (old.t === "union" || next.t === "union") this.#compareUnions(old, next, position, path)
+    else this.#compareMembers(old, next, position, path)
   }
-}
 
-type ShapeOf<T extends Shape["t"]> = Extract<Shape, { readonly t: T }>
-
-const isInt = "effect/schema/isInt"
-
-const leafDifferences = (old: ShapeOf<"leaf">, next: ShapeOf<"leaf">, path: string): ReadonlyArray<string> => {
-  if (old.kind !== next.kind) return [`${path}: was ${describe(old)}, is ${describe(next)}`]
-  const width = ({ checks = [] }: ShapeOf<"leaf">) =>
-    checks.find((check) => check.startsWith(widthPrefix)) ?? "no fixed width"
-  if (width(old) !== width(next)) return [`${path}: had ${width(old)}, has ${width(next)}: its bytes differ`]
-  const dropped = old.checks?.includes(isInt) === true && next.checks?.includes(isInt) !== true
-  return dropped ? [`${path}: was an integer, is a number: its bytes differ`] : newChecks(old, next, path)
-}
-
-const newChecks = (old: Shape, next: Shape, path: string): ReadonlyArray<string> => {
-  const oldChecks = "checks" in old ? (old.checks ?? []) : []
-  const nextChecks = "checks" in next ? (next.checks ?? []) : []
-  return nextChecks
-    .filter((check) => !oldChecks.includes(check))
-    .map((check) => `${path}: the check ${JSON.stringify(check)} is new, and stored values may fail it`)
-}
-
-/** A field can have the name of something that every object inherits, such as "constructor". */
-const fieldOf = ({ fields }: ShapeOf<"struct">, name: string): Field | undefined =>
-  Object.hasOwn(fields, name) ? fields[name] : undefined
-
-const structDifferences = (old: ShapeOf<"struct">, next: ShapeOf<"struct">, path: string): ReadonlyArray<string> => {
-  const out: Array<string> = []
-  for (const [name, field] of Object.entries(old.fields)) {
-    const other = fieldOf(next, name)
-    if (other === undefined) out.push(`${path}.${name}: the field is gone, so its stored data would be lost`)
-    else out.push(...fieldDifferences(field, other, `${path}.${name}`))
-  }
-  const added = Object.entries(next.fields).filter(([name]) => fieldOf(old, name) === undefined)
-  for (const [name, field] of added) {
-    if (!field.optional) out.push(`${path}.${name}: a new field must be optional, because stored values do not have it`)
-    else if (old.index.length > 0)
-      out.push(`${path}.${name}: a field was added to a record, which may already contain a key of that name`)
-    // The new field would read the bytes of the old field with the same id.
-    else if (Object.values(old.fields).some((o) => o.id !== undefined && o.id === field.id)) {
-      out.push(`${path}.${name}: its wire id ${field.id} belonged to another field`)
+  #compareChecks(old: ReadonlyArray<string>, next: ReadonlyArray<string>, path: string): void {
+    for (const check of newChecks(old, next)) {
+      this.#report(path, `the check ${JSON.stringify(check)} is new, and stored values may fail it`)
     }
   }
-  if (JSON.stringify(old.index) !== JSON.stringify(next.index)) out.push(`${path}: its index signatures changed`)
-  return out
-}
 
-const fieldDifferences = (old: Field, next: Field, path: string): ReadonlyArray<string> => {
-  if (old.id !== next.id) return [`${path}: its wire id was ${old.id ?? "by name"}, is ${next.id ?? "by name"}`]
-  const inside = differences(old.shape, next.shape, path)
-  return old.optional && !next.optional ? [...inside, `${path}: was optional, is required`] : inside
-}
-
-const arrayDifferences = (old: ShapeOf<"array">, next: ShapeOf<"array">, path: string): ReadonlyArray<string> => {
-  const optionality = (shape: ShapeOf<"array">) => shape.elements.map((element) => element.optional)
-  if (old.rest.length !== next.rest.length || JSON.stringify(optionality(old)) !== JSON.stringify(optionality(next))) {
-    return [`${path}: its elements were ${describe(old)}, are ${describe(next)}`]
+  /** Compares two shapes that are no unions. */
+  #compareMembers(old: Shape, next: Shape, position: Position, path: string): void {
+    if (old.t === "struct" && next.t === "struct") this.#compareStructs(old, next, position, path)
+    else if (old.t === "array" && next.t === "array") this.#compareArrays(old, next, position, path)
+    else if (old.t === "coded" && next.t === "coded" && old.storedAs === next.storedAs) {
+      this.#compare(old.type, next.type, "free", path)
+      this.#compare(old.encoded, next.encoded, position, isClass(old) ? path : `${path} (stored)`)
+    } else if (old.t === "declared" && next.t === "declared" && isSameType(old, next)) {
+      const inner = position === "free" || old.encoded !== undefined ? "free" : "other"
+      old.of.forEach((shape, i) => this.#compare(shape, next.of[i]!, inner, `${path}<${i}>`))
+      if (old.encoded !== undefined) this.#compare(old.encoded, next.encoded!, position, `${path} (stored)`)
+    } else if (!includesLeaf(next, old)) return this.#changed(old, next, path)
+    else if (!hasSameBytes(old, next, position)) return this.#changed(old, next, path, ": its bytes differ")
+    if (next.t !== "literal") this.#compareChecks(checksOf(old), checksOf(next), path)
+    if (position === "member" && this.#tagsText(old) !== this.#tagsText(next)) {
+      const [was, is] = [this.#tagsText(old) || "nothing", this.#tagsText(next) || "nothing"]
+      this.#report(path, `its literal fields name it in its union. They were ${was}, and are ${is}`)
+    }
   }
-  return [
-    ...old.elements.flatMap((element, i) => differences(element.shape, next.elements[i]!.shape, `${path}[${i}]`)),
-    ...old.rest.flatMap((element, i) => differences(element, next.rest[i]!, `${path}[]`))
-  ]
-}
 
-/** What identifies a member of a union: its kind, or the literals in a struct's required fields. */
-const discriminator = (shape: Shape): string | undefined => {
-  if (shape.t === "literal") return `literal ${shape.value}`
-  if (shape.t === "leaf") return shape.kind
-  if (shape.t !== "struct") return undefined
-  const literals = Object.entries(shape.fields).filter(([, field]) => !field.optional && field.shape.t === "literal")
-  return literals.length === 0 ? undefined : JSON.stringify(literals.map(([name, field]) => [name, field.shape]))
-}
-
-const unionDifferences = (old: ShapeOf<"union">, next: ShapeOf<"union">, path: string): ReadonlyArray<string> => {
-  const tags = next.of.map(discriminator)
-  if (tags.includes(undefined) || new Set(tags).size !== tags.length) {
-    return [
-      `${path}: was ${describe(old)}, is ${describe(next)}, and some members can't be told apart by a literal or their kind`
-    ]
+  #tagsText(shape: Shape): string {
+    return Array.from(this.#layouts.tags(shape), ([name, value]) => `${name}: ${value}`).join(", ")
   }
-  const added = next.of.filter((shape) => !old.of.some((o) => discriminator(o) === discriminator(shape)))
-  // Literals and plain members of the same kind share a layout, so only members of the same kind may be added.
-  const kinds = new Set(old.of.map((shape) => (shape.t === "literal" ? "literal" : shape.t)))
-  const unsafe = added.filter((shape) => !(shape.t === "literal" || shape.t === "struct") || !kinds.has(shape.t))
-  const out = unsafe.map((shape) => `${path}: ${describe(shape)} joined the union: its other members' bytes may change`)
-  for (const member of old.of) {
-    const other = next.of.find((shape) => discriminator(shape) === discriminator(member))
-    if (other === undefined) out.push(`${path}: ${describe(member)} is gone from the union`)
-    else out.push(...differences(member, other, `${path} (${describe(member)})`))
+
+  #compareStructs(old: ShapeOf<"struct">, next: ShapeOf<"struct">, position: Position, path: string): void {
+    const inner = position === "free" ? "free" : position === "row" ? "rowField" : "field"
+    for (const [name, field] of Object.entries(old.fields)) {
+      // A field can have the name of something that every object inherits, such as "constructor".
+      if (Object.hasOwn(next.fields, name)) this.#compareFields(field, next.fields[name]!, inner, `${path}.${name}`)
+      else this.#report(`${path}.${name}`, "the field is gone, so its stored data would be lost")
+    }
+    for (const [name, field] of Object.entries(next.fields)) {
+      if (Object.hasOwn(old.fields, name)) continue
+      const at = `${path}.${name}`
+      if (!field.optional) this.#report(at, "a new field must be optional, because stored values do not have it")
+      else if (old.index.length > 0)
+        this.#report(at, "a field was added to a record, which may have a key of that name")
+    }
+    // Of several signatures, the first that fits a key decides its bytes.
+    const hasOtherKeys = old.index.length > 1 && old.index.some(([key], i) => !equal(key, next.index[i]?.[0] ?? key))
+    if (old.index.length !== next.index.length || hasOtherKeys)
+      return this.#report(path, "its index signatures changed")
+    old.index.forEach(([key, value], i) => {
+      this.#compare(key, next.index[i]![0], "free", `${path} (keys)`)
+      this.#compare(value, next.index[i]![1], position === "free" ? "free" : "field", `${path}[key]`)
+    })
   }
-  return out
+
+  #compareFields(old: Field, next: Field, position: Position, path: string): void {
+    if (old.id !== next.id)
+      return this.#report(path, `its wire id was ${old.id ?? "by name"}, is ${next.id ?? "by name"}`)
+    this.#compare(old.shape, next.shape, position, path)
+    if (old.optional && !next.optional) this.#report(path, "was optional, is required")
+  }
+
+  #compareArrays(old: ShapeOf<"array">, next: ShapeOf<"array">, position: Position, path: string): void {
+    const elements = `its elements were ${describe(old)}, are ${describe(next)}`
+    if (!includesLengths(next, old)) return this.#report(path, elements)
+    const [was, is] = [old, next].map((array) => this.#layouts.elementLayout(array, position === "rowField"))
+    const inner = position === "free" ? "free" : was === "rows" || was === "wide rows" ? "row" : "other"
+    const before = this.found.size
+    for (let i = 0; i < Math.max(old.elements.length, next.elements.length); i++) {
+      const element = elementAt(old, i)
+      if (element !== undefined) this.#compare(element, elementAt(next, i)!, inner, `${path}[${i}]`)
+    }
+    old.rest.forEach((element, i) => this.#compare(element, next.rest[i]!, inner, `${path}[]`))
+    if (position === "free" || this.found.size > before) return
+    if (was === "rows" && is === "wide rows") {
+      this.#report(path, `its structs now have more than ${maxRowFields} fields, which changes their bytes`)
+    } else if (was !== is || hasCount(old) !== hasCount(next)) this.#report(path, `${elements}: its bytes differ`)
+  }
+
+  #compareUnions(oldUnion: Shape, nextUnion: Shape, position: Position, path: string): void {
+    const layouts = this.#layouts
+    const unionChecks = (shape: Shape) =>
+      layouts.flatten(shape).flatMap((each) => (each.t === "union" ? checksOf(each) : []))
+    this.#compareChecks(unionChecks(oldUnion), unionChecks(nextUnion), path)
+    const [old, next] = [layouts.members(oldUnion), layouts.members(nextUnion)]
+    const successors = this.#successors(old, next)
+    old.forEach((member, i) => {
+      const successor = successors[i]
+      if (successor === undefined) return this.#report(path, `${describe(member)} is gone from the union`)
+      const name = layouts.stored(member).map((each) => this.#tagsText(each))[0] || describe(member)
+      this.#compare(member, successor, position, old.length > 1 ? `${path} (${name})` : path)
+      // A Schema takes the first member that fits, whichever the bytes name.
+      const rivals = unionChecks(nextUnion).includes(oneOf) ? next : next.slice(0, next.indexOf(successor))
+      const rival = rivals.find((each) => {
+        const before = successors.indexOf(each)
+        const wasBefore = before !== -1 && before < i && equal(old[before]!, each)
+        return each !== successor && this.#mayTake(each, member, wasBefore, position)
+      })
+      if (rival !== undefined) this.#report(path, `stored values of ${describe(member)} may read as ${describe(rival)}`)
+    })
+  }
+
+  /**
+   * Whether `rival` may change a stored value of `member`. If it stood before it all along, no such value was written.
+   * Structs are the exception: `SchemaBinary` skips the Schema as long as there is no check or transformation in it.
+   */
+  #mayTake(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
+    if (isPassedOn(rival) && isPassedOn(member)) return false
+    const layouts = this.#layouts
+    const firsts = layouts.stored(rival).filter(({ t }) => !wasBefore || (t === "struct" && position !== "free"))
+    return firsts.some((first) => layouts.stored(member).some((other) => layouts.mayAccept(first, other)))
+  }
+
+  /** For each old member, the new one that takes its place. */
+  #successors(old: ReadonlyArray<Shape>, next: ReadonlyArray<Shape>): ReadonlyArray<Shape | undefined> {
+    const layouts = this.#layouts
+    const kinds = (member: Shape) => [...new Set(layouts.stored(member).map(kindOf))].toSorted().join()
+    const name = (member: Shape) =>
+      layouts
+        .stored(member)
+        .map((each) => this.#tagsText(each))
+        .join()
+    const successors: Array<Shape | undefined> = old.map((member) => next.find((each) => equal(each, member)))
+    const assign = (fits: (member: Shape, each: Shape) => boolean) =>
+      old.forEach((member, i) => {
+        const isFree = (each: Shape) => each.t !== "literal" && (member.t === "literal" || !successors.includes(each))
+        successors[i] ??= next.find((each) => isFree(each) && kinds(each) === kinds(member) && fits(member, each))
+      })
+    assign((member, each) => name(member) === name(each))
+    assign(() => true)
+    return successors
+  }
 }
 
-const declaredDifferences = (
-  old: ShapeOf<"declared">,
-  next: ShapeOf<"declared">,
-  path: string
-): ReadonlyArray<string> =>
-  old.id !== next.id || old.of.length !== next.of.length
-    ? [`${path}: was ${describe(old)}, is ${describe(next)}`]
-    : old.of.flatMap((shape, i) => differences(shape, next.of[i]!, `${path}<${i}>`))
+const selectorAdvice = (hadSelector: boolean): string =>
+  hadSelector ? "" : ": a union of several types has other bytes. To let a field be absent, use `Schema.optionalKey`"
+
+const isClass = ({ type }: ShapeOf<"coded">): boolean => type.t === "declared" && type.id === "class"
+
+const isSameType = (old: ShapeOf<"declared">, next: ShapeOf<"declared">): boolean =>
+  old.id === next.id && old.of.length === next.of.length && (old.encoded === undefined) === (next.encoded === undefined)
+
+/** Whether `next` has all values of `old`, checks aside. */
+const includesLeaf = (next: Shape, old: Shape): boolean => {
+  if (next.t !== "leaf") return equal(old, next)
+  if (old.t === "leaf" && old.kind === next.kind) return true
+  return kindOf(old) === kindOf(next) && !next.kind.startsWith("template ") && next.kind !== "ObjectKeyword"
+}
+
+/** A field says how its number is written. Elsewhere only the Schema does. */
+const hasSameBytes = (old: Shape, next: Shape, position: Position): boolean => {
+  const [was, is] = [numberLayout(old), numberLayout(next)]
+  const isVariable = (layout: string) => layout === "number" || layout === "integer"
+  return position === "free" || was === is || (position === "field" && isVariable(was) && isVariable(is))
+}
+
+const hasCount = ({ elements, rest }: ShapeOf<"array">): boolean =>
+  rest.length > 0 || elements.some((element) => element.optional)
+
+const elementAt = ({ elements, rest }: ShapeOf<"array">, index: number): Shape | undefined =>
+  elements[index]?.shape ?? rest[0]
+
+/** Whether `next` has an element for each one of an old array, and requires no more. */
+const includesLengths = (next: ShapeOf<"array">, old: ShapeOf<"array">): boolean => {
+  const required = ({ elements }: ShapeOf<"array">) => elements.filter((element) => !element.optional).length
+  if (required(next) > required(old)) return false
+  if (old.rest.length > 1 || next.rest.length > 1) {
+    return old.rest.length === next.rest.length && old.elements.length === next.elements.length
+  }
+  return next.rest.length === 1 || (old.rest.length === 0 && next.elements.length >= old.elements.length)
+}
 
 /** Describes a shape in a few words. */
 export const describe = (shape: Shape): string => {
   switch (shape.t) {
     case "leaf":
-      return shape.checks?.includes(isInt) === true ? "an integer" : shape.kind
+      return (
+        { number: shape.kind, integer: "an integer" }[numberLayout(shape)] ?? `an integer of ${numberLayout(shape)}`
+      )
     case "literal":
       return shape.value
     case "struct":
@@ -153,7 +275,7 @@ export const describe = (shape: Shape): string => {
     case "declared":
       return shape.of.length === 0 ? shape.id : `${shape.id}<${shape.of.map(describe).join(", ")}>`
     case "coded":
-      return `${describe(shape.type)} (stored as ${describe(shape.encoded)})`
+      return `${describe(shape.type)} (stored as ${shape.storedAs ?? describe(shape.encoded)})`
     default:
       return "(recursive)"
   }
