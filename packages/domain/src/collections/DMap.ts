@@ -19,7 +19,7 @@ import type * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { type Collection as CollectionOf, codecOf, Collection, type SetOptions } from "./Collection.ts"
 import * as Changes from "./Changes.ts"
-import { withDescription } from "./Description.ts"
+import * as Description from "./Description.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Value } from "../core/values/Value.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -28,13 +28,18 @@ import type { Item, TxView } from "../transaction/run/TxView.ts"
 import * as Items from "./Items.ts"
 import { KeyedCollection } from "./KeyedCollection.ts"
 import { type Check, KeyOf } from "./schema/Key.ts"
-import type { Bounds, Range } from "./schema/KeyRange.ts"
+import { type Bounds, type Range, rangeOf } from "./schema/KeyRange.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
+import { indexHandle } from "./map/indexReads.ts"
+import { IndexUpkeep } from "./map/indexUpkeep.ts"
 import { MapIndexes } from "./map/MapIndexes.ts"
-import type { DMap, IndexOptions, MapIndex, Versioned } from "./map/MapTypes.ts"
+import type { DMap, IndexOptions, MapIndex, PageOptions, StoredIndex, Versioned } from "./map/MapTypes.ts"
+import { readPage } from "./map/pages.ts"
+import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import type { Range as CellRange } from "../core/commits/Commit.ts"
 import type { Store } from "../transaction/Store.ts"
 
-export type { DMap, IndexOptions, MapIndex, Versioned } from "./map/MapTypes.ts"
+export type { DMap, IndexOptions, MapIndex, Page, PageOptions, StoredIndex, Versioned } from "./map/MapTypes.ts"
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
 
 export type { SetOptions } from "./Collection.ts"
@@ -78,7 +83,16 @@ export interface IndexedOptions<
  * Makes a map with indexes, which `by` contains: `users.by.email.get("ada@example.org")`. They are always up to date,
  * in any transaction. An operation that changes an entry also changes one cell per index key.
  *
- * If the map has entries already, the first operation builds a new index. Other programs can go on writing meanwhile.
+ * **Changes.** The store records how each index was built. It is built anew if you change its `key`, `unique` or
+ * `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
+ * So does deleting a migration after `migrate` has finished.
+ *
+ * **Builds.** The first read of a new index builds it, in steps of 500 entries, and logs its progress. If the index is
+ * unique, so does the first `set`. These calls wait, and all others go on. To build ahead of them, run `migrate`.
+ *
+ * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
+ * you can roll back. A process that can't update an index notes which entries it changes, and the next reader catches
+ * up. When no old process is left, call `dropUnusedIndexes`.
  *
  * The Schema of the values may transform them, but not wait for anything. Otherwise `set` fails with `InvalidInput`.
  */
@@ -94,9 +108,37 @@ export const indexed = <
   readonly by: { readonly [N in keyof IS]: MapIndex<IS[N]["Type"], KS["Type"], VS["Type"], Id> }
 } => {
   const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, options.indexes)
+  const by = Object.fromEntries(Object.keys(options.indexes).map((name) => [name, indexHandle(indexes, name)]))
   // The handles have the names and types of the options.
-  return Object.assign(map, { by: indexes.handles as any })
+  return Object.assign(map, { by: by as Record<keyof IS, MapIndex<any, any, any, any>> })
 }
+
+const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, StoreError> => {
+  const upkeep = Description.of(map)?.indexUpkeep
+  if (upkeep !== undefined) return Effect.succeed(upkeep)
+  const message = `${JSON.stringify(map.name)} is not a map of this process. Nothing was done. Call this where the map is made`
+  return Effect.fail(storeError(new InvalidInput({ message })))
+}
+
+/**
+ * Lists the indexes that the store has for a map, also those that only other processes declare. It only reads, and joins
+ * no transaction. Fails with `InvalidInput` for a map that you use over RPC.
+ */
+export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, R> =>
+  Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.list)
+
+/**
+ * Removes the stored indexes that `map` does not use, or only the one with this `id`, and returns them. Until then, each
+ * of them keeps its cells and costs every write one more cell.
+ *
+ * It removes 1,024 cells per transaction, and joins none. If it is interrupted, call it again. A process that still
+ * declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use over RPC.
+ */
+export const dropUnusedIndexes = <K, V, R>(
+  map: DMap<K, V, R>,
+  options?: { readonly id?: number | undefined }
+): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, R> =>
+  Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.dropUnused(options?.id))
 
 /** Makes a map, and its indexes if any are declared. */
 const build = <K, V>(
@@ -116,7 +158,15 @@ const build = <K, V>(
     declared &&
     Object.fromEntries(Object.entries(declared).map(([name, index]) => [name, index.key as Schema.Constraint]))
   return {
-    map: withDescription(map, { kind: "DMap", base, store, key: options.key, value, indexes: indexKeys }),
+    map: Description.withDescription(map, {
+      kind: "DMap",
+      base,
+      store,
+      key: options.key,
+      value,
+      indexes: indexKeys,
+      indexUpkeep: new IndexUpkeep(indexes)
+    }),
     indexes
   }
 }
@@ -164,6 +214,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
         ([cellKey, value]) => [cellKey, this.base.encode(tx, value, cellKey)] as const
       )
       const deadline = this.base.deadline(tx, options?.timeToLive)
+      this.#indexes.prefetchUnique(tx, writes)
       for (const [cellKey, value] of writes) this.base.write(tx, cellKey, tx.get(cellKey), value, deadline)
     })
   }
@@ -240,11 +291,22 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return this.base.convertAll(items, (item) => this.base.decode(tx, item.value, item.key))
   }
 
+  #entriesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<readonly [K, V]> {
+    const values = this.#valuesOf(tx, items)
+    return items.map((item, i) => [this.keyOf(item), values[i]!] as const)
+  }
+
   readonly entries = (range?: Range<K>) => {
-    return this.base.operation("entries", (tx): ReadonlyArray<readonly [K, V]> => {
-      const items = this.range(tx, range)
-      const values = this.#valuesOf(tx, items)
-      return items.map((item, i) => [this.keyOf(item), values[i]!] as const)
+    return this.base.operation("entries", (tx) => this.#entriesOf(tx, this.range(tx, range)))
+  }
+
+  readonly page = (options: PageOptions<K>) => {
+    const { base } = this
+    return base.operation("page", (tx) => {
+      const read = (range: CellRange) => Items.liveItems(base, tx, range)
+      const source = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items, read }
+      const page = readPage(source, rangeOf(base.items, this.key, options), options.cursor)
+      return { ...page, entries: this.#entriesOf(tx, page.entries) }
     })
   }
 

@@ -5,6 +5,7 @@
 import type * as Schema from "effect/Schema"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Collection } from "./Collection.ts"
+import type { IndexUpkeep } from "./map/indexUpkeep.ts"
 import type { QueueCells } from "./queue/QueueCells.ts"
 
 /** Kind, Schemas and store of a collection. */
@@ -33,6 +34,8 @@ export interface Description {
   readonly fields?: Readonly<Record<string, Schema.Constraint>> | undefined
   /** `DMap.indexed`: Schemas of the index keys. */
   readonly indexes?: Readonly<Record<string, Schema.Constraint>> | undefined
+  /** `DMap`: checks, completes and drops its indexes. */
+  readonly indexUpkeep?: IndexUpkeep | undefined
   /** `DQueue` and `DPriorityQueue`: where the items are. */
   readonly queueCells?: QueueCells | undefined
   /** `DJobs`: Schema of the results that are kept. */

@@ -76,8 +76,7 @@ const make = (store: Store.Shape, { name = "effect/key-values" }: Options): KeyV
     set: (key, value) => run("set", Effect.asVoid(entries.set(key, value)), key),
     remove: (key) => run("remove", Effect.asVoid(entries.removeMany([key])), key),
     clear: run("clear", entries.clear),
-    clearPrefix: (prefix) =>
-      run("clearPrefix", removeRange(entries, { from: prefix, until: afterPrefix(prefix) }), prefix),
+    clearPrefix: (prefix) => run("clearPrefix", removeRange(entries, { prefix }), prefix),
     size: run("size", entries.size),
     keys: run("keys", entries.keys()),
     has: (key) => run("has", entries.has(key), key),
@@ -85,15 +84,4 @@ const make = (store: Store.Shape, { name = "effect/key-values" }: Options): KeyV
     modify: (key, f) => modify("modify", key, textOf, f),
     modifyUint8Array: (key, f) => modify("modifyUint8Array", key, bytesOf, f)
   })
-}
-
-/** The first text, by code points, after all that begin with `prefix`. `undefined` if there is none. */
-const afterPrefix = (prefix: string): string | undefined => {
-  const characters = Array.from(prefix)
-  while (characters.length > 0) {
-    const last = characters.pop()!.codePointAt(0)!
-    // Surrogates are no characters.
-    if (last < 0x10ffff) return characters.join("") + String.fromCodePoint(last === 0xd7ff ? 0xe000 : last + 1)
-  }
-  return undefined
 }

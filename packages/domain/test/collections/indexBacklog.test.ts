@@ -19,7 +19,8 @@ const options = { key: Schema.Int, value: Schema.Struct({ n: Schema.Int }) }
 const plain = DMap.make("numbers", options)
 const newer = DMap.make("numbers", {
   key: Schema.Int,
-  value: Schema.Struct({ n: Schema.Int, note: Schema.optional(Schema.String) })
+  value: Schema.Struct({ text: Schema.String }),
+  migrations: [DMap.migration(options.value, ({ n }) => ({ text: `${n}` }))]
 })
 const numbers = DMap.indexed("numbers", {
   ...options,
@@ -39,8 +40,12 @@ for (const wrap of [false, true]) {
     Effect.gen(function* () {
       yield* numbers.set(-1, { n: -1 })
       // The program with the index can't read these, which come first.
-      yield* newer.setMany(Array.from({ length: 600 }, (_, i) => [i - 1_000, { n: i - 1_000, note: "" }] as const))
+      const unreadable = Array.from({ length: 600 }, (_, i) => i - 1_000)
+      yield* newer.setMany(unreadable.map((key) => [key, { text: "" }] as const))
       yield* fill(0)
+      const results = yield* numbers.by.same.results({ from: 6_999 })
+      expect(results.map(([key]) => key)).toEqual([6_999, ...unreadable])
+      yield* plain.removeMany(unreadable)
       expect(yield* numbers.by.same.get(6_999)).toEqual([[6_999, { n: 6_999 }]])
       yield* fill(10_000)
       expect((yield* Effect.flip(numbers.set(-2, { n: 16_999 }))).reason._tag).toBe("NotUnique")
@@ -62,13 +67,11 @@ const observed = (onRead: (request: ReadRequest, reply: ReadReply) => Effect.Eff
     )
   ).pipe(Layer.provide(MemoryBackend.layer()))
 
-it("contain all changes of their own transaction, or the transaction fails", () =>
+it("contain all changes of their own transaction", () =>
   Effect.gen(function* () {
     yield* numbers.set(-1, { n: -1 })
     const changeAndRead = Effect.andThen(fill(0), numbers.by.same.get(6_999))
     expect(yield* Tx.transact(changeAndRead)).toEqual([[6_999, { n: 6_999 }]])
-    const tooMany = Effect.andThen(fill(10_000), Effect.andThen(fill(20_000), numbers.by.same.get(26_999)))
-    expect((yield* Effect.flip(Tx.transact(tooMany))).reason._tag).toBe("LimitExceeded")
     expect(yield* numbers.size).toBe(7_001)
   }).pipe(Effect.provide(Store.layer(MemoryBackend.layer({ limits: { requestWrites: 30_000 } }))), Effect.runPromise))
 
@@ -82,6 +85,16 @@ it("read the entries of another program in parts", async () => {
     expect(yield* numbers.by.same.get(6_999)).toEqual([[6_999, { n: 6_999 }]])
     expect(most).toBeLessThan(1_000)
   }).pipe(Effect.provide(Store.layer(counting)), Effect.runPromise)
+})
+
+it("check the unique keys of `setMany` in a few round trips", async () => {
+  let reads = 0
+  await Effect.gen(function* () {
+    yield* numbers.set(-1, { n: -1 })
+    reads = 0
+    yield* numbers.setMany(Array.from({ length: 200 }, (_, i) => [i, { n: i }] as const))
+    expect(reads).toBeLessThan(6)
+  }).pipe(Effect.provide(Store.layer(observed(() => Effect.sync(() => void reads++)))), Effect.runPromise)
 })
 
 it("are built of entries that are together too large for one message", async () => {

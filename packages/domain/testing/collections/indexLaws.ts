@@ -6,6 +6,7 @@ import { strict as assert } from "node:assert"
 import * as Context from "effect/Context"
 import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
@@ -17,6 +18,8 @@ import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as Prng from "../Prng.ts"
 import type { Law } from "./concurrentLaws.ts"
+import { indexChangeLaws } from "./indexChangeLaws.ts"
+import { pageLaws } from "./pageLaws.ts"
 
 const User = Schema.Struct({ email: Schema.String, tags: Schema.Array(Schema.Int) })
 type User = typeof User.Type
@@ -52,7 +55,9 @@ const entriesWithTag = (entries: Entries, tag: number): Entries => entries.filte
 
 const steps = process.env["WEFT_SCALE"] === "full" ? 4_000 : 150
 
-export const indexLaws: ReadonlyArray<Law> = [
+const laws: ReadonlyArray<Law> = [
+  ...indexChangeLaws,
+  ...pageLaws,
   {
     name: "an index contains exactly the entries of its map, also after writes of programs that do not declare it",
     run: Effect.gen(function* () {
@@ -292,16 +297,17 @@ export const indexLaws: ReadonlyArray<Law> = [
   {
     name: "an index has the entries that only a newer program can read",
     run: Effect.gen(function* () {
-      const { users } = makeUserMaps("indexed-newer")
-      const Newer = Schema.Struct({ ...User.fields, phone: Schema.optional(Schema.String) })
-      const email = { key: Schema.String, of: (user: User) => [user.email], unique: true }
+      const Older = Schema.Struct({ email: Schema.String, role: Schema.Literals(["guest", "user"]) })
+      const Newer = Schema.Struct({ email: Schema.String, role: Schema.Literals(["guest", "user", "admin"]) })
+      const email = { key: Schema.String, of: (user: typeof Newer.Type) => [user.email], unique: true }
+      const users = DMap.indexed("indexed-newer", { key: Schema.Int, value: Older, indexes: { email } })
       const withoutIndexes = DMap.make("indexed-newer", { key: Schema.Int, value: Newer })
       const newer = DMap.indexed("indexed-newer", { key: Schema.Int, value: Newer, indexes: { email } })
-      const ada = { email: "ada", tags: [], phone: "1" }
-      const bob = { email: "bob", tags: [], phone: "2" }
-      yield* users.set(0, { email: "", tags: [] })
+      const ada = { email: "ada", role: "admin" } as const
+      const bob = { email: "bob", role: "admin" } as const
+      yield* users.set(0, { email: "", role: "user" })
       yield* newer.set(1, ada)
-      assert.equal((yield* Effect.flip(users.set(2, { email: "ada", tags: [] }))).reason._tag, "NotUnique")
+      assert.equal((yield* Effect.flip(users.set(2, { email: "ada", role: "user" }))).reason._tag, "NotUnique")
       assert.equal((yield* Effect.flip(users.by.email.get("ada"))).reason._tag, "Undecodable")
       const results = yield* users.by.email.results()
       assert.deepEqual(
@@ -313,7 +319,7 @@ export const indexLaws: ReadonlyArray<Law> = [
       )
       // The older program comes first to what one without the index has written.
       yield* withoutIndexes.set(3, bob)
-      yield* users.by.email.get("bob")
+      assert.equal((yield* Effect.flip(users.by.email.get("bob"))).reason._tag, "Undecodable")
       assert.deepEqual(yield* newer.by.email.entries({ from: "a" }), [
         [1, ada],
         [3, bob]
@@ -337,3 +343,9 @@ export const indexLaws: ReadonlyArray<Law> = [
     })
   }
 ]
+
+/** Many of them write past a unique index on purpose, which logs warnings. */
+export const indexLaws: ReadonlyArray<Law> = laws.map(({ name, run }) => ({
+  name,
+  run: Effect.provide(run, Logger.layer([]))
+}))

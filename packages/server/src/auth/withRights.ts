@@ -129,9 +129,9 @@ const withoutKey = (change: Change, cell: Key): Change => {
   return changes.length > 0 ? { ...change, changes } : { _tag: "Progress", version: change.version }
 }
 
-/** Who reads an index that is not up to date also writes to it. So a user who may only read must hear why that fails. */
+/** Reading an index that is not built, or far behind, writes to it. So a user who may only read must hear why that fails. */
 const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
-  const [, map] = /^\((".*"), null, "(?:indexes|by|todo|build)"/.exec(format(key)) ?? []
+  const [, map] = /^\((".*"), null, "(?:indexes|by|todo|build|flaw)"/.exec(format(key)) ?? []
   return map === undefined || !isReadable
     ? denied(user, key).message
     : `An index of ${map} is not up to date, and user ${JSON.stringify(user)} may not change it. Nothing was read or written. Let a program that declares this index, and may write to ${map}, read it once`

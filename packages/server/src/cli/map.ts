@@ -1,4 +1,4 @@
-/** The commands `weft get`, `set`, `delete`, `range` and `watch`. They read, write and follow the entries of maps. */
+/** The commands `weft get`, `set`, `delete`, `range`, `watch` and `indexes`. They work with maps. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -9,9 +9,10 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { DMap } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
+import type { Part } from "@weft/domain/Key"
 import { Entry, rights } from "../auth/Rights.ts"
 import { fromText, name, open, toJson, writable } from "./collections.ts"
-import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "./common.ts"
+import { duration, limit, noteLimit, NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
 import { printRows, printValue, type Row, textOf } from "./output.ts"
 
 const key = Argument.String("key").pipe(Argument.withDescription("A text, or JSON"))
@@ -38,6 +39,16 @@ const newMap = (name: string) => {
   return { handle: DMap.make(name, { key, value }), key, value }
 }
 
+/** Refuses a write that a unique index would have to check. Returns the names of the map's other indexes. */
+const checkIndexes = Effect.fnUntraced(function* (map: DMap.DMap<any, any>) {
+  const stored = (yield* DMap.storedIndexes(map)).filter(({ state }) => state !== "dropping")
+  const unique = stored.find(({ isUnique }) => isUnique)
+  if (unique === undefined) return [...new Set(stored.map(({ name }) => JSON.stringify(name)))]
+  return yield* refuse(
+    `${JSON.stringify(map.name)} has the unique index ${JSON.stringify(unique.name)}, which only its programs can check. Nothing was written. Use one of them. If none declares the index any more, remove it with \`weft indexes ${map.name} --drop ${unique.id}\`.`
+  )
+})
+
 export const set = Command.make(
   "set",
   {
@@ -60,8 +71,10 @@ export const set = Command.make(
       const map = isNew ? newMap(name) : yield* Effect.flatMap(open(name, "DMap"), writable)
       const at = yield* fromText("key", map.key, key)
       const next = yield* fromText("value", map.value, value)
+      const indexes = yield* checkIndexes(map.handle)
       // Not `set`, because only the map's program knows its default time to live. This keeps the deadline of the entry.
       yield* map.handle.modifyAt(at, () => Option.some(next), { timeToLive: Option.getOrUndefined(timeToLive) })
+      for (const index of indexes) yield* Console.error(`The next program that reads the index ${index} updates it.`)
     })
     yield* onStore({ ...options, create }, write)
   }, showStoreError)
@@ -83,6 +96,15 @@ export const remove = Command.make(
 const keyFlag = (name: string, description: string) =>
   Flag.String(name).pipe(Flag.withMetavar("key"), Flag.withDescription(description), Flag.optional)
 
+/** Reads the first parts of a tuple as its keys are printed. For all other keys, the text itself is the prefix. */
+const prefixOf = ({ ast }: Schema.Constraint, text: string) => {
+  if (ast._tag !== "Arrays") return Effect.succeed(text)
+  const elements = ast.elements.map((each) => Schema.optionalKey(Schema.make<Schema.Codec<Part>>(each)))
+  const [rest] = ast.rest.map((each) => Schema.make<Schema.Codec<Part>>(each))
+  const parts = rest === undefined ? Schema.Tuple(elements) : Schema.TupleWithRest(Schema.Tuple(elements), [rest])
+  return Effect.map(fromText("prefix", parts, text), (found) => found as ReadonlyArray<Part>)
+}
+
 export const range = Command.make(
   "range",
   {
@@ -91,16 +113,18 @@ export const range = Command.make(
     from: keyFlag("from", "Prints this key and higher ones"),
     after: keyFlag("after", "Prints keys above this one, such as the next page"),
     until: keyFlag("until", "Prints keys below this one, such as the next page in --reverse"),
+    prefix: keyFlag("prefix", "Prints keys that begin with this text. For tuples: their first parts, as a JSON array"),
     limit,
     reverse: Flag.Boolean("reverse").pipe(Flag.withDescription("Starts at the highest key"), Flag.withDefault(false))
   },
-  Effect.fnUntraced(function* ({ after, from, json, limit, name, reverse, until, ...options }) {
+  Effect.fnUntraced(function* ({ after, from, json, limit, name, prefix, reverse, until, ...options }) {
     const read = Effect.gen(function* () {
       const { handle, key, value: schema } = yield* open(name, "DMap")
       const [first, last, end] = yield* Effect.forEach([from, after, until], (text) =>
         Option.isNone(text) ? Effect.undefined : fromText("key", key, text.value)
       )
-      const entries = yield* handle.entries({ from: first, after: last, until: end, limit, reverse })
+      const beginning = Option.isNone(prefix) ? undefined : yield* prefixOf(key!, prefix.value)
+      const entries = yield* handle.entries({ from: first, after: last, until: end, prefix: beginning, limit, reverse })
       return entries.map(([at, value]): Row => ({ key: toJson(key, at), value: toJson(schema, value) }))
     })
     const rows = yield* onStore(options, read)
@@ -129,3 +153,33 @@ export const watch = Command.make(
     yield* onStore(options, follow)
   }, showStoreError)
 ).pipe(Command.withDescription("Prints each change as it happens. Ctrl-C ends it"))
+
+export const indexes = Command.make(
+  "indexes",
+  {
+    ...target,
+    name,
+    drop: Flag.Int("drop").pipe(
+      Flag.withMetavar("id"),
+      Flag.withDescription("Removes this index. A program that still declares it builds it again"),
+      Flag.optional
+    )
+  },
+  Effect.fnUntraced(function* ({ drop, json, name, ...options }) {
+    const id = Option.getOrUndefined(drop)
+    const run = Effect.flatMap(open(name, "DMap"), ({ handle }) =>
+      id === undefined ? DMap.storedIndexes(handle) : DMap.dropUnusedIndexes(handle, { id })
+    )
+    const found = yield* onStore(options, run)
+    if (id !== undefined && found.length === 0)
+      return yield* new NothingThere({ message: `${name} has no index ${id}.` })
+    const rows = found.map(({ isUnique, state, ...index }): Row => ({
+      id: index.id,
+      name: index.name,
+      version: index.version,
+      unique: isUnique,
+      state: id === undefined ? state : "dropped"
+    }))
+    yield* printRows(json, rows)
+  }, showStoreError)
+).pipe(Command.withDescription("Lists the indexes of a map, or removes one"))

@@ -10,7 +10,7 @@ import { chaos } from "./chaos.ts"
 import { job } from "./job.ts"
 import { list } from "./list.ts"
 import { lock } from "./lock.ts"
-import { get, range, remove, set, watch } from "./map.ts"
+import { get, indexes, range, remove, set, watch } from "./map.ts"
 import { member, snapshot } from "./member.ts"
 import { queue } from "./queue.ts"
 import { serve } from "./serve.ts"
@@ -22,7 +22,7 @@ export const weft = Command.make("weft").pipe(
   Command.withDescription("Transactional, distributed data for Effect programs"),
   Command.withSubcommands([
     { group: "Servers", commands: [serve, status, member, snapshot, bench, chaos] },
-    { group: "Collections", commands: [list, get, set, remove, range, watch, queue, job, topic, tuple] },
+    { group: "Collections", commands: [list, get, set, remove, range, watch, indexes, queue, job, topic, tuple] },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }
   ])

@@ -16,7 +16,7 @@ import type { DCounter } from "@weft/domain/DCounter"
 import type { DDoc } from "@weft/domain/DDoc"
 import type { DJobs, Job, State } from "@weft/domain/DJobs"
 import type { DList, Slice } from "@weft/domain/DList"
-import type { DMap, MapIndex, Versioned } from "@weft/domain/DMap"
+import type { DMap, MapIndex, Page, Versioned } from "@weft/domain/DMap"
 import type { DPriorityQueue } from "@weft/domain/DPriorityQueue"
 import type { DQueue, Undelivered } from "@weft/domain/DQueue"
 import type { DRef } from "@weft/domain/DRef"
@@ -60,6 +60,12 @@ interface TakingCalls {
   readonly giveBack: Call<CallId, void>
 }
 
+/** The range must have a `limit`. */
+interface PagePayload<K> {
+  readonly range?: Range<K>
+  readonly cursor?: string | undefined
+}
+
 interface MapCalls<K, V> extends TakingCalls {
   readonly get: Call<{ readonly key: K }, Option.Option<V>>
   readonly has: Call<{ readonly key: K }, boolean>
@@ -81,6 +87,7 @@ interface MapCalls<K, V> extends TakingCalls {
   readonly first: Call<{ readonly range?: Range<K> }, Option.Option<readonly [K, V]>>
   readonly takeFirst: Call<{ readonly range?: Range<K> }, Option.Option<readonly [K, V]>>
   readonly results: Call<{ readonly range?: Range<K> }, ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>>
+  readonly page: Call<PagePayload<K>, Page<readonly [K, V]>>
   readonly keys: Call<{ readonly range?: Range<K> }, ReadonlyArray<K>>
   readonly size: Call<{}, number>
   readonly clear: Call<{}, void>
@@ -99,6 +106,10 @@ type IndexCalls<H> = H extends { readonly by: infer B }
     } & {
       readonly [N in keyof B & string as `resultsBy.${N}`]: B[N] extends MapIndex<infer I, infer K, infer V, any>
         ? Call<{ readonly range?: Range<I> }, ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>>
+        : never
+    } & {
+      readonly [N in keyof B & string as `pageBy.${N}`]: B[N] extends MapIndex<infer I, infer K, infer V, any>
+        ? Call<PagePayload<I>, Page<readonly [K, V]>>
         : never
     }
   : {}

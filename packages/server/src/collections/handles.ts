@@ -49,7 +49,8 @@ const indexHandle = (index: string, send: Send): MapIndex<any, any, any, Remote>
   return {
     entries,
     get: (key) => entries({ from: key, through: key }),
-    results: (range) => send(`resultsBy.${index}`, rangePayload(range))
+    results: (range) => send(`resultsBy.${index}`, rangePayload(range)),
+    page: ({ cursor, ...range }) => send(`pageBy.${index}`, { range, cursor })
   }
 }
 
@@ -104,6 +105,7 @@ const mapHandle = (
       ),
     entries,
     results: (range) => send("results", rangePayload(range)),
+    page: ({ cursor, ...range }) => send("page", { range, cursor }),
     keys: (range) => send("keys", rangePayload(range)),
     values: (range) =>
       Effect.map(entries(range), (all: ReadonlyArray<readonly [unknown, unknown]>) => all.map(([, value]) => value)),

@@ -37,11 +37,18 @@ const mapOperations = (
   const range = { range: Schema.optionalKey(rangeOf<any>(key)) }
   const at = { key: k, value: v, ...timeToLive }
   const results = Schema.Array(Schema.Tuple([k, Schema.Result(v, StoreError)]))
+  const cursor = Schema.UndefinedOr(Schema.String)
+  const page = Schema.Struct({ entries: Schema.Array(entry), next: cursor, previous: cursor })
+  const atCursor = { cursor: omittable(Schema.String) }
   const byIndex = Object.entries(indexes).flatMap(([name, index]) => {
     const payload = { range: Schema.optionalKey(rangeOf<any>(index)) }
     return [
       [`by.${name}`, rpc("read", payload, Schema.Array(entry), (h, p) => h.by[name].entries(p.range))] as const,
-      [`resultsBy.${name}`, rpc("read", payload, results, (h, p) => h.by[name].results(p.range))] as const
+      [`resultsBy.${name}`, rpc("read", payload, results, (h, p) => h.by[name].results(p.range))] as const,
+      [
+        `pageBy.${name}`,
+        rpc("read", { ...payload, ...atCursor }, page, (h, p) => h.by[name].page({ ...p.range, cursor: p.cursor }))
+      ] as const
     ]
   })
   return {
@@ -77,6 +84,7 @@ const mapOperations = (
     removeMany: rpc("write", { keys: Schema.Array(k) }, Schema.Int, (h, p) => h.removeMany(p.keys)),
     entries: rpc("read", range, Schema.Array(entry), (h, p) => h.entries(p.range)),
     results: rpc("read", range, results, (h, p) => h.results(p.range)),
+    page: rpc("read", { ...range, ...atCursor }, page, (h, p) => h.page({ ...p.range, cursor: p.cursor })),
     first: rpc("read", range, Schema.Option(entry), (h, p) => h.first(p.range)),
     takeFirst: rpc("take", range, Schema.Option(entry), (h, p) => h.takeFirst(p.range)),
     keys: rpc("read", range, Schema.Array(k), (h, p) => h.keys(p.range)),

@@ -27,14 +27,16 @@ export interface Wire<A> extends Schema.Codec<A, any> {
 /** Casts a Schema to one that decodes to `A`. */
 export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown as Wire<A> // one name for what `Schema.*` builds
 
-/** Parts of a key as one string, so that a bigint stays a bigint and bytes stay bytes. */
-const Parts: Wire<ReadonlyArray<Part>> = wire(
+/** The beginning of a key as one string, so that a bigint stays a bigint and bytes stay bytes. */
+const Prefix: Wire<Part> = wire(
   Schema.String.pipe(
     Schema.decodeTo(
-      Schema.declare((input): input is ReadonlyArray<Part> => Array.isArray(input), { identifier: "Parts" }),
+      Schema.declare((input): input is Part => typeof input === "string" || Array.isArray(input), {
+        identifier: "Prefix"
+      }),
       {
-        decode: SchemaGetter.transformEffect((text: string) => attempt(text, () => decode(text))),
-        encode: SchemaGetter.transformEffect((parts: ReadonlyArray<Part>) => attempt(parts, (): Key => encode(parts)))
+        decode: SchemaGetter.transformEffect((text: string) => attempt(text, () => decode(text)[0]!)),
+        encode: SchemaGetter.transformEffect((prefix: Part) => attempt(prefix, (): Key => encode([prefix])))
       }
     )
   )
@@ -73,7 +75,7 @@ export const rangeOf = <K>(key: Schema.Constraint): Wire<Range<K>> => {
       after: bound,
       until: bound,
       through: bound,
-      prefix: Schema.optional(Parts),
+      prefix: Schema.optional(Prefix),
       limit: Schema.optional(Schema.Int),
       reverse: Schema.optional(Schema.Boolean)
     })

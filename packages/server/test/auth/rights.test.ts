@@ -55,7 +55,7 @@ const denied = <A, E, R>(self: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
 
 describe("a user", () => {
-  it("who may only read is told why an index can't be read", () =>
+  it("who may only read can use an index once it is built, also after writes of programs without it", () =>
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
@@ -68,13 +68,13 @@ describe("a user", () => {
         const errorOf = (program: Effect.Effect<unknown, StoreError, Store>) =>
           Effect.map(Effect.flip(as("ada", program)), ({ reason }) => `${reason._tag}: ${reason.message}`)
         yield* as("admin", rights.set("ada", { read: ["prices"], write: [] }))
-        // At first the index is new. Later a program that does not declare it changes the map.
-        for (const name of ["tea", "coffee"]) {
-          yield* as("admin", prices.set(name, 3))
-          expect(yield* errorOf(find)).toMatch(/^Denied: An index of "prices" is not up to date/)
-          yield* as("admin", find)
-          expect(yield* as("ada", find)).toContainEqual([name, 3])
-        }
+        yield* as("admin", prices.set("tea", 3))
+        expect(yield* as("ada", indexed.size)).toBe(1)
+        expect(yield* errorOf(find)).toMatch(/^Denied: An index of "prices" is not up to date/)
+        yield* as("admin", find)
+        expect(yield* as("ada", find)).toEqual([["tea", 3]])
+        yield* as("admin", Effect.all([prices.set("tea", 4), prices.set("coffee", 3)]))
+        for (const read of [find, Tx.transact(find)]) expect(yield* as("ada", read)).toEqual([["coffee", 3]])
         expect(yield* errorOf(indexed.set("tea", 5))).toContain('may not use ("prices", true, "tea")')
         yield* as("admin", rights.remove("ada"))
         expect(yield* errorOf(find)).toContain("may not use")

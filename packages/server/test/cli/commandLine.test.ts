@@ -97,6 +97,32 @@ describe("the command line", () => {
     expect((await run("export", ...other)).printed).toBe(text)
   })
 
+  it("does not write past a unique index, and selects keys by a prefix", async () => {
+    const other = path.join(directory, "indexed.weft")
+    const store = ["--store", `file:${other}`]
+    const emails = DMap.indexed("emails", {
+      key: Schema.String,
+      value: Schema.String,
+      indexes: {
+        email: { key: Schema.String, of: (email) => [email], unique: true },
+        length: { key: Schema.Int, of: (email) => [email.length] }
+      }
+    })
+    const pairs = DMap.make("pairs", { key: Schema.Tuple([Schema.BigInt, Schema.String]), value: Schema.Int })
+    const fill = Effect.all([emails.set("1:ada", "a"), pairs.set([1n, "a"], 1), pairs.set([2n, "a"], 2)])
+    await Effect.runPromise(Effect.provide(fill, Store.layer(FileBackend.layer({ path: other }))))
+    const refused = await run("set", "emails", "2:bob", "a", ...store)
+    expect(refused).toMatchObject({ exitCode: 1, errors: expect.stringContaining('has the unique index "email"') })
+    const [, id] = /--drop (\d+)/.exec(refused.errors)!
+    expect((await run("indexes", "emails", "--drop", id!, ...store)).printed).toContain("dropped")
+    expect(JSON.parse((await run("indexes", "emails", "--json", ...store)).printed)).toMatchObject({ name: "length" })
+    const written = await run("set", "emails", "2:bob", "a", ...store)
+    expect(written).toMatchObject({ exitCode: 0, errors: expect.stringContaining('index "length"') })
+    const found = async (name: string, prefix: string) =>
+      JSON.parse((await run("range", name, "--prefix", prefix, "--json", ...store)).printed).value
+    expect([await found("emails", "2"), await found("pairs", '["2"]')]).toEqual(["a", 2])
+  })
+
   it("a job that waits is not called missing when it is retried", async () => {
     await run("job", "add", "mails", "hello", "--id", "waits")
     expect(await run("job", "retry", "mails", "waits")).toMatchObject({

@@ -23,7 +23,10 @@ const collections = {
   users: DMap.indexed("users", {
     key: Schema.BigInt,
     value: Schema.String,
-    indexes: { length: { key: Schema.Int, of: (name) => [name.length] } }
+    indexes: {
+      length: { key: Schema.Int, of: (name) => [name.length] },
+      name: { key: Schema.String, of: (name) => [name] }
+    }
   })
 }
 const { alarms, jobs, news, settings, users } = Collections.remote(collections)
@@ -68,6 +71,16 @@ for (const format of ["ndjson", "binary"] as const) {
 
         yield* users.set(1n, "ada")
         expect(yield* users.by.length.get(3)).toEqual([[1n, "ada"]])
+        yield* users.set(2n, "bob")
+        for (const page of [users.by.length.page, users.page]) {
+          const first = yield* page({ limit: 1 })
+          const second = yield* page({ limit: 1, cursor: first.next })
+          expect(second).toMatchObject({ entries: [[2n, "bob"]], next: undefined })
+          expect((yield* page({ limit: 1, cursor: second.previous })).entries).toEqual([[1n, "ada"]])
+        }
+        yield* users.set(3n, "b\0😀!")
+        expect(yield* users.by.name.entries({ prefix: "b\0😀" })).toEqual([[3n, "b\0😀!"]])
+        expect((yield* Effect.flip(users.by.name.entries({ prefix: "\ud83d" }))).reason._tag).toBe("InvalidInput")
       })
       const remote = Collections.layerRemote(collections).pipe(Layer.provide(protocol(port, format)))
       yield* Effect.provide(use, remote)

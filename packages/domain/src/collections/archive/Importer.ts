@@ -5,10 +5,10 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
-import { prefixEnd, successor } from "../../core/keys/Key.ts"
+import { prefixEnd } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import type * as Shape from "../../core/values/Shape.ts"
-import { indexNamesKey } from "../map/MapIndexes.ts"
+import { generationsKey } from "../map/IndexRecords.ts"
 import { isTooLarge } from "../scan.ts"
 import { incompatibilities } from "../schema/SchemaRegistry.ts"
 import type { Layout, Line } from "./Layout.ts"
@@ -214,22 +214,27 @@ export class Importer {
   }
 
   /**
-   * Removes all cells of a collection, also those that `clear` keeps. Only the names of its indexes stay, so that running
-   * programs keep them up to date. So `limit` is at least 2.
+   * Removes all cells of a collection, also those that `clear` keeps. Only the records of its indexes stay, so that
+   * running programs keep them up to date. It goes from the highest key down, so no entry outlives its index cells.
    */
   #clear(collection: PreparedCollection, limit = maxClearedCells): Effect.Effect<void, StoreError, any> {
     const { base } = collection
     const start = encode([base.name])
     const step = base.operation("import", (tx) => {
-      const cells = tx.range({ start, end: prefixEnd(start), limit })
-      const indexNames = tx.get(indexNamesKey(base))
-      if (cells.length > 0) tx.deleteRange(start, successor(cells.at(-1)!.key))
-      if (indexNames !== undefined) tx.set(indexNamesKey(base), indexNames)
-      return cells.length === limit
+      const kept = generationsKey(base)
+      for (const span of [
+        { start: prefixEnd(kept), end: prefixEnd(start) },
+        { start, end: kept }
+      ]) {
+        const cells = tx.range({ ...span, limit, reverse: true })
+        if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
+        if (cells.length === limit) return true
+      }
+      return false
     })
     return Effect.matchEffect(step, {
       onFailure: (error) =>
-        isTooLarge(error) && limit > 2 ? this.#clear(collection, Math.ceil(limit / 4) + 1) : Effect.fail(error),
+        isTooLarge(error) && limit > 1 ? this.#clear(collection, Math.ceil(limit / 4)) : Effect.fail(error),
       onSuccess: (hasMore) => (hasMore ? this.#clear(collection, limit) : Effect.void)
     })
   }

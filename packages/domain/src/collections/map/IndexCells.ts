@@ -1,252 +1,246 @@
 /**
- * The cells of one index of a `DMap`. They are in the order of the index keys, and each names an entry.
+ * The cells of one generation of an index. They are in the order of the index keys, and each names an entry.
  *
- * A program that does not declare the index only notes which entries it changes. Programs that declare it index these
- * before they read it.
+ * The invariant: an entry has all its index cells, or it is noted as changed. Writers that don't use this generation
+ * only add the note. So there may be stale cells too, and readers compare each cell with its entry.
  */
-import { make as storeError, NotUnique, type StoreError } from "../../backend/StoreError.ts"
+import * as Result from "effect/Result"
+import { make as storeError, NotUnique, SchemaMismatch, type StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { uniqueMarker } from "../../core/commits/TakenItems.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart, formatPart } from "../../core/keys/KeyDecode.ts"
-import { Value } from "../../core/values/Value.ts"
-import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
-import type { Attempt } from "../../transaction/run/Attempt.ts"
+import type { Value } from "../../core/values/Value.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
-import { type Collection, isExpiredNow, presenceMarker, outdatedIndex, tryRead } from "../Collection.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { type Collection, isExpiredNow, presenceMarker, tryRead } from "../Collection.ts"
 import { KeyOf } from "../schema/Key.ts"
+import { cellPrefix, type Generation } from "./IndexRecords.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
-/** Entries that one transaction indexes when an index is new. */
-export const maxBuildItems = 500
+/** Stale cells that one read removes. */
+const maxRemovedCells = 500
 
-/** Writes with which one transaction indexes entries that others stored, unless a single entry needs more. */
-const maxIndexWrites = 5_000
+/** Cells of one unique key that are read at once. */
+const holdersPerRead = 4
 
-/** Entries changed by others that an operation reads first. They may be large, so only then does it read more at once. */
-const firstChangedItems = 16
+/** Index cells of one entry that are compared with what `of` returns. */
+const maxComparedCells = 4
 
-/** Index cells without the key of their entry. */
-type Cells = ReadonlySet<Key>
-const noCells: Cells = new Set()
+/** What an entry has in an index. */
+export interface EntryCells {
+  /** Its index cells, without the key of the entry. */
+  readonly cells: ReadonlySet<Key>
+  /** Whether `of` has thrown, or returned a key that can't be stored. */
+  readonly isLeftOut: boolean
+}
 
-export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: prefixEnd(prefix) })
+const noCells: EntryCells = { cells: new Set(), isLeftOut: false }
 
-/** The key with which all cells of one kind begin, for the index called `name`. */
-export const indexPrefix = (base: Collection<any>, kind: "by" | "todo" | "build", name: string): Key =>
-  base.meta + encodePart(kind) + encodePart(name)
+/** An index cell that fits its entry. `item` is the entry. */
+export interface Match {
+  readonly key: Key
+  readonly item: Item
+}
 
-/** One index of a map. */
+/** The key of an entry, for messages. */
+export const formatEntry = (entrySuffix: Key): string => formatPart(decodePart(entrySuffix, 0).part)
+
+/** One generation of an index. An entry is named by its suffix: its key in the store, without the prefix of the map. */
 export class IndexCells<K, V> {
+  readonly id: number
   readonly name: string
+  readonly isUnique: boolean
+  readonly label: string
   readonly key: KeyOf<any>
-  /** `(map, null, "by", index)`. Then follow the index key and the key of the entry. */
+  readonly base: Collection<V>
+  /** Then follow the index key and the key of the entry. */
   readonly cells: Key
-  /** `(map, null, "todo", index)`. Then follows the key of an entry that another program changed. */
+  /** Then follows the key of an entry that another program changed. */
   readonly changedEntries: Key
-  /** `(map, null, "build", index)`: up to which key a new index is complete. */
+  /** Then follows the key of an entry that was left out, or that shared a unique key, when it was indexed. */
+  readonly flawedEntries: Key
+  /** Up to which key a new generation is complete. */
   readonly buildProgress: Key
-  readonly #base: Collection<V>
+  /** Defined if this program's `of` is not the one that built these cells. Then it neither reads nor updates them. */
+  mismatch: StoreError | undefined = undefined
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
 
-  constructor(base: Collection<V>, entryKey: KeyOf<K>, name: string, options: IndexOptions<any, K, V>) {
-    this.name = name
-    this.key = new KeyOf(options.key, `index ${JSON.stringify(name)} of map ${JSON.stringify(base.name)}`)
-    this.cells = indexPrefix(base, "by", name)
-    this.changedEntries = indexPrefix(base, "todo", name)
-    this.buildProgress = indexPrefix(base, "build", name)
-    this.#base = base
+  constructor(base: Collection<V>, entryKey: KeyOf<K>, generation: Generation, options: IndexOptions<any, K, V>) {
+    this.id = generation.id
+    this.name = generation.name
+    this.isUnique = generation.isUnique
+    this.label = `index ${JSON.stringify(this.name)} of map ${JSON.stringify(base.name)}`
+    this.key = new KeyOf(options.key, this.label)
+    this.base = base
+    this.cells = cellPrefix(base, "by", generation)
+    this.changedEntries = cellPrefix(base, "todo", generation)
+    this.flawedEntries = cellPrefix(base, "flaw", generation)
+    this.buildProgress = cellPrefix(base, "build", generation)
     this.#entryKey = entryKey
     this.#options = options
   }
 
+  suffixOf(cellKey: Key): Key {
+    return cellKey.slice(this.base.items.length)
+  }
+
+  /** The index cells of an entry, or why this program cannot read it. Throws if a new value has no valid index keys. */
+  cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
+    if (value === undefined) return Result.succeed(noCells)
+    const { items } = this.base
+    const { of } = this.#options
+    const read = this.base.tryDecode(tx, value, cellKey)
+    if (Result.isFailure(read)) return Result.fail(read.failure)
+    const key = tryRead(() => this.#entryKey.decode(cellKey, items.length))
+    // A key that only a newer program knows does not matter to an `of` without a parameter for it.
+    if (Result.isFailure(key) && of.length !== 1) return Result.fail(key.failure)
+    // The key of an index cell also contains that of its entry. `TxView.set` refuses a new one that is too long.
+    const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes - cellKey.length + items.length
+    try {
+      const found = of(read.success, Result.getOrUndefined(key) as K).map((each) => this.key.encode(this.cells, each))
+      const valid = found.filter(({ length }) => length <= maxLength)
+      return Result.succeed({ cells: new Set(valid), isLeftOut: valid.length < found.length })
+    } catch (error) {
+      if (isNew) throw error
+      return Result.succeed({ ...noCells, isLeftOut: true })
+    }
+  }
+
   // Writes -----------------------------------------------------------------------------------------------------------
 
-  /** Updates the index for the change of one entry. Throws `StoreError` (`NotUnique`). */
-  update(tx: TxView, cellKey: Key, old: Value | undefined, next: Value | undefined): void {
-    const entrySuffix = cellKey.slice(this.#base.items.length)
-    const before = this.#cellsOf(tx, cellKey, old) ?? noCells
-    const after = this.#cellsOf(tx, cellKey, next, true) ?? noCells
+  /**
+   * Updates the index for the change of one entry. Before it checks unique keys, it calls `catchUp` with the ranges
+   * that it will read. Throws `StoreError` (`NotUnique`).
+   */
+  update(
+    tx: TxView,
+    cellKey: Key,
+    old: Value | undefined,
+    next: Value | undefined,
+    catchUp: (ranges: ReadonlyArray<CellRange>) => void
+  ): void {
+    const entrySuffix = this.suffixOf(cellKey)
+    const before = Result.getOrElse(this.cellsOf(tx, cellKey, old), () => noCells).cells
+    const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true)).cells
     const added = [...after].filter((cell) => !before.has(cell))
-    const isUnique = this.#options.unique === true
-    if (isUnique && added.length > 0) this.#checkUnique(tx, added, entrySuffix)
+    if (this.isUnique && added.length > 0) {
+      catchUp(added.map(holdersOf))
+      for (const cell of added) {
+        const other = this.otherHolder(tx, cell, entrySuffix)
+        if (other !== undefined) throw this.#notUnique(entrySuffix, other)
+      }
+    }
     // With its value, so that an interrupted take can put the entry back.
-    const held = isUnique ? uniqueMarker : presenceMarker
+    const held = this.isUnique ? uniqueMarker : presenceMarker
     for (const cell of before) if (!after.has(cell)) tx.delete(cell + entrySuffix, held)
     for (const cell of added) tx.set(cell + entrySuffix, presenceMarker)
   }
 
-  #checkUnique(tx: TxView, cells: ReadonlyArray<Key>, entrySuffix: Key): void {
-    tx.prefetch([], [this.changedEntries, ...cells].map(rangeWithin))
-    this.indexChangedEntries(tx, undefined)
-    for (const cell of cells) {
-      for (const { key } of tx.range(rangeWithin(cell))) {
+  /** Returns another entry that has this index cell, if there is one. */
+  otherHolder(tx: TxView, cell: Key, entrySuffix: Key): Key | undefined {
+    for (let range = holdersOf(cell); ;) {
+      const found = tx.range(range)
+      for (const { key } of found) {
         const other = key.slice(cell.length)
-        if (other !== entrySuffix && this.#isCurrent(tx, cell, other)) throw this.#notUnique(entrySuffix, other)
+        if (other !== entrySuffix && this.#statusOf(tx, cell, other) === "current") return other
       }
+      if (found.length < range.limit!) return undefined
+      range = { ...range, start: successor(found.at(-1)!.key), limit: 2 * found.length }
     }
   }
 
   #notUnique(entrySuffix: Key, other: Key): StoreError {
     const { name } = this
-    const [own, taken] = [entrySuffix, other].map((each) => formatPart(decodePart(each, 0).part))
     return storeError(
       new NotUnique({
-        message: `Entry ${own} of map ${JSON.stringify(this.#base.name)} has the same ${name} as entry ${taken}. Nothing was written. Choose another one, or change that entry first`,
+        message: `Entry ${formatEntry(entrySuffix)} of map ${JSON.stringify(this.base.name)} has the same ${name} as entry ${formatEntry(other)}. Nothing was written. Choose another one, or change that entry first`,
         index: name,
-        key: taken!
+        key: formatEntry(other)
+      })
+    )
+  }
+
+  // Reads ------------------------------------------------------------------------------------------------------------
+
+  /** Whether an index cell fits its entry. A value that this program cannot read was indexed by one that can. */
+  #statusOf(tx: TxView, cell: Key, entrySuffix: Key): "current" | "expired" | "stale" {
+    const cellKey = this.base.items + entrySuffix
+    const value = tx.get(cellKey)
+    if (value === undefined) return "stale"
+    if (isExpiredNow(tx, value)) return "expired"
+    const found = this.cellsOf(tx, cellKey, value)
+    return Result.isFailure(found) || found.success.cells.has(cell) ? "current" : "stale"
+  }
+
+  /**
+   * Returns `SchemaMismatch` if one of these entries lacks an index cell, although it is not noted as changed. Then
+   * another `of` has indexed it.
+   */
+  compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
+    const expected = entrySuffixes.flatMap((entrySuffix) => {
+      const cellKey = this.base.items + entrySuffix
+      const { cells } = Result.getOrElse(this.cellsOf(tx, cellKey, tx.get(cellKey)), () => noCells)
+      return [...cells].slice(-maxComparedCells).map((cell) => ({ entrySuffix, key: cell + entrySuffix }))
+    })
+    tx.prefetch(
+      expected.flatMap(({ entrySuffix, key }) => [key, this.changedEntries + entrySuffix]),
+      []
+    )
+    const missing = expected.find(
+      ({ entrySuffix, key }) => tx.get(key) === undefined && tx.get(this.changedEntries + entrySuffix) === undefined
+    )
+    if (missing === undefined) return undefined
+    const next = (this.#options.version ?? 1) + 1
+    return storeError(
+      new SchemaMismatch({
+        collection: this.base.name,
+        message: `The ${this.label} has other keys for entry ${formatEntry(missing.entrySuffix)} than this program computes, so its \`of\` or a migration has changed. Nothing was read or written. Give the index \`version: ${next}\`, and it is built anew`
       })
     )
   }
 
   /**
-   * The index cells of a value, without the key of its entry. `undefined` if this program cannot read the entry. Throws
-   * if a new value has no valid index keys.
+   * The cells of a range that fit their entries, up to its limit. Removes some stale ones, so that they don't become
+   * ever more. Throws `StoreError` (`SchemaMismatch`).
    */
-  #cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Cells | undefined {
-    if (value === undefined) return noCells
-    const read = this.#base.tryDecode(tx, value, cellKey)
-    const entry = tryRead(() => this.#entryKey.decode(cellKey, this.#base.items.length))
-    if (read._tag === "Failure" || entry._tag === "Failure") return undefined
-    try {
-      const found = this.#options.of(read.success, entry.success).map((each) => this.key.encode(this.cells, each))
-      // The key of an index cell also contains that of its entry. `TxView.set` refuses a new one that is too long.
-      const maxLength = (tx as Attempt).engine.limits.keyBytes - cellKey.length + this.#base.items.length
-      return new Set(isNew ? found : found.filter(({ length }) => length <= maxLength))
-    } catch (error) {
-      if (isNew) throw error
-      return noCells
-    }
-  }
-
-  // Stored entries ---------------------------------------------------------------------------------------------------
-
-  /**
-   * Indexes entries by the suffixes of their keys. Does not check whether they are unique, because they are stored
-   * already. Returns those that it has reached within `maxIndexWrites`, and which of them this program cannot read.
-   * Without a `limit`, it also ends after a quarter of the bytes that a request may have.
-   */
-  #addEntries(
-    tx: TxView,
-    entrySuffixes: ReadonlyArray<Key>,
-    limit: number | undefined
-  ): { readonly reached: ReadonlyArray<Key>; readonly unreadable: ReadonlySet<Key> } {
-    const { items } = this.#base
-    const reached: Array<Key> = []
-    const unreadable = new Set<Key>()
-    const itemKeys = entrySuffixes.map((entrySuffix) => items + entrySuffix)
-    const bytesPerWrite = limit === undefined ? limitsOf(tx).requestBytes / 4 / maxIndexWrites : Infinity
-    let writes = 0
-    let fetched = 0
-    let next = limit ?? firstChangedItems
-    for (const [i, entrySuffix] of entrySuffixes.entries()) {
-      if (i === fetched) {
-        // Not all at once, because an import may have changed the whole map.
-        tx.prefetch(itemKeys.slice(i, (fetched += next)), [])
-        next = Math.min(2 * next, maxBuildItems)
-      }
-      const value = tx.get(itemKeys[i]!)
-      const cells = this.#cellsOf(tx, itemKeys[i]!, value)
-      // Another transaction can't index what this one has changed. The caller also writes that the entry is indexed.
-      const isOwnChange = (tx as Attempt).determines(this.changedEntries + entrySuffix)
-      writes += cells === undefined || isOwnChange ? 0 : cells.size + 1 + (value?.size ?? 0) / bytesPerWrite
-      if (writes > maxIndexWrites && reached.length > 0) break
-      reached.push(entrySuffix)
-      if (cells === undefined) unreadable.add(entrySuffix)
-      else for (const cell of cells) tx.set(cell + entrySuffix, presenceMarker)
-    }
-    return { reached, unreadable }
-  }
-
-  /**
-   * Indexes the next entries, at most `limit`: first all that were there before the index, then those that other programs
-   * changed, starting at `from`. Returns where to go on among the latter, or `undefined` if everything is indexed.
-   */
-  build(tx: TxView, limit: number, from: Key): Key | undefined {
-    const { items } = this.#base
-    const done = tx.get(this.buildProgress)
-    if (done === undefined) return this.indexChangedEntries(tx, limit, from)
-    const [last] = JSON.parse(decodeString(done.bytes)) as ReadonlyArray<string>
-    const start = last === undefined ? items : successor(items + last)
-    const found = tx.range({ start, end: prefixEnd(items), limit })
-    const entrySuffixes = found.map(({ key }) => key.slice(items.length))
-    const { reached, unreadable } = this.#addEntries(tx, entrySuffixes, limit)
-    for (const entrySuffix of unreadable) tx.set(this.changedEntries + entrySuffix, presenceMarker)
-    if (found.length < limit && reached.length === found.length) tx.delete(this.buildProgress)
-    else tx.set(this.buildProgress, new Value(encodeString(JSON.stringify([reached.at(-1)!]), 0)))
-    return from
-  }
-
-  /**
-   * Indexes entries that other programs changed, if this one can read them. Returns where to go on if there may be more.
-   * Without a limit, throws `outdatedIndex` if there are too many for one transaction.
-   */
-  indexChangedEntries(tx: TxView, limit: number | undefined, from = this.changedEntries): Key | undefined {
-    const { changedEntries } = this
-    const found = tx.range({ start: from, end: prefixEnd(changedEntries), limit })
-    const entrySuffixes = found.map(({ key }) => key.slice(changedEntries.length))
-    if (entrySuffixes.length === 0) return undefined
-    const { reached, unreadable } = this.#addEntries(tx, entrySuffixes, limit)
-    const isComplete = reached.length === found.length
-    if (limit === undefined && !isComplete) throw outdatedIndex
-    for (const entrySuffix of reached) if (!unreadable.has(entrySuffix)) tx.delete(changedEntries + entrySuffix)
-    return found.length === limit || !isComplete ? successor(changedEntries + reached.at(-1)!) : undefined
-  }
-
-  // Reads ------------------------------------------------------------------------------------------------------------
-
-  /**
-   * Whether an index cell still fits its entry. Programs that don't declare the index leave outdated ones behind. A
-   * value that this program cannot read was indexed by one that can.
-   */
-  #isCurrent(tx: TxView, cell: Key, entrySuffix: Key): boolean {
-    const cellKey = this.#base.items + entrySuffix
-    const value = tx.get(cellKey)
-    return value !== undefined && !isExpiredNow(tx, value) && this.#cellsOf(tx, cellKey, value)?.has(cell) !== false
-  }
-
-  #isExpired(tx: TxView, entrySuffix: Key): boolean {
-    const value = tx.get(this.#base.items + entrySuffix)
-    return value !== undefined && isExpiredNow(tx, value)
-  }
-
-  /**
-   * The entries of a range of index cells, with their values as `decode` returns them. Skips outdated cells, and removes
-   * some, so that they don't become ever more.
-   */
-  entries<A>(
-    tx: TxView,
-    range: CellRange,
-    decode: (tx: TxView, value: Value, key: Key) => A
-  ): ReadonlyArray<readonly [K, A]> {
-    const { limit, reverse } = range
-    const { items } = this.#base
-    const out: Array<readonly [K, A]> = []
+  matches(tx: TxView, range: CellRange): ReadonlyArray<Match> {
+    const { limit = Infinity, reverse } = range
+    const { items } = this.base
+    const out: Array<Match> = []
+    const stale: Array<{ readonly key: Key; readonly entrySuffix: Key }> = []
     let { end, start } = range
-    let removed = 0
-    for (;;) {
-      const missing = limit === undefined ? undefined : limit - out.length
-      const cells = tx.range({ start, end, limit: missing, reverse })
-      const suffixOffsets = cells.map(({ key }) => decodePart(key, this.cells.length).next)
-      const entrySuffixes = cells.map(({ key }, i) => key.slice(suffixOffsets[i]))
+    for (let count = range.limit; out.length < limit; count = Math.max(count, Math.min(2 * count, maxRemovedCells))) {
+      const cells = tx.range({ start, end, limit: count, reverse }).map(({ key }) => {
+        const { next } = decodePart(key, this.cells.length)
+        return { key, cell: key.slice(0, next), entrySuffix: key.slice(next) }
+      })
       tx.prefetch(
-        entrySuffixes.map((entrySuffix) => items + entrySuffix),
+        cells.map(({ entrySuffix }) => items + entrySuffix),
         []
       )
-      for (const [i, { key }] of cells.entries()) {
-        const entrySuffix = entrySuffixes[i]!
-        if (this.#isCurrent(tx, key.slice(0, suffixOffsets[i]), entrySuffix)) {
-          const cellKey = items + entrySuffix
-          out.push([this.#entryKey.decode(cellKey, items.length), decode(tx, tx.get(cellKey)!, cellKey)])
-        } else if (!this.#isExpired(tx, entrySuffix) && removed++ < maxBuildItems) tx.delete(key, presenceMarker)
+      for (const { cell, entrySuffix, key } of cells) {
+        if (out.length === limit) break
+        const status = this.#statusOf(tx, cell, entrySuffix)
+        if (status === "stale" && stale.length < maxRemovedCells) stale.push({ key, entrySuffix })
+        if (status !== "current") continue
+        out.push({ key, item: { key: items + entrySuffix, value: tx.get(items + entrySuffix)! } })
       }
-      if (missing === undefined || cells.length < missing || out.length === limit) return out
-      const last = cells.at(-1)!.key
-      if (reverse === true) end = last
-      else start = successor(last)
+      if (count === undefined || cells.length < count) break
+      if (reverse === true) end = cells.at(-1)!.key
+      else start = successor(cells.at(-1)!.key)
     }
+    if (stale.length === 0) return out
+    const mismatch = this.compare(
+      tx,
+      stale.map(({ entrySuffix }) => entrySuffix)
+    )
+    if (mismatch !== undefined) throw mismatch
+    for (const { key } of stale) tx.delete(key, presenceMarker)
+    return out
   }
 }
+
+/** The first cells with one index key. */
+export const holdersOf = (cell: Key): CellRange => ({ start: cell, end: prefixEnd(cell), limit: holdersPerRead })

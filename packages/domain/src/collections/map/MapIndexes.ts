@@ -1,186 +1,284 @@
 /**
  * Keeps the indexes of a `DMap` up to date. Each change of an entry changes its index cells in the same transaction.
  *
- * The first program that declares an index records its name in the store. Every writer reads that record. A writer that
- * declares the index too updates it. Any other writer only notes which entry it changed, and the next reader of the
- * index catches up on these.
+ * Every writer reads the list of generations (`IndexRecords.ts`). It updates those that it uses. For all others it only
+ * notes which entry it changed, and their next reader catches up.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import * as Semaphore from "effect/Semaphore"
 import type { StoreError } from "../../backend/StoreError.ts"
-import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { Value } from "../../core/values/Value.ts"
-import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
+import * as Shape from "../../core/values/Shape.ts"
+import type { Value } from "../../core/values/Value.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { Attempt } from "../../transaction/run/Attempt.ts"
+import { wholeOption } from "../../transaction/run/numbers.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { Transaction } from "../../transaction/Transaction.ts"
 import { type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
-import { type Range, rangeOf } from "../schema/KeyRange.ts"
-import { isTooLarge } from "../scan.ts"
-import { IndexCells, indexPrefix, maxBuildItems, rangeWithin } from "./IndexCells.ts"
-import type { IndexOptions, MapIndex } from "./MapTypes.ts"
+import { inSmallSteps, isTooLarge } from "../scan.ts"
+import { holdersOf, IndexCells } from "./IndexCells.ts"
+import * as Entries from "./indexEntries.ts"
+import { cellKinds, cellPrefix, type Definition, type Generation, IndexRecords } from "./IndexRecords.ts"
+import type { IndexOptions } from "./MapTypes.ts"
 
-/** The key of the names of all indexes that any program has declared for a map. */
-export const indexNamesKey = (base: Collection<any>): Key => base.meta + encodePart("indexes")
+/** Entries at each end of the map by which a program checks that its `of` has built the index. */
+const sampleItems = 16
+
+/** A build logs its progress after each so many entries. */
+const entriesPerReport = 50_000
 
 /** Runs the whole transaction again, at a newer version. The view of a transaction is always an `Attempt`. */
 const restart = (tx: TxView): never => (tx as Attempt).root.abandon({ keys: [], ranges: [], local: true })
 
-/** The indexes that this program declares for a map, if any. */
-export class MapIndexes<K, V> {
-  readonly #base: Collection<V>
-  readonly #indexes: ReadonlyMap<string, IndexCells<K, V>>
-  /** `(map, null, "indexes")`. */
-  readonly #declaredKey: Key
-  /** The last value of that cell, and the names in it. */
-  #names: { readonly of: Value; readonly names: ReadonlyArray<string> } | undefined
+export const outsideTransaction = <A, E>(self: Effect.Effect<A, E, any>): Effect.Effect<A, E, any> =>
+  Effect.updateContext(self, (context: Context.Context<any>) => Context.omit(Transaction)(context))
 
-  constructor(
-    base: Collection<V>,
-    key: KeyOf<K>,
-    indexes: Readonly<Record<string, IndexOptions<any, K, V>>> | undefined
-  ) {
-    this.#base = base
-    this.#declaredKey = indexNamesKey(base)
-    this.#indexes = new Map(
-      Object.entries(indexes ?? {}).map(([name, options]) => [name, new IndexCells(base, key, name, options)])
-    )
-    base.beforeChange = (tx, cellKey, before, after, isImport) =>
-      this.#updateIndexes(tx, cellKey, before, after, isImport)
-    if (this.#indexes.size === 0) return
+export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "Denied"
+
+/** An index that this program declares. */
+export interface Declared<K, V> {
+  readonly definition: Definition
+  readonly options: IndexOptions<any, K, V>
+}
+
+/** What this program uses in one store. */
+interface InStore<K, V> {
+  readonly indexes: Map<string, IndexCells<K, V>>
+  /** One fiber builds, because several would only conflict. */
+  readonly builder: Semaphore.Semaphore
+}
+
+/** The indexes of a map. This program may declare none of them. */
+export class MapIndexes<K, V> {
+  readonly base: Collection<V>
+  readonly key: KeyOf<K>
+  readonly records: IndexRecords
+  readonly declared: ReadonlyArray<Declared<K, V>>
+  readonly #byStore = new WeakMap<object, InStore<K, V>>()
+
+  constructor(base: Collection<V>, key: KeyOf<K>, indexes: Readonly<Record<string, IndexOptions<any, K, V>>> = {}) {
+    this.base = base
+    this.key = key
+    this.records = new IndexRecords(base)
     const { registration } = base
-    base.opening = { name: base.name, open: Effect.andThen(registration.open, this.#buildAll), openedIn: undefined }
+    this.declared = Object.entries(indexes).map(([name, options]) => ({
+      options,
+      definition: {
+        name,
+        version: wholeOption(`The version of index ${JSON.stringify(name)}`, options.version ?? 1),
+        isUnique: options.unique === true,
+        key: Shape.of(options.key),
+        value: base.codec!.shape,
+        migrations: registration.migrations.map(({ shape }) => shape)
+      }
+    }))
+    base.beforeChange = (tx, cellKey, before, after, isImport) => this.#update(tx, cellKey, before, after, isImport)
+    if (this.declared.length === 0) return
+    base.opening = { name: base.name, open: Effect.andThen(registration.open, this.#open), openedIn: undefined }
     base.catchUpIndexes = Effect.withFiber((fiber) => {
-      const complete = Effect.updateContext(this.#buildAll, (context: Context.Context<any>) =>
-        Context.omit(Transaction)(context)
-      )
-      return attemptOf(fiber) === undefined ? complete : Effect.andThen(complete, this.#operation(restart))
+      const complete = outsideTransaction(this.complete)
+      return attemptOf(fiber) === undefined ? complete : Effect.andThen(complete, this.operation(restart))
     })
   }
 
-  #namesIn(declared: Value): ReadonlyArray<string> {
-    if (this.#names?.of !== declared) {
-      this.#names = { of: declared, names: JSON.parse(decodeString(declared.bytes)) as ReadonlyArray<string> }
-    }
-    return this.#names.names
+  #inStore(store: object): InStore<K, V> {
+    const known = this.#byStore.get(store) ?? { indexes: new Map(), builder: Semaphore.makeUnsafe(1) }
+    this.#byStore.set(store, known)
+    return known
   }
+
+  /** Returns the generation that this program uses for an index, if it has found or added one. */
+  usedIn(tx: TxView, name: string): IndexCells<K, V> | undefined {
+    return this.#byStore.get(tx.store)?.indexes.get(name)
+  }
+
+  /** Returns a complete index. Throws `outdatedIndex` if it must be built first, or `StoreError` (`SchemaMismatch`). */
+  ready(tx: TxView, name: string): IndexCells<K, V> {
+    const index = this.usedIn(tx, name)
+    // The transaction may also have begun before the index was complete, or the index was dropped.
+    if (index === undefined || this.records.stateOf(tx, index.id) !== "ready") throw outdatedIndex
+    if (index.mismatch !== undefined) throw index.mismatch
+    return index
+  }
+
+  /** Makes an operation that does not open the indexes. */
+  operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+    return Operation.make(this.base.store, "index", run, this.base.registration)
+  }
+
+  // Writes -----------------------------------------------------------------------------------------------------------
 
   /**
    * Updates all indexes for the change of one entry. An import leaves that to the next reader, because the entries of an
    * export need not be unique.
    */
-  #updateIndexes(
-    tx: TxView,
-    cellKey: Key,
-    before: Value | undefined,
-    after: Value | undefined,
-    isImport = false
-  ): void {
-    const declared = tx.get(this.#declaredKey)
-    if (declared === undefined) return
+  #update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, isImport = false): void {
+    const generations = this.records.list(tx)
+    if (after !== undefined && !isImport) {
+      for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
+    }
+    if (generations.length === 0) return
     if (before !== undefined && after !== undefined && isExpiredNow(tx, before)) {
       // Another entry may have its unique keys by now.
-      this.#updateIndexes(tx, cellKey, before, undefined)
-      return this.#updateIndexes(tx, cellKey, undefined, after, isImport)
+      this.#update(tx, cellKey, before, undefined)
+      return this.#update(tx, cellKey, undefined, after, isImport)
     }
-    for (const name of this.#namesIn(declared)) {
-      const index = isImport ? undefined : this.#indexes.get(name)
-      if (index !== undefined) {
-        index.update(tx, cellKey, before, after)
-        continue
-      }
-      const changedEntry = indexPrefix(this.#base, "todo", name) + cellKey.slice(this.#base.items.length)
-      // Readers of an index skip removed entries. If no program declares it any more, nobody else removes this cell.
-      if (after === undefined) tx.delete(changedEntry, presenceMarker)
-      else tx.set(changedEntry, presenceMarker)
+    for (const generation of generations) {
+      if (generation.state === "dropping") continue
+      const index = isImport ? undefined : this.usedIn(tx, generation.name)
+      if (index?.id === generation.id && index.mismatch === undefined) {
+        index.update(tx, cellKey, before, after, (ranges) => {
+          tx.prefetch([], [Entries.firstNotes(index), ...ranges])
+          this.#catchUpExcept(tx, index, cellKey)
+        })
+      } else this.#noteChange(tx, generation, cellKey, after === undefined)
     }
   }
 
-  // New indexes ------------------------------------------------------------------------------------------------------
-
-  /** Declares this program's indexes, and completes those that are new. Runs before the first operation on a store. */
-  readonly #buildAll: Effect.Effect<void, StoreError, any> = Effect.suspend(() =>
-    Effect.forEach(this.#indexes.values(), (index) => Effect.andThen(this.#declare(index), this.#build(index)), {
-      discard: true
+  /** Fetches in one round trip what the unique indexes read for these new values. Otherwise each would need its own. */
+  prefetchUnique(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
+    const ranges = this.declared.flatMap(({ definition: { isUnique, name } }) => {
+      const index = isUnique ? this.usedIn(tx, name) : undefined
+      if (index === undefined) return []
+      const found = writes.map(([cellKey, value]) => index.cellsOf(tx, cellKey, value))
+      const cells = found.flatMap((each) => (Result.isSuccess(each) ? [...each.success.cells] : []))
+      return [Entries.firstNotes(index), ...cells.map(holdersOf)]
     })
-  )
-
-  #operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
-    return Operation.make(this.#base.store, "index", run, this.#base.registration)
+    if (ranges.length > 0) tx.prefetch([this.records.listKey], ranges)
   }
 
-  #declare({ buildProgress, name }: IndexCells<K, V>): Effect.Effect<void, StoreError, any> {
-    return this.#operation((tx) => {
-      const declared = tx.get(this.#declaredKey)
-      const names = declared === undefined ? [] : this.#namesIn(declared)
-      if (names.includes(name)) return
-      tx.set(this.#declaredKey, new Value(encodeString(JSON.stringify([...names, name]), 0)))
-      tx.set(buildProgress, new Value(encodeString("[]", 0)))
+  /** Indexes what others have changed. Throws if an entry that this program cannot read may have a unique key. */
+  #catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key): void {
+    Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
+      if (entry.entrySuffix !== index.suffixOf(replaced)) throw Entries.mayBelongTo(index, entry)
     })
   }
 
-  /**
-   * Indexes all entries in steps of at most `limit`. Several processes may do so at once, and go on after one has died.
-   * `from`: where to go on among the entries that other programs changed.
-   */
-  #build(
-    index: IndexCells<K, V>,
-    from = index.changedEntries,
-    limit = maxBuildItems
-  ): Effect.Effect<void, StoreError, any> {
-    return Effect.matchEffect(
-      this.#operation((tx) => index.build(tx, limit, from)),
-      {
-        onFailure: (error) =>
-          isTooLarge(error) && limit > 1 ? this.#build(index, from, Math.ceil(limit / 4)) : Effect.fail(error),
-        onSuccess: (next) => (next === undefined ? Effect.void : this.#build(index, next, limit))
-      }
+  #noteChange(tx: TxView, generation: Generation, cellKey: Key, isRemoved: boolean): void {
+    const note = cellPrefix(this.base, "todo", generation) + cellKey.slice(this.base.items.length)
+    // Readers of an index skip removed entries. If no program uses it any more, nobody else removes this cell.
+    if (isRemoved) return tx.delete(note, presenceMarker)
+    tx.set(note, presenceMarker)
+    const { isUnique, name } = generation
+    if (!isUnique || this.declared.some(({ definition }) => definition.name === name)) return
+    Entries.warnOnce(
+      tx,
+      this,
+      name,
+      () =>
+        `Map ${JSON.stringify(this.base.name)} has the unique index ${JSON.stringify(name)}, which this process does not declare. Its writes are not checked, and may add duplicates. Declare the index, or drop it if no process uses it`
     )
-  }
-
-  // Reads ------------------------------------------------------------------------------------------------------------
-
-  /** The handles of the indexes, by name. */
-  get handles(): Readonly<Record<string, MapIndex<any, K, V, any>>> {
-    return Object.fromEntries([...this.#indexes].map(([name, index]) => [name, this.#handle(index)]))
-  }
-
-  #handle(index: IndexCells<K, V>): MapIndex<any, K, V, any> {
-    const read = <A>(label: string, range: () => CellRange, decode: (tx: TxView, value: Value, key: Key) => A) =>
-      this.#base.operation(`${index.name}.${label}`, (tx) => {
-        const cells = range()
-        tx.prefetch([this.#declaredKey, index.buildProgress], [rangeWithin(index.changedEntries), cells])
-        const declared = tx.get(this.#declaredKey)
-        const isComplete = declared !== undefined && tx.get(index.buildProgress) === undefined
-        // The transaction began before the index was complete, or an import has replaced the map.
-        if (!isComplete || !this.#namesIn(declared).includes(index.name)) throw outdatedIndex
-        index.indexChangedEntries(tx, undefined)
-        return index.entries(tx, cells, decode)
-      })
-    const decode = (tx: TxView, value: Value, key: Key) => this.#base.decode(tx, value, key)
-    const tryDecode = (tx: TxView, value: Value, key: Key) => this.#base.tryDecode(tx, value, key)
-    const cellsIn = (range: Range<any> | undefined) => () => rangeOf(index.cells, index.key, range)
-    return {
-      get: (key) => read("get", () => rangeWithin(index.key.encode(index.cells, key)), decode),
-      entries: (range) => read("entries", cellsIn(range), decode),
-      results: (range) => read("results", cellsIn(range), tryDecode)
-    }
   }
 
   /** Removes all index cells, in one step. */
   clear(tx: TxView): void {
-    const declared = tx.get(this.#declaredKey)
-    if (declared === undefined) return
-    for (const name of this.#namesIn(declared)) {
-      for (const kind of ["by", "todo"] as const) {
-        const start = indexPrefix(this.#base, kind, name)
+    for (const generation of this.records.list(tx)) {
+      for (const kind of cellKinds) {
+        const start = cellPrefix(this.base, kind, generation)
         tx.deleteRange(start, prefixEnd(start))
       }
     }
   }
+
+  // Builds -----------------------------------------------------------------------------------------------------------
+
+  /** Returns the generation that fits a declared index, and compares a sample. Only reads. */
+  find({ definition, options }: Declared<K, V>): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
+    const find = (limit: () => number) =>
+      this.operation((tx) => {
+        const generation = this.records.find(tx, definition)
+        if (generation === undefined) return undefined
+        const index = new IndexCells(this.base, this.key, generation, options)
+        if (generation.state === "ready") index.mismatch = Entries.compareSample(index, tx, limit())
+        return index
+      })
+    return Effect.catchIf(inSmallSteps(sampleItems, find), isTooLarge, () => find(() => 0))
+  }
+
+  /** Finds or adds the generation of an index, and uses it from now on. */
+  #choose(
+    declared: Declared<K, V>,
+    indexes: InStore<K, V>["indexes"]
+  ): Effect.Effect<IndexCells<K, V>, StoreError, any> {
+    const { definition } = declared
+    const add = this.operation((tx) => this.records.find(tx, definition) ?? this.records.add(tx, definition))
+    return Effect.flatMap(this.find(declared), (index) => {
+      if (index === undefined) return Effect.andThen(add, this.#choose(declared, indexes))
+      indexes.set(definition.name, index)
+      return Effect.succeed(index)
+    })
+  }
+
+  /**
+   * Runs before the first operation on a store. It takes one step of each build, which completes the index of a small
+   * map. A user who may only read can't add an index, but can use the map and its other indexes.
+   */
+  readonly #open: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
+    const { indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
+    for (const declared of this.declared) {
+      const begin = Effect.flatMap(this.#choose(declared, indexes), (index) => this.#buildStep(index))
+      yield* Effect.catchIf(begin, isDenied, () => Effect.void)
+    }
+  })
+
+  /** Makes a step of a build. It returns how many entries are indexed, or `undefined` if the build has ended. */
+  #buildStep(index: IndexCells<K, V>): Effect.Effect<number | undefined, StoreError, any> {
+    return inSmallSteps(Entries.maxBuildItems, (limit) =>
+      this.operation((tx) => {
+        if (this.records.stateOf(tx, index.id) !== "building") return undefined
+        const { count, isComplete } = Entries.buildStep(index, tx, limit())
+        if (!isComplete) return count
+        this.records.setState(tx, index.id, "ready")
+        return undefined
+      })
+    )
+  }
+
+  /**
+   * Indexes all entries, then those that other programs changed, in short transactions. Several processes may do so at
+   * once, and go on after one has died.
+   */
+  #build(index: IndexCells<K, V>): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const step = this.#buildStep(index)
+      let reported = 0
+      for (let count = yield* step; count !== undefined; count = yield* step) {
+        yield* Effect.yieldNow
+        if (count < reported + entriesPerReport) continue
+        reported = count
+        const size = yield* this.operation((tx) => tx.counter(this.base.sizeKey))
+        yield* Effect.logInfo(`Building the ${index.label}: ${count} of about ${size} entries`)
+      }
+      let after: Key | undefined
+      const catchUp = inSmallSteps(Entries.maxBuildItems, (limit) =>
+        this.operation((tx) =>
+          this.records.stateOf(tx, index.id) === "ready" ? Entries.catchUpStep(index, tx, after, limit()) : undefined
+        )
+      )
+      do after = yield* catchUp
+      while (after !== undefined)
+    })
+  }
+
+  /** Builds all declared indexes, and brings them up to date. It must not run in a transaction. */
+  readonly complete: Effect.Effect<void, StoreError, any> = Effect.gen({ self: this }, function* () {
+    const { builder, indexes } = yield* this.operation((tx) => this.#inStore(tx.store))
+    for (const declared of this.declared) {
+      const inUse = this.operation((tx) => {
+        const index = indexes.get(declared.definition.name)
+        const state = index && this.records.stateOf(tx, index.id)
+        return state === "building" || state === "ready" ? index : undefined
+      })
+      const build = Effect.gen({ self: this }, function* () {
+        const index = (yield* inUse) ?? (yield* this.#choose(declared, indexes))
+        if (index.mismatch === undefined) yield* this.#build(index)
+      })
+      yield* builder.withPermit(build)
+    }
+  })
 }

@@ -20,6 +20,27 @@ export interface Versioned<out V> {
   readonly version: Version
 }
 
+/** Selects one page of a range. Pass the same bounds and `reverse` for all pages. */
+export interface PageOptions<K> extends Range<K> {
+  /** Most entries of the page, at least 1. */
+  readonly limit: number
+  /** `next` or `previous` of another page. Without it, you get the first page. */
+  readonly cursor?: string | undefined
+}
+
+/**
+ * A page of a range. A cursor is a string that fits into a URL. It is valid in every process, does not expire, and
+ * contains the key at the edge of its page, not encrypted.
+ */
+export interface Page<out A> {
+  /** In the order of the range, also if you came by `previous`. */
+  readonly entries: ReadonlyArray<A>
+  /** The cursor of the next page, or `undefined` if this is the last one. */
+  readonly next: string | undefined
+  /** The cursor of the page before, or `undefined` if this is the first one. */
+  readonly previous: string | undefined
+}
+
 /**
  * A map in a store. Each method is a transaction, or joins the one that it runs in.
  *
@@ -80,6 +101,11 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly results: (
     range?: Range<K>
   ) => Effect.Effect<ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>, StoreError, R>
+  /**
+   * Returns one page of entries in key order. While others write, paging returns each entry once that is there all the
+   * time. Fails with `InvalidInput` for a cursor of another map. Reads `limit` + 1 entries.
+   */
+  readonly page: (options: PageOptions<K>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
   readonly keys: (range?: Range<K>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
   readonly values: (range?: Range<K>) => Effect.Effect<ReadonlyArray<V>, StoreError, R>
   /** Returns the entry with the lowest key of the range, or the highest if `reverse` is set. */
@@ -118,32 +144,73 @@ export interface DMap<in out K, in out V, out R = Store> {
 
 /** Declares an index. */
 export interface IndexOptions<S extends Schema.Constraint, K, V> {
-  /** Schema of the index keys. */
+  /** Schema of the index keys. If you change it, the index is built anew. */
   readonly key: S & Check<S>
   /**
-   * Returns the index keys of an entry: usually one, several for a list of tags, none to leave it out. If you change
-   * what it returns for the same entry, give the index a new name. If it throws or returns an invalid key, such as
-   * `NaN`, the entry can't be set. One that is stored already is left out.
+   * Returns the index keys of an entry: usually one, several for a list of tags, none to leave it out. The result must
+   * depend on nothing but the entry. If it throws or returns an invalid key, such as `NaN`, the entry can't be set. One
+   * that is stored already is left out, with a warning in the log.
    */
   readonly of: (value: V, key: K) => ReadonlyArray<S["Type"]>
   /**
-   * Whether two entries can't share an index key. Then setting the second one fails with `NotUnique`. Entries that were
-   * there before the index, or that a program without it has set, are not checked.
+   * A whole number, 1 by default. Raise it when `of` returns other keys for a stored entry than before, also if the
+   * cause is a corrected migration. Then the index is built anew.
+   *
+   * The store can't compare code. It compares the first and the last 16 entries when a process starts, and reads fail
+   * with `SchemaMismatch` if one lacks a key. Don't rely on that: it misses a change that concerns only other entries.
+   */
+  readonly version?: number | undefined
+  /**
+   * Whether two entries can't share an index key. Then setting the second one fails with `NotUnique`.
+   *
+   * Duplicates are still possible among entries that were there before the index, that were imported, or that a process
+   * without the index has set. Such a process logs a warning, and so does the one that finds the duplicates. Reads
+   * return all of them, and you can change or remove them. `weft set` refuses to write to a map with a unique index.
    */
   readonly unique?: boolean | undefined
 }
 
-/** Finds the entries of a map by something that their values contain. */
+/**
+ * Finds the entries of a map by something that their values contain. Entries with equal index keys are in the order of
+ * their own keys.
+ *
+ * A read never misses an entry. It fails with `Undecodable` if this program cannot read an entry that may belong to the
+ * result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not built
+ * yet, the read builds it first. For a user who may only read, it then fails with `Denied`.
+ */
 export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   /** Returns the entries with this index key. At most one if the index is unique, and always was. */
   readonly get: (key: I) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
-  /** Returns entries in the order of their index keys. An entry with several of them occurs several times. */
+  /**
+   * Returns entries in the order of their index keys. An entry with several of them occurs several times. `after` skips
+   * all entries with that index key, so use `page` to read in parts.
+   */
   readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
-   * Returns the entries like `entries`, but if this program cannot read a value, only that value is a failure. For one
-   * index key, pass it as `from` and `through`.
+   * Returns the entries like `entries`, but if this program cannot read a value, only that value is a failure. Those
+   * whose index keys are unknown for this reason come last, whatever the bounds and the limit. For one index key, pass
+   * it as `from` and `through`.
    */
   readonly results: (
     range?: Range<I>
   ) => Effect.Effect<ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>, StoreError, R>
+  /**
+   * Returns one page of `entries`. A page may end among equal index keys. While others write, paging returns each entry
+   * once for each index key that it has all the time. Fails with `InvalidInput` for a cursor of another index, or from
+   * before a change that built this one anew. Reads `limit` + 1 entries.
+   */
+  readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
+}
+
+/** An index as the store has it. After a change, there are several with one name until you drop the unused ones. */
+export interface StoredIndex {
+  /** Tells apart indexes with one name. */
+  readonly id: number
+  readonly name: string
+  readonly version: number
+  readonly isUnique: boolean
+  /** `dropping`: a drop has begun, and has not finished. */
+  readonly state: "building" | "ready" | "dropping"
+  /** Whether the given map uses it. Other processes may use the others. */
+  readonly isUsed: boolean
 }

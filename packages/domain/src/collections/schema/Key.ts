@@ -4,7 +4,7 @@
  */
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
-import type * as SchemaAST from "effect/SchemaAST"
+import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaTransformation from "effect/SchemaTransformation"
 import { checkLength, encodePart, encodeTuplePrefix, stampBytes } from "../../core/keys/KeyCodec.ts"
 import { decodePart, format } from "../../core/keys/KeyDecode.ts"
@@ -60,6 +60,7 @@ export class KeyOf<K> {
   readonly #decode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
   readonly #cache = new Map<unknown, Key>()
   readonly #label: string
+  readonly #ast: SchemaAST.AST
 
   constructor(schema: Schema.Constraint, label: string) {
     this.shape = Shape.ofKey(schema)
@@ -69,6 +70,7 @@ export class KeyOf<K> {
     this.#encode = Schema.encodeUnknownExit(codec)
     this.#decode = Schema.decodeUnknownExit(codec)
     this.#label = label
+    this.#ast = schema.ast
   }
 
   /**
@@ -94,10 +96,17 @@ export class KeyOf<K> {
     return this.#appendPart(prefix, exit.value as Part)
   }
 
-  /** Appends the first parts of a key that encodes to a tuple. Throws like `encode`. */
-  encodePrefix(prefix: Key, parts: ReadonlyArray<Part>): Key {
+  /** Appends the beginning of a string, or the first parts of a key that encodes to a tuple. Throws like `encode`. */
+  encodePrefix(prefix: Key, beginning: string | ReadonlyArray<Part>): Key {
+    const problem = problemOfPrefix(this.#ast, beginning)
+    if (problem !== undefined) {
+      const message = `This prefix can't select keys of ${this.#label}: ${problem}. Nothing was read or written`
+      throw storeError(new InvalidInput({ message }))
+    }
     try {
-      return checkLength(prefix + encodeTuplePrefix(parts))
+      // Without its end byte. No character or escape is the beginning of another one.
+      const encoded = typeof beginning === "string" ? encodePart(beginning).slice(0, -1) : encodeTuplePrefix(beginning)
+      return checkLength(prefix + encoded)
     } catch (error) {
       throw fromKeyError(error, this.#label)
     }
@@ -152,6 +161,43 @@ export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
   } catch (error) {
     throw fromKeyError(error, label)
   }
+}
+
+/** The alternatives of a Schema. One with a transformation counts as one. */
+const membersOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
+  if (ast.encoding !== undefined) return [ast]
+  if (ast._tag === "Suspend") return membersOf(ast.thunk())
+  return ast._tag === "Union" ? ast.types.flatMap(membersOf) : [ast]
+}
+
+const isString = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "String" ||
+  ast._tag === "TemplateLiteral" ||
+  (ast._tag === "Literal" && typeof ast.literal === "string") ||
+  (ast._tag === "Enum" && ast.enums.some(([, value]) => typeof value === "string"))
+
+const beginsTuple = ({ elements, rest }: SchemaAST.Arrays, parts: ReadonlyArray<Part>): boolean =>
+  parts.every((part, i) =>
+    (i < elements.length ? [elements[i]!] : rest).some((ast) => Schema.is(Schema.make<Schema.Top>(ast))(part))
+  )
+
+/** Says why no key can begin like this, or why the stored keys don't tell. */
+const problemOfPrefix = (ast: SchemaAST.AST, beginning: string | ReadonlyArray<Part>): string | undefined => {
+  const members = membersOf(ast)
+  const hasStrings = members.some(isString)
+  const tuples = membersOf(SchemaAST.toEncoded(ast)).filter(SchemaAST.isArrays)
+  if (typeof beginning === "string" && hasStrings) {
+    const isTransformed = (member: SchemaAST.AST) =>
+      member.encoding !== undefined && (isString(member) || membersOf(SchemaAST.toEncoded(member)).some(isString))
+    return members.some(isTransformed) ? "their Schema transforms them, so they are stored as other strings" : undefined
+  }
+  if (Array.isArray(beginning) && tuples.length > 0) {
+    if (tuples.some((tuple) => beginsTuple(tuple, beginning))) return undefined
+    return "its parts do not fit the first parts of their Schema, in their encoded form"
+  }
+  if (hasStrings) return 'they are strings, so pass a string, as in `prefix: "user:"`'
+  if (tuples.length > 0) return 'they are tuples, so pass their first parts, as in `prefix: ["user"]`'
+  return "they are neither strings nor tuples. Use `from` and `until`"
 }
 
 const primitiveTypeOf = (ast: SchemaAST.AST): string | undefined => {

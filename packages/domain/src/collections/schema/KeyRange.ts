@@ -1,11 +1,21 @@
 /** Selects ranges of keys in maps and sets, and converts them to ranges of stored keys. */
+import type * as DateTime from "effect/DateTime"
 import type * as Commit from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
-import type { KeyOf, Part } from "./Key.ts"
+import type { KeyOf, Part, Stamp } from "./Key.ts"
+
+/** The beginning of a key: a string for strings, the first parts for tuples. Other keys have none. */
+export type Prefix<K> = unknown extends K
+  ? string | ReadonlyArray<Part>
+  : K extends string
+    ? string
+    : K extends number | bigint | boolean | null | Uint8Array | Stamp | Date | DateTime.DateTime
+      ? never
+      : ReadonlyArray<Part>
 
 /** Selects keys. Without bounds it selects all. The bounds mean the same in `reverse`. */
-export interface Bounds<out K> {
+export interface Bounds<K> {
   /** Selects this key and higher ones. */
   readonly from?: K | undefined
   /** Selects keys above this one, such as the next page. */
@@ -14,12 +24,15 @@ export interface Bounds<out K> {
   readonly until?: K | undefined
   /** Selects this key and lower ones. */
   readonly through?: K | undefined
-  /** Selects keys that begin with these encoded parts. Only for keys that encode to tuples. */
-  readonly prefix?: ReadonlyArray<Part> | undefined
+  /**
+   * Selects strings that begin with this string, or tuples that begin with these whole parts, in their encoded form.
+   * Fails with `InvalidInput` for other keys, for strings that their Schema transforms, and for half a surrogate pair.
+   */
+  readonly prefix?: Prefix<K> | undefined
 }
 
 /** Selects keys, in key order. */
-export interface Range<out K> extends Bounds<K> {
+export interface Range<K> extends Bounds<K> {
   /** Returns at most this many. */
   readonly limit?: number | undefined
   /** Starts from the highest key. */

@@ -78,7 +78,8 @@ export const runAlone = (spec: OperationEffect<unknown>, engine: Engine, fiber: 
   transactOn(spec, engine, fiber, spec, {})
 
 /**
- * Returns `undefined` if it can't be done in one step: under a lock, beside a transaction with priority, or to wait.
+ * Returns `undefined` if it can't be done in one step: under a lock, beside a transaction with priority, to wait,
+ * or with something to run after the commit.
  */
 const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: AnyFiber): AnyEffect | undefined => {
   if (engine.isClosed) return Exit.fail(StoreError.closedError())
@@ -89,6 +90,7 @@ const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: Any
   transaction.attempt = attempt
   try {
     const value = spec.run(attempt)
+    if (attempt.hooks !== undefined) return undefined
     // The scheduler may pause here. An interruption could then come before the caller has what was taken.
     if (isPauseNear(fiber) && itemsTakenBy(attempt) !== undefined) return undefined
     const failure = commitSync(engine, attempt)

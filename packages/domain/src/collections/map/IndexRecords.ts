@@ -1,0 +1,158 @@
+/**
+ * Records how the indexes of a map were built, and decides whether a program can use one of them.
+ *
+ * A *generation* is the cells of an index for one definition. Programs with different definitions use different
+ * generations, side by side. No program changes the index cells of a generation that it does not use.
+ */
+import * as Hash from "effect/Hash"
+import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import * as Shape from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Collection } from "../Collection.ts"
+import { incompatibilities } from "../schema/SchemaRegistry.ts"
+
+/** What every writer must know about a generation. */
+export interface Generation {
+  readonly id: number
+  readonly name: string
+  readonly version: number
+  readonly isUnique: boolean
+  /** Writers ignore a generation that is `dropping`. */
+  readonly state: "building" | "ready" | "dropping"
+}
+
+/** Everything that decides which index cells a stored entry has, except the code of `of` and of migrations. */
+export interface Definition extends Pick<Generation, "name" | "version" | "isUnique"> {
+  readonly key: Shape.Shape
+  readonly value: Shape.Shape
+  /** The Schemas that migrations convert from. */
+  readonly migrations: ReadonlyArray<Shape.Shape>
+  /** Whether all values have been rewritten, so that the migrations no longer matter. */
+  readonly isMigrated?: true
+}
+
+export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: prefixEnd(prefix) })
+
+export const jsonValue = (json: unknown): Value => new Value(encodeString(JSON.stringify(json), 0))
+export const jsonOf = (value: Value): unknown => JSON.parse(decodeString(value.bytes))
+
+/** The kinds of cells that a generation has for entries. */
+export const cellKinds = ["by", "todo", "flaw"] as const
+
+/** The key with which all cells of one kind begin. */
+export const cellPrefix = (
+  base: Collection<any>,
+  kind: (typeof cellKinds)[number] | "build",
+  { id, name }: Pick<Generation, "id" | "name">
+): Key => base.meta + encodePart(kind) + encodePart(name) + encodePart(id)
+
+/** The key of the list of generations. The key of each definition begins with it. */
+export const generationsKey = (base: Collection<any>): Key => base.meta + encodePart("indexes")
+
+const includesAll = (all: ReadonlyArray<Shape.Shape>, some: ReadonlyArray<Shape.Shape>): boolean =>
+  some.every((shape) => all.some((each) => Shape.equal(each, shape)))
+
+const reads = (reader: Definition, writer: Definition): boolean =>
+  incompatibilities(writer.value, reader.value, "value").length === 0
+
+/** Whether both give each stored entry the same index keys. A compatible change of the value's Schema does no harm. */
+const fits = (stored: Definition, own: Definition): boolean => {
+  if (stored.version !== own.version || stored.isUnique !== own.isUnique) return false
+  if (!Shape.equal(stored.key, own.key) || !includesAll(stored.migrations, own.migrations)) return false
+  // Without a migration, only a later program reads the same values. An earlier one wrote what was converted.
+  if (!includesAll(own.migrations, stored.migrations)) return stored.isMigrated === true && reads(own, stored)
+  return reads(own, stored) || reads(stored, own)
+}
+
+const none: ReadonlyArray<Generation> = []
+
+/** The generations of all indexes of one map. */
+export class IndexRecords {
+  /** Every writer reads this cell, so the definitions have cells of their own. */
+  readonly listKey: Key
+  readonly #base: Collection<any>
+  #cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
+
+  constructor(base: Collection<any>) {
+    this.#base = base
+    this.listKey = generationsKey(base)
+  }
+
+  /** Returns all generations, the oldest first. */
+  list(tx: TxView): ReadonlyArray<Generation> {
+    const value = tx.get(this.listKey)
+    if (value === undefined) return none
+    if (this.#cached?.of !== value) this.#cached = { of: value, list: jsonOf(value) as ReadonlyArray<Generation> }
+    return this.#cached.list
+  }
+
+  stateOf(tx: TxView, id: number): Generation["state"] | undefined {
+    return this.list(tx).find((each) => each.id === id)?.state
+  }
+
+  #definitionKey(id: number): Key {
+    return this.listKey + encodePart(id)
+  }
+
+  definitionOf(tx: TxView, id: number): Definition | undefined {
+    const value = tx.get(this.#definitionKey(id))
+    return value && (jsonOf(value) as Definition)
+  }
+
+  /** Returns the generation that a program with this definition uses, if there is one. */
+  find(tx: TxView, own: Definition): Generation | undefined {
+    const named = this.list(tx).filter(({ name, state }) => name === own.name && state !== "dropping")
+    tx.prefetch(
+      named.map(({ id }) => this.#definitionKey(id)),
+      []
+    )
+    return named.find(({ id }) => {
+      const stored = this.definitionOf(tx, id)
+      return stored !== undefined && fits(stored, own)
+    })
+  }
+
+  /** Adds a generation. From then on, all writers update it or note what they change. */
+  add(tx: TxView, own: Definition): Generation {
+    const list = this.list(tx)
+    // Not a counter: after a drop, running programs and cursors must not take another definition for theirs.
+    let id = Hash.string(JSON.stringify([this.#base.name, own])) >>> 0
+    while (this.stateOf(tx, id) !== undefined) id++
+    const added: Generation = { id, name: own.name, version: own.version, isUnique: own.isUnique, state: "building" }
+    tx.set(this.listKey, jsonValue([...list, added]))
+    tx.set(this.#definitionKey(id), jsonValue(own))
+    tx.delete(cellPrefix(this.#base, "build", added))
+    return added
+  }
+
+  setState(tx: TxView, id: number, state: Generation["state"]): void {
+    tx.set(this.listKey, jsonValue(this.list(tx).map((each) => (each.id === id ? { ...each, state } : each))))
+  }
+
+  /** Records that no value needs the migrations of a generation any more. */
+  markMigrated(tx: TxView, id: number): void {
+    const stored = this.definitionOf(tx, id)
+    if (stored === undefined || stored.migrations.length === 0 || stored.isMigrated === true) return
+    tx.set(this.#definitionKey(id), jsonValue({ ...stored, isMigrated: true }))
+  }
+
+  /** Removes up to `limit` cells of a generation that is `dropping`, and at last its record. Returns whether it is gone. */
+  dropStep(tx: TxView, generation: Generation, limit: number): boolean {
+    if (this.stateOf(tx, generation.id) !== "dropping") return true
+    for (const kind of cellKinds) {
+      const cells = tx.range({ ...rangeWithin(cellPrefix(this.#base, kind, generation)), limit })
+      for (const { key } of cells) tx.delete(key)
+      if (cells.length > 0) return false
+    }
+    const rest = this.list(tx).filter(({ id }) => id !== generation.id)
+    if (rest.length === 0) tx.delete(this.listKey)
+    else tx.set(this.listKey, jsonValue(rest))
+    tx.delete(this.#definitionKey(generation.id))
+    tx.delete(cellPrefix(this.#base, "build", generation))
+    return true
+  }
+}

@@ -1,0 +1,242 @@
+/**
+ * Indexes entries that are stored already: those that were there before the index, and those that other programs
+ * changed. It can't refuse them. So it records the *flaws*: entries that share a unique key, or that it must leave out.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import { make as storeError, type StoreError, Undecodable } from "../../backend/StoreError.ts"
+import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { format } from "../../core/keys/KeyDecode.ts"
+import type { Attempt } from "../../transaction/run/Attempt.ts"
+import { limitsOf } from "../../transaction/run/refusals.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { isExpiredNow, outdatedIndex, presenceMarker } from "../Collection.ts"
+import { type EntryCells, formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
+import { jsonOf, jsonValue, rangeWithin } from "./IndexRecords.ts"
+
+type Index = IndexCells<any, any>
+
+/** Entries that one step of a build indexes. */
+export const maxBuildItems = 500
+
+/** Writes with which one transaction indexes stored entries, unless a single entry needs more. */
+export const maxIndexWrites = 5_000
+
+/** Changed entries that an operation reads first. They may be large, so only then does it read more at once. */
+const firstChangedItems = 16
+
+/** An entry that this program cannot read. It may have any index keys. */
+export interface UnreadableEntry {
+  readonly entrySuffix: Key
+  readonly error: StoreError
+}
+
+export type OnUnreadable = (entry: UnreadableEntry) => void
+
+/** The error of an operation that needs to know the index keys of such an entry. */
+export const mayBelongTo = (index: Index, { entrySuffix, error: { reason } }: UnreadableEntry): StoreError =>
+  storeError(
+    new Undecodable({
+      ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
+      key: format(index.base.items + entrySuffix),
+      message: `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this program cannot read. Nothing was read or written. ${reason.message}`
+    })
+  )
+
+interface ReadEntry {
+  readonly entrySuffix: Key
+  readonly isLive: boolean
+  readonly found: Result.Result<EntryCells, StoreError>
+}
+
+const warned = new WeakMap<object, Set<string>>()
+
+/** Logs a warning if the transaction commits, once for each `owner` and `topic`. */
+export const warnOnce = (tx: TxView, owner: object, topic: string, message: () => string): void => {
+  const topics = warned.get(owner) ?? new Set<string>()
+  if (topics.has(topic)) return
+  warned.set(owner, topics)
+  const effect = Effect.suspend(() => {
+    if (topics.has(topic)) return Effect.void
+    topics.add(topic)
+    return Effect.logWarning(message())
+  })
+  ;(tx as Attempt).onCommit({ effect })
+}
+
+const readEntry = (index: Index, tx: TxView, entrySuffix: Key): ReadEntry => {
+  const cellKey = index.base.items + entrySuffix
+  const value = tx.get(cellKey)
+  return {
+    entrySuffix,
+    isLive: value !== undefined && !isExpiredNow(tx, value),
+    found: index.cellsOf(tx, cellKey, value)
+  }
+}
+
+/**
+ * Reads entries until their index cells would need more than `maxWrites`, but at least one. An operation of the user
+ * passes `onUnreadable`. It can't run again with fewer entries, so it also ends after a quarter of the bytes that a
+ * request may have.
+ */
+const readEntries = (
+  index: Index,
+  tx: TxView,
+  entrySuffixes: ReadonlyArray<Key>,
+  maxWrites: number,
+  onUnreadable?: OnUnreadable
+) => {
+  const isStep = onUnreadable === undefined
+  const itemKeys = entrySuffixes.map((entrySuffix) => index.base.items + entrySuffix)
+  const bytesPerWrite = isStep ? Infinity : limitsOf(tx).requestBytes / 4 / maxIndexWrites
+  const entries: Array<ReadEntry> = []
+  let writes = 0
+  let fetched = 0
+  let next = isStep ? itemKeys.length : firstChangedItems
+  for (const [i, entrySuffix] of entrySuffixes.entries()) {
+    if (i === fetched) {
+      // Not all at once, because an import may have changed the whole map.
+      tx.prefetch(itemKeys.slice(i, (fetched += next)), [])
+      next = Math.min(2 * next, maxBuildItems)
+    }
+    const entry = readEntry(index, tx, entrySuffix)
+    if (entry.isLive && Result.isFailure(entry.found)) onUnreadable?.({ entrySuffix, error: entry.found.failure })
+    // Another transaction can't index what this one has changed. The caller also writes that the entry is indexed.
+    if (Result.isSuccess(entry.found) && !(tx as Attempt).determines(index.changedEntries + entrySuffix)) {
+      writes += entry.found.success.cells.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
+    }
+    if (writes > maxWrites && entries.length > 0) break
+    entries.push(entry)
+  }
+  return entries
+}
+
+/** Describes the flaws of entries, by their suffixes. Reads the index as it was before these entries were added. */
+const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): ReadonlyMap<Key, string> => {
+  const live = entries.flatMap(({ entrySuffix, found, isLive }) =>
+    isLive && Result.isSuccess(found) ? [{ entrySuffix, ...found.success }] : []
+  )
+  const flaws = new Map<Key, string>()
+  for (const { entrySuffix, isLeftOut } of live) {
+    if (!isLeftOut) continue
+    const why = "`of` throws for it, or returns a key that is invalid or too long"
+    flaws.set(entrySuffix, `The ${index.label} leaves out entry ${formatEntry(entrySuffix)}: ${why}`)
+  }
+  if (!index.isUnique) return flaws
+  const claims = live.flatMap(({ cells, entrySuffix }) => [...cells].map((cell) => ({ cell, entrySuffix })))
+  const ranges = claims.map(({ cell }) => holdersOf(cell))
+  tx.prefetch([], ranges)
+  tx.prefetch(
+    claims.flatMap(({ cell }, i) => tx.range(ranges[i]!).map(({ key }) => index.base.items + key.slice(cell.length))),
+    []
+  )
+  const holders = new Map<Key, Key>()
+  for (const { cell, entrySuffix } of claims) {
+    const other = holders.get(cell) ?? index.otherHolder(tx, cell, entrySuffix)
+    holders.set(cell, entrySuffix)
+    if (other === undefined) continue
+    const both = `entries ${formatEntry(other)} and ${formatEntry(entrySuffix)}`
+    flaws.set(entrySuffix, `The unique ${index.label} has the same key for ${both}. Reads return both`)
+  }
+  return flaws
+}
+
+/** Writes the index cells of the entries that this program can read, and records their flaws. */
+const addEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
+  for (const [entrySuffix, flaw] of flawsOf(index, tx, entries)) {
+    tx.set(index.flawedEntries + entrySuffix, presenceMarker)
+    warnOnce(tx, index, "flaw", () => `${flaw}. There may be more. Change or remove such entries`)
+  }
+  for (const { entrySuffix, found } of entries) {
+    if (Result.isSuccess(found)) for (const cell of found.success.cells) tx.set(cell + entrySuffix, presenceMarker)
+  }
+}
+
+/** Indexes entries that are noted as changed, and removes their notes. Those that it cannot read stay noted. */
+const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
+  addEntries(index, tx, entries)
+  for (const { entrySuffix, found } of entries) {
+    if (Result.isSuccess(found)) tx.delete(index.changedEntries + entrySuffix)
+  }
+}
+
+const suffixesIn = (tx: TxView, prefix: Key, after: Key | undefined, limit: number | undefined): ReadonlyArray<Key> =>
+  tx
+    .range({ start: after === undefined ? prefix : successor(prefix + after), end: prefixEnd(prefix), limit })
+    .map(({ key }) => key.slice(prefix.length))
+
+/** Indexes up to `limit` more entries of a new generation. Returns how many it has by now, and whether these are all. */
+export const buildStep = (index: Index, tx: TxView, limit: number): { count: number; isComplete: boolean } => {
+  const progress = tx.get(index.buildProgress)
+  const [after, before] = progress === undefined ? [undefined, 0] : (jsonOf(progress) as readonly [Key, number])
+  const entrySuffixes = suffixesIn(tx, index.base.items, after, limit)
+  const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
+  addEntries(index, tx, entries)
+  for (const { entrySuffix, found } of entries) {
+    if (Result.isFailure(found)) tx.set(index.changedEntries + entrySuffix, presenceMarker)
+  }
+  const count = before + entries.length
+  const isComplete = entrySuffixes.length < limit && entries.length === entrySuffixes.length
+  if (isComplete) tx.delete(index.buildProgress)
+  else tx.set(index.buildProgress, jsonValue([entries.at(-1)!.entrySuffix, count]))
+  return { count, isComplete }
+}
+
+/** Indexes up to `limit` changed entries after a suffix. Returns where to go on, if there may be more. */
+export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, limit: number): Key | undefined => {
+  const entrySuffixes = suffixesIn(tx, index.changedEntries, after, limit)
+  const entries = readEntries(index, tx, entrySuffixes, maxIndexWrites)
+  addChangedEntries(index, tx, entries)
+  return entrySuffixes.length === limit || entries.length < entrySuffixes.length
+    ? entries.at(-1)!.entrySuffix
+    : undefined
+}
+
+/** The notes that `catchUp` reads first. An import may have left one for each entry of the map. */
+export const firstNotes = (index: Index): CellRange => ({
+  ...rangeWithin(index.changedEntries),
+  limit: maxIndexWrites + 1
+})
+
+/**
+ * Indexes all changed entries. Calls `onUnreadable` as soon as it meets one that this program cannot read. Throws
+ * `outdatedIndex` if it needs more than `maxWrites`.
+ */
+export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
+  const read = (limit: number | undefined): ReadonlyArray<ReadEntry> => {
+    const entrySuffixes = suffixesIn(tx, index.changedEntries, undefined, limit)
+    const entries = readEntries(index, tx, entrySuffixes, maxWrites, onUnreadable)
+    if (entries.length < entrySuffixes.length) throw outdatedIndex
+    return entries.length === limit ? read(undefined) : entries
+  }
+  const entries = read(firstNotes(index).limit)
+  if (entries.length > 0) addChangedEntries(index, tx, entries)
+}
+
+/**
+ * Looks again at up to `limit` recorded flaws after a suffix. Returns those that still exist, the keys of the records
+ * of mended ones, and where to go on if there may be more.
+ */
+export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number) => {
+  const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
+  const entries = readEntries(index, tx, entrySuffixes, Infinity)
+  const flaws = flawsOf(index, tx, entries)
+  const mended = entries.filter(({ entrySuffix, found }) => Result.isSuccess(found) && !flaws.has(entrySuffix))
+  return {
+    flaws: [...flaws.values()],
+    mended: mended.map(({ entrySuffix }) => index.flawedEntries + entrySuffix),
+    next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined
+  }
+}
+
+/** Compares the first and the last `limit` entries of a complete index with what this program's `of` returns. */
+export const compareSample = (index: Index, tx: TxView, limit: number): StoreError | undefined => {
+  if (limit === 0) return undefined
+  const ends = [false, true].map((reverse) => ({ ...rangeWithin(index.base.items), limit, reverse }))
+  tx.prefetch([], ends)
+  return index.compare(
+    tx,
+    ends.flatMap((range) => tx.range(range).map(({ key }) => index.suffixOf(key)))
+  )
+}

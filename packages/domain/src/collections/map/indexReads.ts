@@ -1,0 +1,91 @@
+/** The reads of an index: `get`, `entries`, `results` and `page`. */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import type { Attempt } from "../../transaction/run/Attempt.ts"
+import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { type Range, rangeOf } from "../schema/KeyRange.ts"
+import type { IndexCells, Match } from "./IndexCells.ts"
+import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
+import { rangeWithin } from "./IndexRecords.ts"
+import { isDenied, type MapIndexes } from "./MapIndexes.ts"
+import type { MapIndex } from "./MapTypes.ts"
+import { readPage } from "./pages.ts"
+
+/** Writes that a read in a transaction makes and undoes to catch up. Beyond that, it first catches up permanently. */
+const maxUndoneWrites = 500
+
+/** What a read works with. */
+interface Reading<K, V> {
+  readonly tx: TxView
+  readonly index: IndexCells<K, V>
+  readonly cells: CellRange
+  /** Changed entries that this program cannot read, and so could not index. Only `results` gets any. */
+  readonly unreadable: ReadonlyArray<UnreadableEntry>
+}
+
+/**
+ * Makes a read. It first indexes what other programs have changed. Only a transaction of its own commits that, and only
+ * if the user may write. Otherwise it undoes these writes when it has its result.
+ */
+const read = <K, V, A>(
+  indexes: MapIndexes<K, V>,
+  name: string,
+  label: keyof MapIndex<any, K, V>,
+  cellsOf: (index: IndexCells<K, V>) => CellRange,
+  run: (reading: Reading<K, V>) => A
+): Effect.Effect<A, StoreError, any> => {
+  const operation = (maxWrites: number, keepsWrites: boolean) =>
+    indexes.base.operation(`${name}.${label}`, (tx) => {
+      const used = indexes.usedIn(tx, name)
+      const cells = used && cellsOf(used)
+      // A page reads another range.
+      const ranges = used === undefined ? [] : [firstNotes(used), ...(label === "page" ? [] : [cells!])]
+      tx.prefetch([indexes.records.listKey], ranges)
+      const index = indexes.ready(tx, name)
+      const unreadable: Array<UnreadableEntry> = []
+      catchUp(index, tx, maxWrites, (entry) => {
+        if (label !== "results") throw mayBelongTo(index, entry)
+        unreadable.push(entry)
+      })
+      const result = run({ tx, index, cells: cells!, unreadable })
+      if (!keepsWrites) (tx as Attempt).rollback(false)
+      return result
+    })
+  return Effect.withFiber((fiber) =>
+    attemptOf(fiber) === undefined
+      ? Effect.catchIf(operation(maxIndexWrites, true), isDenied, () => operation(maxIndexWrites, false))
+      : operation(maxUndoneWrites, false)
+  )
+}
+
+/** Makes the handle of an index. */
+export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapIndex<any, K, V, any> => {
+  const { base, key } = indexes
+  const keyOf = (cellKey: string) => key.decode(cellKey, base.items.length)
+  const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
+    matches.map(({ item }) => [keyOf(item.key), base.decode(tx, item.value, item.key)] as const)
+  const entries = ({ cells, index, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, cells))
+  const results = ({ cells, index, tx, unreadable }: Reading<K, V>) => {
+    const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
+    const placed = index.matches(tx, cells).map(({ item }) => {
+      unplaced.delete(item.key)
+      return [keyOf(item.key), base.tryDecode(tx, item.value, item.key)] as const
+    })
+    return [...placed, ...[...unplaced].map(([cellKey, error]) => [keyOf(cellKey), Result.fail(error)] as const)]
+  }
+  const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
+  return {
+    get: (at) => read(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
+    entries: (range) => read(indexes, name, "entries", within(range), entries),
+    results: (range) => read(indexes, name, "results", within(range), results),
+    page: (options) =>
+      read(indexes, name, "page", within(options), ({ cells, index, tx }) => {
+        const source = { label: index.label, prefix: index.cells, read: (part: CellRange) => index.matches(tx, part) }
+        const page = readPage(source, cells, options.cursor)
+        return { ...page, entries: entriesOf(tx, page.entries) }
+      })
+  }
+}

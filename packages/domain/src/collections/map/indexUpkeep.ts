@@ -1,0 +1,135 @@
+/** Lists, checks, completes and drops the stored indexes of a map. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../scan.ts"
+import type { IndexCells } from "./IndexCells.ts"
+import { checkFlaws, maxBuildItems } from "./indexEntries.ts"
+import { type MapIndexes, outsideTransaction } from "./MapIndexes.ts"
+import type { StoredIndex } from "./MapTypes.ts"
+
+/** Cells that one transaction removes of an index. */
+const maxDroppedCells = 1_024
+
+/** Flaws of one index that a check lists. */
+const maxListedFlaws = 10
+
+/** What is wrong with an index that a program declares. */
+export interface IndexProblem {
+  readonly index: string
+  /**
+   * - `unbuilt`: the first use builds it, if the user may write.
+   * - `changed`: its `of` has changed without a new `version`, so it can't be read.
+   * - `flawed`: entries share a unique key, or were left out.
+   */
+  readonly kind: "unbuilt" | "changed" | "flawed"
+  readonly message: string
+}
+
+/** None of these effects joins a transaction. */
+export class IndexUpkeep {
+  readonly #indexes: MapIndexes<any, any>
+
+  constructor(indexes: MapIndexes<any, any>) {
+    this.#indexes = indexes
+  }
+
+  #list(tx: TxView): ReadonlyArray<StoredIndex> {
+    const { declared, records } = this.#indexes
+    const used = declared.map(({ definition }) => records.find(tx, definition)?.id)
+    return records.list(tx).map((generation) => ({ ...generation, isUsed: used.includes(generation.id) }))
+  }
+
+  /** Lists the indexes that the store has. Only reads. */
+  get list(): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
+    return outsideTransaction(this.#indexes.operation((tx) => this.#list(tx)))
+  }
+
+  /** Drops the indexes that this program does not use, or one of them. Returns them. */
+  dropUnused(id: number | undefined): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
+    const indexes = this.#indexes
+    return Effect.gen({ self: this }, function* () {
+      const unused = yield* indexes.operation((tx) => {
+        const found = this.#list(tx).filter((each) => !each.isUsed && (id === undefined || each.id === id))
+        for (const each of found) indexes.records.setState(tx, each.id, "dropping")
+        return found
+      })
+      for (const each of unused) {
+        const step = inSmallSteps(maxDroppedCells, (limit) =>
+          indexes.operation((tx) => indexes.records.dropStep(tx, each, limit()))
+        )
+        while (!(yield* step)) yield* Effect.yieldNow
+      }
+      return unused
+    }).pipe(outsideTransaction)
+  }
+
+  /** Lists the first flaws of an index. With `prune`, it also removes the records of all that were mended. */
+  #flaws(index: IndexCells<any, any>, prune = false): Effect.Effect<ReadonlyArray<string>, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const all: Array<string> = []
+      let after: Key | undefined
+      const step = inSmallSteps(maxBuildItems, (limit) =>
+        this.#indexes.operation((tx) => {
+          const found = checkFlaws(index, tx, after, limit())
+          if (prune) for (const key of found.mended) tx.delete(key)
+          return found
+        })
+      )
+      do {
+        const { flaws, next } = yield* step
+        all.push(...flaws.slice(0, maxListedFlaws - all.length))
+        after = next
+      } while (after !== undefined && (prune || all.length < maxListedFlaws))
+      return all
+    })
+  }
+
+  /** Compares the declared indexes with the store. Only reads. */
+  get problems(): Effect.Effect<ReadonlyArray<IndexProblem>, StoreError, any> {
+    const indexes = this.#indexes
+    return Effect.gen({ self: this }, function* () {
+      const problems: Array<IndexProblem> = []
+      for (const declared of indexes.declared) {
+        const { name } = declared.definition
+        const add = (kind: IndexProblem["kind"], message: string) => problems.push({ index: name, kind, message })
+        const index = yield* indexes.find(declared)
+        const { size, state } = yield* indexes.operation((tx) => ({
+          size: tx.counter(indexes.base.sizeKey),
+          state: index && indexes.records.stateOf(tx, index.id)
+        }))
+        if (state !== "ready" && size > 0) {
+          add(
+            "unbuilt",
+            `The index ${JSON.stringify(name)} is new or has changed. Its first use indexes ${size} entries`
+          )
+        }
+        if (index?.mismatch !== undefined) add("changed", index.mismatch.reason.message)
+        else if (index !== undefined) for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
+      }
+      return problems
+    }).pipe(outsideTransaction)
+  }
+
+  /** Builds the declared indexes, and indexes what other programs have changed. */
+  get complete(): Effect.Effect<void, StoreError, any> {
+    const indexes = this.#indexes
+    return Effect.gen({ self: this }, function* () {
+      yield* indexes.complete
+      for (const { definition } of indexes.declared) {
+        const index = (yield* indexes.operation((tx) => indexes.usedIn(tx, definition.name)))!
+        if (index.mismatch !== undefined) return yield* index.mismatch
+        yield* this.#flaws(index, true)
+      }
+    }).pipe(outsideTransaction)
+  }
+
+  /** Records that all values are rewritten. Then the indexes stay valid when the migrations are deleted from the code. */
+  get markMigrated(): Effect.Effect<void, StoreError, any> {
+    const mark = this.#indexes.operation((tx) => {
+      for (const { id, isUsed } of this.#list(tx)) if (isUsed) this.#indexes.records.markMigrated(tx, id)
+    })
+    return outsideTransaction(mark)
+  }
+}

@@ -1,0 +1,64 @@
+/**
+ * Reads a range of a map or an index in pages. A cursor contains a direction and a position between two keys of the
+ * store. The key of an index cell ends with that of its entry, so a position is exact also among equal index keys.
+ */
+import * as Base64Url from "effect/encoding/Base64Url"
+import * as Result from "effect/Result"
+import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import { fromBytes, type Key, maxKeyBytes, successor, toBytes } from "../../core/keys/Key.ts"
+import type { Page } from "./MapTypes.ts"
+
+/** What is paged. */
+export interface PageSource<A> {
+  readonly label: string
+  /** All its keys begin with this. So does each cursor, which therefore fits no other source. */
+  readonly prefix: Key
+  /** Returns up to `limit` cells that count. */
+  readonly read: (range: CellRange) => ReadonlyArray<A>
+}
+
+interface Position {
+  /** The lowest key above the position. */
+  readonly key: Key
+  readonly isDown: boolean
+}
+
+const encodeCursor = ({ isDown, key }: Position): string => Base64Url.encode(toBytes((isDown ? "<" : ">") + key))
+
+const decodeCursor = (cursor: string, { label, prefix }: PageSource<unknown>): Position => {
+  const bytes = typeof cursor === "string" ? Result.getOrUndefined(Base64Url.decode(cursor)) : undefined
+  const text = bytes === undefined ? "" : fromBytes(bytes)
+  const key = text.slice(1)
+  if (/^[<>]/.test(text) && key.startsWith(prefix) && key.length <= maxKeyBytes + 1) {
+    return { key, isDown: text[0] === "<" }
+  }
+  throw invalid(
+    `This is not a cursor of the ${label}, or the index has changed since. Nothing was read. Begin again without a cursor`
+  )
+}
+
+const invalid = (message: string): StoreError => storeError(new InvalidInput({ message }))
+
+/** Returns one page of a range, in the order of the range. Throws `StoreError` (`InvalidInput`). */
+export const readPage = <A extends { readonly key: Key }>(
+  source: PageSource<A>,
+  range: CellRange,
+  cursor: string | undefined
+): Page<A> => {
+  const { limit = 0, reverse = false } = range
+  if (limit < 1) throw invalid(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
+  const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
+  const isDown = from?.isDown ?? reverse
+  const start = from !== undefined && !isDown && from.key > range.start ? from.key : range.start
+  const end = from !== undefined && isDown && from.key < range.end ? from.key : range.end
+  // One more tells whether the page is the last one.
+  const found = source.read({ start, end, limit: limit + 1, reverse: isDown })
+  const entries = found.slice(0, limit)
+  const last = found.length > limit ? entries.at(-1)!.key : undefined
+  const onward = last === undefined ? undefined : encodeCursor({ key: isDown ? last : successor(last), isDown })
+  const back = from && encodeCursor({ key: from.key, isDown: !isDown })
+  return isDown === reverse
+    ? { entries, next: onward, previous: back }
+    : { entries: entries.toReversed(), next: back, previous: onward }
+}

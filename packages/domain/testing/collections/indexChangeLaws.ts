@@ -1,0 +1,229 @@
+/** Tests for indexes whose definition changes, while earlier and later programs use the same map. */
+import { strict as assert } from "node:assert"
+import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
+import * as Schema from "effect/Schema"
+import type { StoreError } from "../../src/backend/StoreError.ts"
+import * as Description from "../../src/collections/Description.ts"
+import * as DMap from "../../src/collections/DMap.ts"
+import { type Part, prefixEnd } from "../../src/core/keys/Key.ts"
+import { encode } from "../../src/core/keys/KeyCodec.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
+import { Store } from "../../src/transaction/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
+import * as Prng from "../Prng.ts"
+import type { Law } from "./concurrentLaws.ts"
+
+const User = Schema.Struct({ email: Schema.String })
+type User = typeof User.Type
+
+const usersOf = (name: string, email: Partial<DMap.IndexOptions<Schema.String, number, User>> = {}) =>
+  DMap.indexed(name, {
+    key: Schema.Int,
+    value: User,
+    indexes: { email: { key: Schema.String, of: (user) => [user.email], ...email } }
+  })
+
+const lowerCase = (user: User) => [user.email.toLowerCase()]
+
+const keysOf = <K, R>(read: Effect.Effect<ReadonlyArray<readonly [K, unknown]>, StoreError, R>) =>
+  Effect.map(read, (entries) => entries.map(([key]) => key))
+
+const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
+  Effect.match(self, { onFailure: ({ reason }) => reason._tag, onSuccess: () => "none" })
+
+/** The keys and versions of all cells that begin with these parts. */
+const cellsOf = (...parts: ReadonlyArray<Part>) => {
+  const start = encode(parts)
+  return Operation.make(Store, "cells", (tx) =>
+    tx.range({ start, end: prefixEnd(start) }).map(({ key }) => [key, tx.versionOf(key)])
+  )
+}
+
+const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.suspend(() => {
+    const lines: Array<string> = []
+    const logger = Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))])
+    return Effect.map(Effect.provide(self, logger), () => lines.join("\n"))
+  })
+
+const upkeepOf = (map: object) => Description.of(map)!.indexUpkeep!
+
+const problemsOf = (map: object): Effect.Effect<ReadonlyArray<string>, StoreError, Store> =>
+  Effect.map(upkeepOf(map).problems, (all) => all.map(({ kind }) => kind))
+
+/** A migration turns euros into cents. `Next` is the Schema after it. */
+const pricesOf = <S extends Schema.Codec<{ readonly price: number }, unknown>>(name: string, Next: S) => {
+  const Euros = Schema.Struct({ price: Schema.Number })
+  const price = { key: Schema.Number, of: (item: typeof Euros.Type) => [item.price], unique: true }
+  const options = { key: Schema.String, indexes: { price } }
+  const value: Schema.Codec<{ readonly price: number; readonly currency?: string }, unknown> = Next
+  const migrations = [DMap.migration(Euros, ({ price }) => ({ price: 100 * price, currency: "EUR" }))]
+  return {
+    euros: DMap.indexed(name, { ...options, value: Euros }),
+    cents: DMap.indexed(name, { ...options, value, migrations }),
+    withoutMigration: DMap.indexed(name, { ...options, value })
+  }
+}
+
+const Cents = Schema.Struct({ price: Schema.Number, currency: Schema.String })
+
+export const indexChangeLaws: ReadonlyArray<Law> = [
+  {
+    name: "index change: programs with other definitions write and read side by side, and each index is built once",
+    run: Effect.gen(function* () {
+      const random = Prng.make(Prng.chooseSeed())
+      const name = "changed-side-by-side"
+      const options = { key: Schema.Int, value: User }
+      const length = { key: Schema.Int, of: (user: User) => [user.email.length] }
+      // Each call is a new process.
+      const programs: ReadonlyArray<() => readonly [DMap.DMap<number, User> & { by: any }, (user: User) => unknown]> = [
+        () => [usersOf(name), ({ email }) => email],
+        () => [usersOf(name, { of: lowerCase, version: 2 }), ({ email }) => email.toLowerCase()],
+        () => [DMap.indexed(name, { ...options, indexes: { email: length } }), ({ email }) => email.length]
+      ]
+      const running = programs.map((start) => start())
+      const plain = DMap.make(name, options)
+      for (const [map] of running) yield* map.by.email.entries() as Effect.Effect<unknown, StoreError, Store>
+      const records = yield* cellsOf(name, null, "indexes")
+      const randomUser = () => ({ email: random.pick(["a", "A", "bb", "Bb", "BB", "ccc"]) })
+      for (let step = 0; step < (process.env["WEFT_SCALE"] === "full" ? 3_000 : 100); step++) {
+        const i = random.below(running.length)
+        if (random.chance(0.1)) running[i] = programs[i]!()
+        const [map, of] = running[i]!
+        const writer = random.pick([plain, ...running.map(([each]) => each)])
+        const key = random.below(10)
+        const write = random.chance(0.2) ? writer.remove(key) : writer.set(key, randomUser())
+        const wanted = of(randomUser())
+        const find: Effect.Effect<unknown, StoreError, Store> = map.by.email.get(wanted)
+        const found = yield* random.chance(0.3) ? Tx.transact(Effect.andThen(write, find)) : Effect.andThen(write, find)
+        const expected = (yield* plain.entries()).filter(([, user]) => of(user) === wanted)
+        assert.deepEqual(found, expected, `step ${step}. Replay: WEFT_SEED=${random.seed}`)
+      }
+      assert.deepEqual(yield* cellsOf(name, null, "indexes"), records)
+    })
+  },
+  {
+    name: "index change: after a migration it has the new values, and an earlier program misses no entry silently",
+    run: Effect.gen(function* () {
+      const { cents, euros } = pricesOf("changed-migration", Cents)
+      yield* euros.set("tea", { price: 3 })
+      assert.deepEqual(yield* keysOf(cents.by.price.get(300)), ["tea"])
+      assert.deepEqual(yield* cents.by.price.get(3), [])
+      yield* euros.set("rope", { price: 7 })
+      assert.deepEqual(yield* keysOf(euros.by.price.entries()), ["tea", "rope"])
+      assert.equal(yield* reasonOf(cents.set("salt", { price: 700, currency: "EUR" })), "NotUnique")
+
+      yield* cents.set("salt", { price: 100, currency: "EUR" })
+      assert.equal(yield* reasonOf(euros.by.price.get(1)), "Undecodable")
+      assert.equal(yield* reasonOf(euros.by.price.page({ limit: 1 })), "Undecodable")
+      assert.equal(yield* reasonOf(euros.set("soap", { price: 1 })), "Undecodable")
+      const results = yield* euros.by.price.results({ from: 7 })
+      assert.deepEqual(
+        results.map(([key, { _tag }]) => `${key} ${_tag}`),
+        ["rope Success", "salt Failure"]
+      )
+      // After a rollback, it can replace what it cannot read.
+      yield* euros.set("salt", { price: 1 })
+      assert.deepEqual(yield* keysOf(euros.by.price.entries()), ["salt", "tea", "rope"])
+      assert.deepEqual(yield* keysOf(cents.by.price.entries({ from: 100 })), ["salt", "tea", "rope"])
+    })
+  },
+  {
+    name: "index change: a new optional field keeps the index",
+    run: Effect.gen(function* () {
+      const name = "changed-optional"
+      const older = usersOf(name)
+      const newer = DMap.indexed(name, {
+        key: Schema.Int,
+        value: Schema.Struct({ ...User.fields, phone: Schema.optional(Schema.String) }),
+        indexes: { email: { key: Schema.String, of: (user) => [user.email] } }
+      })
+      yield* older.set(1, { email: "ada" })
+      yield* newer.set(2, { email: "ada", phone: "1" })
+      yield* older.set(3, { email: "ada" })
+      assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
+      assert.deepEqual(yield* keysOf(newer.by.email.get("ada")), [1, 2, 3])
+      assert.equal((yield* DMap.storedIndexes(newer)).length, 1)
+    })
+  },
+  {
+    name: "index change: another `of` without a new version is noticed, and does not harm the index",
+    run: Effect.gen(function* () {
+      const name = "changed-of"
+      const before = usersOf(name)
+      // This one starts while the map is empty, so it can only notice the change when it reads.
+      const early = usersOf(name, { of: lowerCase })
+      yield* early.size
+      yield* before.set(1, { email: "Ada" })
+      assert.equal(yield* reasonOf(early.by.email.entries()), "SchemaMismatch")
+      const late = usersOf(name, { of: lowerCase })
+      assert.match((yield* Effect.flip(late.by.email.get("ada"))).message, /SchemaMismatch.*`version: 2`/)
+      assert.deepEqual(yield* problemsOf(late), ["changed"])
+      yield* late.set(2, { email: "Bob" })
+      assert.deepEqual(yield* keysOf(before.by.email.entries()), [1, 2])
+      assert.deepEqual(yield* keysOf(usersOf(name, { of: lowerCase, version: 2 }).by.email.get("ada")), [1])
+    })
+  },
+  {
+    name: "index change: duplicates in an index that became unique are returned, logged and listed until they are mended",
+    run: Effect.gen(function* () {
+      const name = "changed-unique"
+      // In different steps of the build.
+      const entries = Array.from({ length: 520 }, (_, i) => [i, { email: `${i % 519}` }] as const)
+      yield* usersOf(name).setMany(entries)
+      const unique = usersOf(name, { unique: true })
+      assert.deepEqual(yield* problemsOf(unique), ["unbuilt"])
+      const log = yield* logsOf(Effect.flip(unique.set(1_000, { email: "518" })))
+      assert.match(log, /unique index "email" .* same key for entries 0 and 519/)
+      assert.deepEqual(yield* keysOf(unique.by.email.get("0")), [0, 519])
+      assert.deepEqual(yield* problemsOf(unique), ["flawed"])
+      yield* unique.remove(0)
+      assert.deepEqual(yield* problemsOf(unique), [])
+      yield* upkeepOf(unique).complete
+      assert.deepEqual(yield* cellsOf(name, null, "flaw"), [])
+
+      const plain = DMap.make(name, { key: Schema.Int, value: User })
+      const writes = Effect.forEach([1_001, 1_002], (key) => plain.set(key, { email: "twice" }))
+      assert.match(yield* logsOf(writes), /^[^\n]* unique index "email", which this process does not declare[^\n]*$/)
+      assert.deepEqual(yield* keysOf(unique.by.email.get("twice")), [1_001, 1_002])
+      assert.deepEqual(yield* problemsOf(unique), ["flawed"])
+    })
+  },
+  {
+    name: "index change: a dropped index leaves no cell, and a program that still declares it builds it again",
+    run: Effect.gen(function* () {
+      const name = "changed-dropped"
+      const old = usersOf(name, { unique: true })
+      const next = usersOf(name, { of: lowerCase, version: 2 })
+      yield* old.setMany(Array.from({ length: 1_100 }, (_, i) => [i, { email: `A${i}` }] as const))
+      yield* next.by.email.get("a1")
+      const dropped = yield* DMap.dropUnusedIndexes(next)
+      assert.deepEqual(
+        dropped.map(({ version }) => version),
+        [1]
+      )
+      assert.equal((yield* cellsOf(name, null, "by")).length, 1_100)
+      yield* next.set(2_000, { email: "Bob" })
+      assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
+      assert.equal(yield* reasonOf(old.set(2_001, { email: "Bob" })), "NotUnique")
+      assert.deepEqual(yield* keysOf(old.by.email.get("A1099")), [1_099])
+
+      yield* DMap.dropUnusedIndexes(DMap.make(name, { key: Schema.Int, value: User }))
+      assert.equal((yield* cellsOf(name, null)).length, 1, "only the size is left")
+    })
+  },
+  {
+    name: "index change: a read in a transaction writes nothing",
+    run: Effect.gen(function* () {
+      const name = "changed-read-only"
+      const users = usersOf(name)
+      yield* users.set(1, { email: "ada" })
+      yield* DMap.make(name, { key: Schema.Int, value: User }).set(1, { email: "bob" })
+      const before = yield* cellsOf(name)
+      const both = Effect.all([keysOf(users.by.email.get("ada")), keysOf(users.by.email.get("bob"))])
+      assert.deepEqual(yield* Tx.transact(both), [[], [1]])
+      assert.deepEqual(yield* cellsOf(name), before)
+    })
+  }
+]
