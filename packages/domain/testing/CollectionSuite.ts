@@ -29,6 +29,8 @@ import { docLaws } from "./collections/subjects/docSubject.ts"
 import { jobLaws } from "./collections/jobLaws.ts"
 import { jobRunLaws } from "./collections/jobRunLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
+import { migrationLaws } from "./collections/migrationLaws.ts"
+import { newFieldLaws } from "./collections/newFieldLaws.ts"
 import { timeLaws } from "./collections/timeLaws.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
@@ -98,6 +100,8 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...topicTimeLaws,
       ...deliveryLaws,
       ...jobLaws,
+      ...migrationLaws,
+      ...newFieldLaws,
       ...jobRunLaws
     ]) {
       const { run } = law

@@ -39,6 +39,8 @@ import { SpaceCells } from "./internal/SpaceCells.ts"
 import { type Found, type Taken, tupleOf } from "./internal/SpaceTypes.ts"
 import * as blockingTakes from "./internal/blockingTakes.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
+import { prepareRewrite } from "./internal/rewriteTuples.ts"
+import type { Migration } from "@weft/domain/Migrations"
 import { describer } from "./internal/describer.ts"
 import { limitsOf, type Definition, type Interest, type Leased, type Notice, type TupleSpace } from "./TupleSpace.ts"
 
@@ -49,6 +51,13 @@ const maxDeadLetters = 10_000
 export interface StoreDefinition<TS extends Schema.Constraint, Ps extends Predicates, Id> extends Definition<TS, Ps> {
   /** Store of the space. Default: `Store`. */
   readonly store?: StoreKey<Id> | undefined
+  /**
+   * Convert the tuples of an old Schema. Indexes find a tuple by its stored fields, so only `Migrations.migrate` runs
+   * them. Until it has, operations fail with `SchemaMismatch`. Takes skip the tuples that an old program adds later,
+   * until it runs again. It can't rewrite a leased tuple whose indexed fields would change: call it again when the
+   * lease has ended.
+   */
+  readonly migrations?: ReadonlyArray<Migration<any, TS["Type"]>> | undefined
 }
 
 /** Makes a space in a store. Spaces of one name in one store are the same. Reads nothing before the first operation. */
@@ -89,10 +98,13 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       kind: `TupleSpace(${Object.keys(this.predicates).sort().join(",")})`,
       store: definition.store ?? Store,
       // The constraint of `make` allows only tuples `T`.
-      value: codecOf(definition.tuple) as Codec<T>
+      value: codecOf(definition.tuple) as Codec<T>,
+      migrations: definition.migrations,
+      migrates: "onRewrite"
     })
     this.limits = limitsOf(definition)
     this.cells = new SpaceCells(this.base, this.limits.maxReturns, definition.maxTuples)
+    this.base.prepareRewrite = (tx, items) => prepareRewrite(this.cells, tx, items)
     this.indexes = new Indexes(this.cells)
     this.isBounded = definition.maxTuples !== undefined
     this.describe = describer(definition.tuple)

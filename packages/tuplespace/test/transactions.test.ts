@@ -79,7 +79,7 @@ for (const [name, backend] of [
     test(
       "a tuple of a newer program holds up no others, and stays for a program that can read it",
       Effect.gen(function* () {
-        const Id = { id: Schema.Int }
+        const Id = { id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) }
         const older = StoreTupleSpace.make("mixed", { tuple: Schema.Tuple([Schema.String, Schema.Struct(Id)]) })
         const Newer = Schema.Struct({ ...Id, note: Schema.optional(Schema.String) })
         const newer = StoreTupleSpace.make("mixed", { tuple: Schema.Tuple([Schema.String, Newer]) })

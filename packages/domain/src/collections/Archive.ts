@@ -20,20 +20,10 @@ import type { Entry } from "../core/commits/Commit.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { Importer, type ImportError, type Progress } from "./archive/Importer.ts"
 import { endLine, firstLine, jsonOf, type PreparedCollection, prepareCollections } from "./archive/exportFormat.ts"
+import type { ServicesOf } from "./Description.ts"
 import { type Page, scan } from "./scan.ts"
 
 export { ImportError, type Progress } from "./archive/Importer.ts"
-
-/** The services that the operations of a collection need. */
-type ServicesOf<C> = C extends { readonly size: Effect.Effect<any, any, infer R> }
-  ? R
-  : C extends { readonly get: Effect.Effect<any, any, infer R> }
-    ? R
-    : C extends { readonly counts: Effect.Effect<any, any, infer R> }
-      ? R
-      : C extends { readonly subscriptions: Effect.Effect<any, any, infer R> }
-        ? R
-        : never
 
 type Collections = ReadonlyArray<{ readonly name: string }>
 

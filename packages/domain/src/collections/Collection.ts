@@ -7,21 +7,30 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
-import { Codec } from "./schema/Codec.ts"
+import { Codec, undecodable } from "./schema/Codec.ts"
 import { CodecEffects } from "./schema/CodecEffects.ts"
-import { deadlineOf, withDeadline } from "../core/values/ValueMetadata.ts"
-import type { Key } from "../core/keys/Key.ts"
+import type { Reading } from "./schema/Comparison.ts"
+import type { Migration, PreparedMigration } from "./schema/Migration.ts"
+import { newerReads, type ValueReader, wouldLoseFields } from "./schema/newerValues.ts"
+import {
+  deadlineOf,
+  hasSameContent,
+  withDeadline,
+  withMetadataOf,
+  withoutMetadata
+} from "../core/values/ValueMetadata.ts"
+import { fromBytes, type Key } from "../core/keys/Key.ts"
 import { encode, encodePart } from "../core/keys/KeyCodec.ts"
 import { format } from "../core/keys/KeyDecode.ts"
 import { Value } from "../core/values/Value.ts"
-import { encodeString, schemaNumberOf } from "../core/values/ValueCodec.ts"
+import { encodeString, schemaNumberOf, withSchemaNumber } from "../core/values/ValueCodec.ts"
 import type { ExpiringCollection } from "../transaction/engine/Evictor.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { Opening } from "../transaction/run/OperationSpec.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { Item, TxView } from "../transaction/run/TxView.ts"
 import type { KeyOf } from "./schema/Key.ts"
-import { type Migration, Registration, type ValueReader } from "./schema/SchemaRegistry.ts"
+import { Registration } from "./schema/SchemaRegistry.ts"
 import { Store } from "../transaction/Store.ts"
 import { make as storeError, StoreError, Unavailable, Undecodable } from "../backend/StoreError.ts"
 import { millisOf } from "../transaction/run/durations.ts"
@@ -65,6 +74,11 @@ export interface CollectionOptions<A> {
   readonly value?: Codec<A> | undefined
   readonly timeToLive?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
+  /**
+   * When migrations run, if not at each read of a value. `onWhole`: they convert an object of many cells (`Parts.ts`).
+   * `onRewrite`: only in `migrate`, because the stored form of a value decides where it is found.
+   */
+  readonly migrates?: "onWhole" | "onRewrite" | undefined
 }
 
 /** A collection without the methods of its kind. */
@@ -94,6 +108,15 @@ export class Collection<A> {
     | undefined = undefined
   /** Runs when an operation has thrown `outdatedIndex`. Then the operation runs again. */
   catchUpIndexes: Effect.Effect<void, StoreError, any> | undefined = undefined
+  /**
+   * Encodes old values under the current schema, for `migrate`. Returns how to write them. A kind replaces it if other
+   * cells follow from its values.
+   */
+  prepareRewrite = (tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
+    const upgraded = this.convertAll(items, ({ key, value }) => this.upgrade(tx, value, key))
+    return () => items.forEach(({ key }, i) => tx.set(key, upgraded[i]!))
+  }
+  readonly #migrates: CollectionOptions<A>["migrates"]
   /** Defined if values may be encoded and decoded by effects. */
   readonly #codecEffects: CodecEffects | undefined
 
@@ -115,8 +138,10 @@ export class Collection<A> {
       store: this.store,
       key: key?.shape,
       codec: options.value,
-      migrations: options.migrations
+      migrations: options.migrations,
+      mustMigrateFirst: options.migrates === "onRewrite"
     })
+    this.#migrates = options.migrates
     this.opening = this.registration
   }
 
@@ -129,12 +154,12 @@ export class Collection<A> {
    * Makes an operation. `run` must encode and decode before it writes. Then a run that stops for a codec has written
    * nothing.
    */
-  operation<B>(label: string, run: (tx: TxView) => B): Effect.Effect<B, StoreError, any> {
+  operation<B>(label: string, run: (tx: TxView) => B, opening = this.opening): Effect.Effect<B, StoreError, any> {
     const { catchUpIndexes } = this
-    if (this.#codecEffects !== undefined) return this.#codecEffects.operation(this.store, label, run, this.opening)
-    const operation = Operation.make(this.store, label, run, this.opening)
+    if (this.#codecEffects !== undefined) return this.#codecEffects.operation(this.store, label, run, opening)
+    const operation = Operation.make(this.store, label, run, opening)
     if (catchUpIndexes === undefined) return operation
-    const again = () => Effect.andThen(catchUpIndexes, this.operation(label, run))
+    const again = () => Effect.andThen(catchUpIndexes, this.operation(label, run, opening))
     return Effect.catchIf(operation, (error) => error === outdatedIndex, again)
   }
 
@@ -147,9 +172,44 @@ export class Collection<A> {
     return schemas.number ?? this.registration.register(tx, schemas)
   }
 
-  /** Encodes a value to be written at `key`. Throws `StoreError` (`InvalidInput`). */
+  /**
+   * Encodes a value to be written at `key`. Throws `StoreError`: `InvalidInput`, or `Undecodable` if it is an update that
+   * would lose a field of a newer program.
+   */
   encode(tx: TxView, input: unknown, key: Key, codec: Codec<any> = this.codec!): Value {
-    return this.#encodeAs(this.registerSchema(tx), input, key, codec)
+    const encoded = this.#encodeAs(this.registerSchema(tx), input, key, codec)
+    return newerReads.isAny ? this.#keepNewFields(tx, input, encoded, key, codec) : encoded
+  }
+
+  /**
+   * A value that is written back unchanged keeps its bytes, also under another key. Any other write of a key that the
+   * transaction has read is an update, which must not lose what this program could not see.
+   */
+  #keepNewFields(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
+    const origin = typeof input === "object" && input !== null ? newerReads.origins.get(input) : undefined
+    if (origin?.codec === codec && origin.store === tx.store) {
+      const known = this.#knownPart(origin.value, key, codec)
+      const isUnchanged = hasSameContent(known, encoded) && !hasSameContent(known, origin.value)
+      if (isUnchanged) return new Value(withoutMetadata(origin.value.bytes))
+    }
+    const stored = newerReads.hasKey(tx, key) ? tx.get(key) : undefined
+    if (stored === undefined) return encoded
+    const number = schemaNumberOf(stored.bytes)
+    if (this.readingOf(tx, number)?.how !== "newer") return encoded
+    if (hasSameContent(this.#knownPart(stored, key, codec), stored)) return encoded
+    throw wouldLoseFields(key, number)
+  }
+
+  /** What is left of a newer value if this program reads and writes it. */
+  #knownPart(value: Value, key: Key, codec: Codec<any>): Value {
+    const decoded = this.#rememberFor(value, key, () => this.#decodeBy(undefined, new Value(value.bytes), key, codec))
+    return this.#encodeAs(0, decoded, key, codec)
+  }
+
+  /** Says that the next write of a key is an update of `stored`, which the caller has read in an earlier transaction. */
+  beginUpdate(tx: TxView, stored: Value, key: Key): void {
+    if (stored.codec === this.codec || this.readingOf(tx, schemaNumberOf(stored.bytes))?.how !== "newer") return
+    if (Result.isSuccess(this.tryDecode(tx, stored, key))) newerReads.noteKey(tx, key)
   }
 
   #encodeAs(schemaNumber: number, input: unknown, key: Key, codec: Codec<any>): Value {
@@ -161,10 +221,74 @@ export class Collection<A> {
   /** Decodes the value of `key`, whichever schema it was written under. Throws `StoreError` (`Undecodable`). */
   decode(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined = this.codec): A {
     if (codec === undefined || value.codec === codec) return value.decoded as A
+    const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
+    if (reading?.how === "newer") newerReads.noteKey(tx, key)
+    return this.#decodeAs(tx, reading, value, key, codec)
+  }
+
+  /** Like `decode`, for a value that the caller does not update: a later write of its key may replace all of it. */
+  peek(tx: TxView, value: Value, key: Key): A {
+    const { codec } = this
+    if (codec === undefined || value.codec === codec) return value.decoded as A
+    return this.#decodeAs(tx, this.readingOf(tx, schemaNumberOf(value.bytes)), value, key, codec)
+  }
+
+  /** How this program reads the values of a schema number. `undefined`: as they are. */
+  readingOf(tx: TxView, number: number): Reading | undefined {
     const schemas = this.registration.schemasIn(tx.store)
-    const number = schemaNumberOf(value.bytes)
-    const reader = number === schemas.number ? undefined : this.registration.reader(tx, schemas, number)
-    return this.#decodeBy(reader, value, key, codec)
+    return number === schemas.number ? undefined : this.registration.reading(tx, schemas, number)
+  }
+
+  #decodeAs(tx: TxView, reading: Reading | undefined, value: Value, key: Key, codec: Codec<any>): A {
+    if (reading === undefined) return this.#decodeBy(undefined, value, key, codec)
+    if (reading.how === "refuse") throw reading.error(key)
+    if (reading.how === "migrate") {
+      if (this.#migrates !== undefined) throw notMigrated(key, this.#migrates)
+      return this.#migrate(reading.migrations[0]!, value, key)
+    }
+    const decoded = this.#decodeBy(reading.read, value, key, codec)
+    if (reading.how === "newer") newerReads.noteOrigin(decoded, { store: tx.store, codec, value })
+    return decoded
+  }
+
+  #migrate(migration: PreparedMigration, value: Value, key: Key): A {
+    return this.#rememberFor(value, key, () => this.convert(migration, this.decodeBy(migration.codec, value, key), key))
+  }
+
+  /** Runs a migration. Throws `StoreError` (`Undecodable`) if it throws, or if its result does not fit. */
+  convert({ up }: PreparedMigration, old: unknown, key: Key): A {
+    let migrated: unknown
+    try {
+      migrated = up(old)
+    } catch (error) {
+      throw undecodable(key, `the migration threw ${String(error)}`)
+    }
+    this.codec!.checkMigrated(migrated, key)
+    return migrated as A
+  }
+
+  /** Returns an old value under the current schema, with its expiry time and its deliveries. */
+  upgrade(tx: TxView, value: Value, key: Key): Value {
+    const number = this.registerSchema(tx)
+    const reading = this.readingOf(tx, schemaNumberOf(value.bytes))
+    if (reading === undefined) return new Value(withSchemaNumber(value.bytes, number))
+    const isConverted = reading.how === "migrate" && this.#migrates !== "onWhole"
+    const current = isConverted ? this.#migrate(reading.migrations[0]!, value, key) : this.peek(tx, value, key)
+    return withMetadataOf(this.#encodeAs(number, current, key, this.codec!), value)
+  }
+
+  /** Decodes a value with a codec, whatever its schema number is. */
+  decodeBy(codec: Codec<any>, value: Value, key: Key): any {
+    return this.#decodeBy(undefined, value, key, codec)
+  }
+
+  /** Returns the same result when an operation runs again for a codec, which knows its input by its identity. */
+  remember<B>(id: string, make: () => B): B {
+    return this.#codecEffects === undefined ? make() : this.#codecEffects.remember(id, make)
+  }
+
+  #rememberFor<B>(value: Value, key: Key, make: () => B): B {
+    return this.#codecEffects === undefined ? make() : this.remember(`${key}\xff${fromBytes(value.bytes)}`, make)
   }
 
   /** Decodes a field that has a codec of its own. Throws `StoreError` (`Undecodable`) if only a newer program has one. */
@@ -188,9 +312,9 @@ export class Collection<A> {
     return this.#decodeBy(undefined, this.#encodeAs(0, initial, key, codec), key, codec)
   }
 
-  /** Decodes a value, or returns why this program cannot read it. Throws all errors other than `Undecodable`. */
+  /** Like `peek`, or returns why this program cannot read the value. Throws all errors other than `Undecodable`. */
   tryDecode(tx: TxView, value: Value, key: Key): Result.Result<A, StoreError> {
-    return tryRead(() => this.decode(tx, value, key))
+    return tryRead(() => this.peek(tx, value, key))
   }
 
   /** Decodes the value of a key, if there is one that has not expired. */
@@ -199,13 +323,17 @@ export class Collection<A> {
     return value === undefined ? Option.none() : Option.some(this.decode(tx, value, key))
   }
 
+  /** What a write returns of the value that it replaces or removes. A value that does not decode must not stop it. */
+  readable(tx: TxView, stored: Value | undefined, key: Key): Option.Option<A> {
+    const live = this.unlessExpired(tx, stored)
+    return live === undefined ? Option.none() : Result.getSuccess(this.tryDecode(tx, live, key))
+  }
+
   /** Sets an item of a map, and returns the value that it replaces, unless that has expired. */
   replace(tx: TxView, key: Key, input: A, timeToLive: Duration.Input | undefined): Option.Option<A> {
     const stored = tx.get(key)
     const value = this.encode(tx, input, key)
-    const live = this.unlessExpired(tx, stored)
-    // A value that does not decode can still be replaced.
-    const before = live === undefined ? Option.none() : Result.getSuccess(this.tryDecode(tx, live, key))
+    const before = this.readable(tx, stored, key)
     this.write(tx, key, stored, value, this.deadline(tx, timeToLive))
     return before
   }
@@ -321,6 +449,15 @@ export const tryRead = <A>(read: () => A): Result.Result<A, StoreError> => {
     if (error instanceof StoreError && error.reason._tag === "Undecodable") return Result.fail(error)
     throw error
   }
+}
+
+const notMigrated = (key: Key, migrates: "onWhole" | "onRewrite"): StoreError => {
+  const advice =
+    migrates === "onRewrite"
+      ? "Stop the old program, and run Migrations.migrate"
+      : "A migration converts only the whole object, not this part alone. Set the part again, or reset the object"
+  const message = `The value of ${format(key)} was written by an old program. It is unchanged. ${advice}`
+  return storeError(new Undecodable({ message, key: format(key) }))
 }
 
 const timeToLiveMillisOf = (timeToLive: Duration.Input): number => millisOf("A time to live", timeToLive)

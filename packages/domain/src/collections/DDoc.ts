@@ -12,17 +12,23 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import { InvalidInput, make as storeError, type StoreError, Undecodable } from "../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
-import { checkLength, encodePart } from "../core/keys/KeyCodec.ts"
+import { checkLength, encode, encodePart } from "../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart, format } from "../core/keys/KeyDecode.ts"
 import type { Value } from "../core/values/Value.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 import type { Store } from "../transaction/Store.ts"
 import * as Changes from "./Changes.ts"
-import { codecOf, Collection, presenceMarker } from "./Collection.ts"
+import { codecOf, Collection } from "./Collection.ts"
 import { withDescription } from "./Description.ts"
 import { DocNode } from "./doc/DocNode.ts"
+import { Parts } from "./migrate/Parts.ts"
+import type { Codec } from "./schema/Codec.ts"
 import { fromKeyError } from "./schema/Key.ts"
+import { newerReads } from "./schema/newerValues.ts"
+import type { Migration } from "./schema/SchemaRegistry.ts"
+
+export { migration, type Migration } from "./schema/SchemaRegistry.ts"
 
 /** The type of a part. Entries of a record, and parts of an object that may be absent, may be `undefined`. */
 export type Part<A, K extends keyof NonNullable<A>> =
@@ -58,6 +64,11 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   /** The object until its first change. It is stored then. */
   readonly initial: S["Type"]
   readonly store?: StoreKey<Id> | undefined
+  /**
+   * Each converts the whole object. The first write stores the result. From then on an old program can only replace the
+   * whole object.
+   */
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
 
 /** Makes an object called `name`. Nothing is read or written until its first operation. */
@@ -66,17 +77,11 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   options: MakeOptions<S, Id>
 ): DDoc<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   const { initial, store, value } = options
-  const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codecOf(value) })
+  const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codecOf(value), migrates: "onWhole" })
   const node = new DocNode(value.ast)
   if (node.codec !== undefined)
     throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)
-  const root = { node, initial }
-  return withDescription(new Impl<S["Type"]>(base, root, { prefix: base.items, node, path: [], optional: [] }), {
-    kind: "DDoc",
-    base,
-    store,
-    value
-  })
+  return withDescription(Impl.whole<S["Type"]>(base, node, initial), { kind: "DDoc", base, store, value })
 }
 
 /** Where a part is stored. The keys of all its cells begin with `prefix`. */
@@ -92,6 +97,8 @@ interface PartLocation {
 interface Root {
   readonly node: DocNode
   readonly initial: unknown
+  /** Their marker is there once the initial object is stored. */
+  readonly parts: Parts
 }
 
 class Impl<A> implements DDoc<A, any> {
@@ -100,8 +107,6 @@ class Impl<A> implements DDoc<A, any> {
   readonly #base: Collection<any>
   readonly #location: PartLocation
   readonly #root: Root
-  /** `(name, null, "stored")`: there once the initial object is stored. */
-  readonly #storedMarker: Key
 
   constructor(base: Collection<any>, root: Root, location: PartLocation) {
     this.name = base.name
@@ -109,7 +114,20 @@ class Impl<A> implements DDoc<A, any> {
     this.#base = base
     this.#location = location
     this.#root = root
-    this.#storedMarker = base.meta + encodePart("stored")
+  }
+
+  /** Makes the handle of the whole object. */
+  static whole<A>(base: Collection<any>, node: DocNode, initial: unknown): Impl<A> {
+    const handleOf = (top: DocNode): Impl<A> =>
+      new Impl(base, { node, initial, parts }, { prefix: base.items, node: top, path: [], optional: [] })
+    const parts: Parts = new Parts(base, {
+      joinerOf: (from) => {
+        const old = handleOf(new DocNode(from.ast))
+        return (cells) => old.#join(cells, (codec, value, key) => base.decodeBy(codec, value, key))
+      },
+      split: (tx, value) => handleOf(node).#encode(tx, value)
+    })
+    return handleOf(node)
   }
 
   readonly at = (key: string): DDoc<any, any> => {
@@ -155,15 +173,24 @@ class Impl<A> implements DDoc<A, any> {
 
   #read(tx: TxView): any {
     const { prefix, node, optional, path } = this.#location
-    tx.prefetch([this.#storedMarker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
-    if (tx.get(this.#storedMarker) === undefined) {
-      return partOf(this.#base.copyInitial(this.#root.initial, this.#base.items), path)
-    }
+    const { initial, parts } = this.#root
+    tx.prefetch([parts.marker], node.codec === undefined ? [{ start: prefix, end: prefixEnd(prefix) }] : [])
+    if (tx.get(parts.marker) === undefined) return partOf(this.#base.copyInitial(initial, this.#base.items), path)
+    const migrated = parts.migrated(tx)
+    if (migrated !== undefined) return partOf(migrated, path)
     const items = this.#readItems(tx)
     if (items.length === 0 && (node.isOptional || optional.length > 0)) return undefined
+    // If this transaction then sets the part, that is an update.
+    if (items.some(({ key }) => this.#leafAt(key) === undefined)) newerReads.noteKey(tx, prefix)
+    return this.#join(items, (codec, value, key) => this.#base.decode(tx, value, key, codec))
+  }
+
+  /** Decodes the leaves of this part, and builds its value. */
+  #join(items: ReadonlyArray<Item>, decode: (codec: Codec<any>, value: Value, key: Key) => unknown): unknown {
+    const { prefix, node } = this.#location
     const values = this.#base.convertAll(items, ({ key, value }) => {
       const codec = this.#leafAt(key)?.codec
-      return codec === undefined ? undefined : this.#base.decode(tx, value, key, codec)
+      return codec === undefined ? undefined : decode(codec, value, key)
     })
     return this.#assemble(
       node,
@@ -246,22 +273,26 @@ class Impl<A> implements DDoc<A, any> {
 
   /** Checks that the objects around this part exist. Stores the initial object before the first change. */
   #prepare(tx: TxView): void {
-    const isStored = tx.get(this.#storedMarker) !== undefined
+    const { initial, node, parts } = this.#root
+    const isStored = tx.get(parts.marker) !== undefined
+    if (isStored) parts.convert(tx)
     const isParentAbsent = isStored
       ? this.#location.optional.some((at) => tx.range({ start: at, end: prefixEnd(at), limit: 1 }).length === 0)
-      : this.path.length > 0 && partOf(this.#root.initial, this.path.slice(0, -1)) === undefined
+      : this.path.length > 0 && partOf(initial, this.path.slice(0, -1)) === undefined
     if (isParentAbsent) throw this.#invalid("is part of an object that is absent. Set that object as a whole first")
     if (isStored) return
-    const { initial, node } = this.#root
     for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
-    tx.set(this.#storedMarker, presenceMarker)
+    parts.mark(tx)
   }
 
   readonly set = (value: A) => {
     return this.#base.operation("set", (tx) => {
       const { prefix, node } = this.#location
+      if (this.#isReadInPart(tx)) return this.#update(tx, value)
       const next = this.#encode(tx, value)
-      this.#prepare(tx)
+      // The whole object can be replaced even if this program cannot read it.
+      if (this.path.length === 0) this.#root.parts.mark(tx)
+      else this.#prepare(tx)
       if (node.codec === undefined) tx.deleteRange(prefix, prefixEnd(prefix))
       else if (next.length === 0) tx.delete(prefix)
       for (const [key, leaf] of next) tx.set(key, leaf)
@@ -269,18 +300,38 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   readonly update = (f: (value: A) => A) => {
-    return this.#base.operation("update", (tx) => {
-      const before = this.#read(tx)
-      const next = new Map(this.#encode(tx, this.#base.callOnce(f, before)))
-      this.#prepare(tx)
-      for (const { key, value } of this.#readItems(tx)) {
-        const leaf = next.get(key)
-        // A leaf that only a newer program knows stays.
-        if (leaf === undefined && this.#leafAt(key) !== undefined) tx.delete(key)
-        if (leaf !== undefined && isSame(leaf, value)) next.delete(key)
-      }
-      for (const [key, leaf] of next) tx.set(key, leaf)
-    })
+    return this.#base.operation("update", (tx) => this.#update(tx, this.#base.callOnce(f, this.#read(tx))))
+  }
+
+  /** Whether the transaction has read this part, or one around it, without the leaves of a newer program. */
+  #isReadInPart(tx: TxView): boolean {
+    if (!newerReads.isAny) return false
+    const above = this.path.map((_, i) => this.#base.items + encode(this.path.slice(0, i)))
+    return [...above, this.#location.prefix].some((key) => newerReads.hasKey(tx, key))
+  }
+
+  #update(tx: TxView, value: unknown): void {
+    const next = new Map(this.#encode(tx, value))
+    this.#prepare(tx)
+    for (const { key, value: stored } of this.#readItems(tx)) {
+      const leaf = next.get(key)
+      if (leaf === undefined && !this.#isKept(key, value)) tx.delete(key)
+      if (leaf !== undefined && isSame(leaf, stored)) next.delete(key)
+    }
+    for (const [key, leaf] of next) tx.set(key, leaf)
+  }
+
+  /** A leaf that only a newer program knows stays, unless `value` removes the object around it. */
+  #isKept(key: Key, value: unknown): boolean {
+    let { node } = this.#location
+    let around = value
+    for (const part of decodeFrom(key, this.#location.prefix.length) as ReadonlyArray<string>) {
+      const child = node.child(part)
+      if (child === undefined) return around !== undefined
+      node = child
+      around = partOf(around, [part])
+    }
+    return false
   }
 
   readonly changes = (options?: Changes.Options) => {

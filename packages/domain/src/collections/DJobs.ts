@@ -31,6 +31,7 @@ import type { Store } from "../transaction/Store.ts"
 import { codecOf, Collection } from "./Collection.ts"
 import { withDescription } from "./Description.ts"
 import { JobCells } from "./jobs/JobCells.ts"
+import { prepareJobRewrite } from "./migrate/jobs.ts"
 import { JobLimits } from "./jobs/JobLimits.ts"
 import { JobsImpl } from "./jobs/JobsImpl.ts"
 import type { DJobs } from "./jobs/JobTypes.ts"
@@ -87,6 +88,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
   const ids = new KeyOf<string>(Schema.String, label)
   const value = codecOf(options.value)
   const base = new Collection<S["Type"]>({ name, kind: "DJobs", key: ids, value, store, migrations })
+  base.prepareRewrite = (tx, items) => prepareJobRewrite(base, tx, items)
   const cells = new JobCells(name)
   if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
   if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)

@@ -17,7 +17,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { type Collection as CollectionOf, codecOf, Collection, type SetOptions } from "./Collection.ts"
+import { type Collection as CollectionOf, codecOf, Collection, type SetOptions, tryRead } from "./Collection.ts"
 import * as Changes from "./Changes.ts"
 import * as Description from "./Description.ts"
 import type { Key } from "../core/keys/Key.ts"
@@ -151,6 +151,7 @@ const build = <K, V>(
   const codec = codecOf(options.value, declared !== undefined)
   const base = new Collection<V>({ ...options, name, kind: "DMap", key, value: codec })
   base.expiring = Items.expiringOf(base)
+  base.prepareRewrite = (tx, items) => Items.prepareRewrite(base, tx, items)
   const indexes = new MapIndexes(base, key, declared)
   const { store, value } = options
   const map = new Impl<K, V>(base, key, indexes)
@@ -240,6 +241,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       const isExpected =
         expected === "empty" ? current === undefined : current !== undefined && tx.versionOf(cellKey) === expected
       if (!isExpected) return false
+      if (current !== undefined) this.base.beginUpdate(tx, current, cellKey)
       const next = this.base.encode(tx, value, cellKey)
       this.base.write(tx, cellKey, stored, next, this.base.deadline(tx, options?.timeToLive))
       return true
@@ -250,7 +252,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return this.base.operation("remove", (tx) => {
       const cellKey = this.cellKey(key)
       const stored = tx.get(cellKey)
-      const before = this.#decodeOption(tx, this.base.unlessExpired(tx, stored), cellKey)
+      const before = this.base.readable(tx, stored, cellKey)
       if (stored !== undefined) this.base.remove(tx, cellKey, stored)
       return before
     })
@@ -313,7 +315,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly results = (range?: Range<K>) => {
     return this.base.operation("results", (tx) => {
       const items = this.range(tx, range)
-      const read = this.base.convertAll(items, ({ key, value }) => this.base.tryDecode(tx, value, key))
+      const read = this.base.convertAll(items, ({ key, value }) => tryRead(() => this.base.decode(tx, value, key)))
       return items.map((item, i) => [this.keyOf(item), read[i]!] as const)
     })
   }

@@ -158,7 +158,8 @@ class Impl<A> implements DRef<A, any> {
 
   readonly getAndSet = (value: A, options?: SetOptions) => {
     return this.#base.operation("getAndSet", (tx) => {
-      const before = this.#read(tx)
+      const live = this.#liveValue(tx)
+      const before = live === undefined ? this.#read(tx) : this.#base.peek(tx, live, this.#base.items)
       this.#write(tx, value, options)
       return before
     })
@@ -189,8 +190,10 @@ class Impl<A> implements DRef<A, any> {
       const current = this.#liveValue(tx)
       const isExpected =
         current === undefined ? expected === "empty" || expected === 0 : tx.versionOf(items) === expected
-      if (isExpected) this.#write(tx, value, options)
-      return isExpected
+      if (!isExpected) return false
+      if (current !== undefined) this.#base.beginUpdate(tx, current, items)
+      this.#write(tx, value, options)
+      return true
     })
   }
 

@@ -10,7 +10,9 @@ import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import * as Changes from "./Changes.ts"
 import { codecOf, Collection } from "./Collection.ts"
+import { Parts } from "./migrate/Parts.ts"
 import type { Codec } from "./schema/Codec.ts"
+import type { Migration } from "./schema/SchemaRegistry.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
@@ -18,7 +20,7 @@ import { withDescription } from "./Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
 import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { Item, TxView } from "../transaction/run/TxView.ts"
 
 /**
  * A record in a store. Each method is a transaction, or joins the one that it runs in.
@@ -57,19 +59,41 @@ export interface MakeOptions<F extends Fields, Id> {
   readonly fields: F
   readonly initial: { readonly [N in keyof F]: F[N]["Type"] }
   readonly store?: StoreKey<Id> | undefined
+  /** Made by `DStruct.migration`. With migrations, `setField` and `patch` read one cell. */
+  readonly migrations?: ReadonlyArray<Migration<any, Partial<TypeOf<NoInfer<F>>>>> | undefined
 }
+
+/** Only describes the record's shape, and whether values need effects. The cells have their own codecs. */
+const schemaOf = (fields: Fields) =>
+  Schema.Struct(
+    Object.fromEntries(
+      Object.entries(fields).map(([field, schema]) => [field, Schema.optionalKey(schema as Schema.Top)])
+    )
+  )
+
+/**
+ * Makes a migration of a whole record, as `Migrations.migration` does for a value. `from` has the old fields and their
+ * initial values. A field that `up` leaves out gets its new initial value.
+ *
+ * The first write converts all fields. From then on an old program fails to read them. If it still sets a field, reading
+ * that field fails with `Undecodable` until you set it again or reset the record.
+ */
+export const migration = <const F extends Fields, B>(
+  from: Pick<MakeOptions<F, never>, "fields" | "initial">,
+  up: (value: TypeOf<F>) => B
+): Migration<Partial<TypeOf<F>>, B> => ({
+  from: schemaOf(from.fields),
+  up: (stored) => up({ ...from.initial, ...stored })
+})
 
 /** Makes a record called `name`. Nothing is read or written until its first operation. */
 export const make = <const F extends Fields, Id = Store>(
   name: string,
   options: MakeOptions<F, Id>
 ): DStruct<TypeOf<F>, Id | ServicesOf<F>> => {
-  const { fields, initial, store } = options
-  // Only describes the record's shape, and whether values need effects. The cells have their own codecs.
-  const optional = Object.fromEntries(
-    Object.entries(fields as Fields).map(([field, schema]) => [field, Schema.optionalKey(schema as Schema.Top)])
-  )
-  const base = new Collection<any>({ name, kind: "DStruct", store, value: codecOf(Schema.Struct(optional)) })
+  const { fields, initial, migrations, store } = options
+  const value = codecOf(schemaOf(fields))
+  const base = new Collection<any>({ name, kind: "DStruct", store, value, migrations, migrates: "onWhole" })
   return withDescription(new Impl<TypeOf<F>>(base, fields, initial), { kind: "DStruct", base, store, fields })
 }
 
@@ -85,12 +109,29 @@ const cellsOf = (items: Key, fields: Fields): ReadonlyArray<FieldCell> =>
     .map(([field, schema]) => ({ name: field, cellKey: items + encodePart(field), codec: codecOf(schema) }))
     .sort((a, b) => (a.cellKey < b.cellKey ? -1 : 1))
 
+/** Makes a function that decodes the stored fields by the old Schema of a migration, which `schemaOf` has made. */
+const joinerOf = (base: Collection<any>, from: Schema.Constraint) => {
+  const { fields } = from as ReturnType<typeof schemaOf>
+  const cells = cellsOf(
+    base.items,
+    Object.fromEntries(Object.entries(fields).map(([name, { schema }]) => [name, schema]))
+  )
+  return (items: ReadonlyArray<Item>) =>
+    Object.fromEntries(
+      items.map(({ key, value }) => {
+        const { codec, name } = cells.find(({ cellKey }) => cellKey === key)!
+        return [name, base.decodeBy(codec, value, key)]
+      })
+    )
+}
+
 class Impl<A extends object> implements DStruct<A, any> {
   readonly name: string
   readonly #base: Collection<any>
   readonly #initial: Readonly<Record<string, unknown>>
   readonly #cells: ReadonlyArray<FieldCell>
   readonly #byName: ReadonlyMap<string, FieldCell>
+  readonly #parts: Parts
 
   constructor(base: Collection<any>, fields: Fields, initial: Readonly<Record<string, unknown>>) {
     this.name = base.name
@@ -98,6 +139,13 @@ class Impl<A extends object> implements DStruct<A, any> {
     this.#initial = initial
     this.#cells = cellsOf(base.items, fields)
     this.#byName = new Map(this.#cells.map((cell) => [cell.name, cell]))
+    this.#parts = new Parts(base, {
+      joinerOf: (from) => joinerOf(base, from),
+      split: (tx, whole) =>
+        this.#cells
+          .filter(({ name }) => Object.hasOwn(whole, name))
+          .map(({ cellKey, codec, name }) => [cellKey, base.encode(tx, whole[name], cellKey, codec)] as const)
+    })
   }
 
   #cell(field: string): FieldCell {
@@ -110,58 +158,64 @@ class Impl<A extends object> implements DStruct<A, any> {
     )
   }
 
-  #read(tx: TxView, { cellKey, codec, name }: FieldCell): any {
-    const value = tx.get(cellKey)
-    return value === undefined
-      ? this.#base.copyInitial(this.#initial[name], cellKey, codec)
-      : this.#base.decode(tx, value, cellKey, codec)
+  #read(tx: TxView, cells: ReadonlyArray<FieldCell>): ReadonlyArray<any> {
+    const keys = cells.map(({ cellKey }) => cellKey)
+    tx.prefetch([...keys, this.#parts.marker], [])
+    const values = keys.map((key) => tx.get(key))
+    // An absent field may have been moved by the migration of a newer program.
+    const migrated = this.#parts.hasMigrations || values.includes(undefined) ? this.#parts.migrated(tx) : undefined
+    return cells.map(({ cellKey, codec, name }, i) => {
+      if (migrated !== undefined && Object.hasOwn(migrated, name)) return migrated[name]
+      const value = migrated === undefined ? values[i] : undefined
+      return value === undefined
+        ? this.#base.copyInitial(this.#initial[name], cellKey, codec)
+        : this.#base.decode(tx, value, cellKey, codec)
+    })
+  }
+
+  #write(tx: TxView, fields: ReadonlyArray<readonly [string, unknown]>): void {
+    const writes = fields.map(([field, value]) => {
+      const { cellKey, codec } = this.#cell(field)
+      return [cellKey, this.#base.encode(tx, value, cellKey, codec)] as const
+    })
+    if (this.#parts.hasMigrations) this.#parts.convert(tx)
+    for (const [at, value] of writes) tx.set(at, value)
   }
 
   get get() {
     return this.#base.operation("get", (tx) => {
-      tx.prefetch(
-        this.#cells.map(({ cellKey }) => cellKey),
-        []
-      )
+      const values = this.#read(tx, this.#cells)
       // `fromEntries` also makes an own property of the name "__proto__".
-      return Object.fromEntries(this.#cells.map((cell) => [cell.name, this.#read(tx, cell)])) as A
+      return Object.fromEntries(this.#cells.map(({ name }, i) => [name, values[i]])) as A
     })
   }
 
   readonly getField = <F extends keyof A & string>(field: F) => {
-    return this.#base.operation("getField", (tx): A[F] => this.#read(tx, this.#cell(field)))
+    return this.#base.operation("getField", (tx): A[F] => this.#read(tx, [this.#cell(field)])[0])
   }
 
   readonly setField = <F extends keyof A & string>(field: F, value: A[F]) => {
-    return this.#base.operation("setField", (tx) => {
-      const { cellKey, codec } = this.#cell(field)
-      tx.set(cellKey, this.#base.encode(tx, value, cellKey, codec))
-    })
+    return this.#base.operation("setField", (tx) => this.#write(tx, [[field, value]]))
   }
 
   readonly patch = (fields: Partial<A>) => {
     const given = Object.entries(fields)
-    return this.#base.operation("patch", (tx) => {
-      const writes = given.map(([field, value]) => {
-        const { cellKey, codec } = this.#cell(field)
-        return [cellKey, this.#base.encode(tx, value, cellKey, codec)] as const
-      })
-      for (const [at, value] of writes) tx.set(at, value)
-    })
+    return this.#base.operation("patch", (tx) => this.#write(tx, given))
   }
 
   readonly modifyField = <F extends keyof A & string>(field: F, f: (value: A[F]) => A[F]) => {
     return this.#base.operation("modifyField", (tx): A[F] => {
-      const cell = this.#cell(field)
-      const before = this.#read(tx, cell)
-      const next = this.#base.callOnce(f, before)
-      tx.set(cell.cellKey, this.#base.encode(tx, next, cell.cellKey, cell.codec))
+      const [before] = this.#read(tx, [this.#cell(field)])
+      this.#write(tx, [[field, this.#base.callOnce(f, before)]])
       return before
     })
   }
 
   get reset() {
-    return this.#base.operation("reset", (tx) => tx.deleteRange(this.#base.items, prefixEnd(this.#base.items)))
+    return this.#base.operation("reset", (tx) => {
+      tx.deleteRange(this.#base.items, prefixEnd(this.#base.items))
+      tx.delete(this.#parts.marker)
+    })
   }
 
   readonly changes = (options?: Changes.Options) => {

@@ -2,6 +2,7 @@
  * Records which kind, Schemas and store a collection was made with, and returns them for any collection. Exports, RPC
  * groups, command lines and web pages are generated from them.
  */
+import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Collection } from "./Collection.ts"
@@ -41,6 +42,14 @@ export interface Description {
   /** `DJobs`: Schema of the results that are kept. */
   readonly result?: Schema.Constraint | undefined
 }
+
+/** The services that the operations of a collection need. */
+export type ServicesOf<C> = C extends unknown
+  ? Effect.Services<Extract<C[keyof C & TypicalOperation], Effect.Effect<any, any, any>>>
+  : never
+
+/** Each kind has one of these as an effect. */
+type TypicalOperation = "size" | "get" | "counts" | "subscriptions" | "interests"
 
 const descriptions = new WeakMap<object, Description>()
 

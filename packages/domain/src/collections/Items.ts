@@ -9,6 +9,7 @@ import type { Range } from "../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
+import { schemaNumberOf } from "../core/values/ValueCodec.ts"
 import { deadlineOf } from "../core/values/ValueMetadata.ts"
 import { attemptOf } from "../transaction/run/runTransaction.ts"
 import type { ExpiringCollection } from "../transaction/engine/Evictor.ts"
@@ -23,6 +24,21 @@ export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boole
   if (stored === undefined) return false
   base.remove(tx, cellKey, stored)
   return !isExpiredNow(tx, stored)
+}
+
+/** `Collection.prepareRewrite` of a map. Removes expired entries, because others may have their unique keys by now. */
+export const prepareRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
+  const upgraded = base.convertAll(items, ({ key, value }) =>
+    isExpiredNow(tx, value) ? undefined : base.upgrade(tx, value, key)
+  )
+  return () =>
+    items.forEach(({ key, value }, i) => {
+      const next = upgraded[i]
+      if (next === undefined) return base.remove(tx, key, value)
+      // A compatible value only gets another schema number, so its index keys stay.
+      if (base.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined) base.beforeChange?.(tx, key, value, next)
+      tx.set(key, next)
+    })
 }
 
 /** The items of a range that have not expired, up to its limit. */

@@ -49,7 +49,9 @@ it("an item that a queue accepts can be processed, however large it is", () =>
 it("an item that a program cannot read does not block its queue, however large it is", () =>
   Effect.gen(function* () {
     const text = Schema.String
-    const older = DQueue.make("versions", { value: Schema.Struct({ text }) })
+    const older = DQueue.make("versions", {
+      value: Schema.Struct({ text, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) })
+    })
     const newer = DQueue.make("versions", { value: Schema.Struct({ text, note: Schema.optional(Schema.String) }) })
     yield* older.offer({ text: "first" })
     yield* older.take

@@ -139,7 +139,8 @@ describe("schemas of a collection", () => {
       Option.some({ first: "Ada", last: "Lovelace" }),
       Option.some({ first: "Ada", last: "King" })
     ])
-    expect(schemas()).toBe(3)
+    // One more cell has the migration.
+    expect(schemas()).toBe(4)
   })
 
   it("are not returned if a migration makes something that does not fit", async () => {
@@ -186,14 +187,14 @@ describe("schemas of a collection", () => {
     const seen = await program(
       Effect.gen(function* () {
         yield* older.set("k", { name: "x" })
-        const V4 = Schema.Struct({ ...V2.fields, age: Schema.optionalKey(Schema.Int) })
-        yield* Effect.promise(() => program(DMap.make("m", { key, value: V4 }).set("newer", { name: "y", age: 3 })))
+        const V4 = Schema.Struct({ ...V2.fields, name: Schema.optionalKey(Schema.String) })
+        yield* Effect.promise(() => program(DMap.make("m", { key, value: V4 }).set("newer", { nick: "y" })))
         return [yield* older.get("k"), yield* reasonOf(older.get("newer")), yield* older.get("k")] as const
       })
     )
     expect(seen[0]).toEqual(Option.some({ name: "x" }))
     expect(seen[1]).toMatchObject({ _tag: "Undecodable", newerSchema: 2 })
-    expect(seen[1].message).toContain("value.age: the field is gone")
+    expect(seen[1].message).toContain("value.name: was optional, is required")
     expect(seen[2]).toEqual(seen[0])
   })
 

@@ -46,8 +46,8 @@ for (const setup of setups) {
     it("goes on after a value that its program cannot read", () =>
       Effect.runPromise(
         Effect.gen(function* () {
-          const [older, newer] = [{ a: Schema.Int }, { a: Schema.Int, b: Schema.optional(Schema.Int) }].map((fields) =>
-            DRef.make("ref", { value: Schema.Struct(fields), initial: { a: 0 } })
+          const [older, newer] = [Schema.Int.check(Schema.isLessThan(0)), Schema.Int].map((b) =>
+            DRef.make("ref", { value: Schema.Struct({ a: Schema.Int, b: Schema.optional(b) }), initial: { a: 0 } })
           ) as [DRef.DRef<object>, DRef.DRef<object>]
           const view = yield* View.make(older.get)
           yield* newer.set({ a: 1, b: 1 })

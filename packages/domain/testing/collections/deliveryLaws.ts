@@ -14,7 +14,8 @@ import * as Archive from "../../src/collections/Archive.ts"
 import * as DQueue from "../../src/collections/DQueue.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
 
-const Job = Schema.Struct({ id: Schema.Int })
+/** Its program cannot read a note that is not empty. */
+const Job = Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) })
 const NewJob = Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String) })
 
 const idsOf = (jobs: ReadonlyArray<{ readonly id: number }>): string => jobs.map(({ id }) => id).join()

@@ -279,7 +279,9 @@ const completing: Law = {
 const unreadableJobs: Law = {
   name: "a job that a program cannot read waits for one that can, and is never dead",
   run: Effect.gen(function* () {
-    const older = DJobs.make("law-versions", { value: Schema.Struct({ id: Schema.Int }) })
+    const older = DJobs.make("law-versions", {
+      value: Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) })
+    })
     const newer = DJobs.make("law-versions", {
       value: Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String) })
     })

@@ -201,7 +201,10 @@ const unreadableStarts: Law = {
   name: "a job that a program cannot read does not count as a start in the rate limit",
   run: Effect.gen(function* () {
     const rateLimit = { max: 1, per: "1 minute" } as const
-    const older = DJobs.make("law-unreadable-start", { value: Schema.Struct({ id: Schema.Int }), rateLimit })
+    const older = DJobs.make("law-unreadable-start", {
+      value: Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) }),
+      rateLimit
+    })
     const newer = DJobs.make("law-unreadable-start", {
       value: Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String) }),
       rateLimit

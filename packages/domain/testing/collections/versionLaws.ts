@@ -15,7 +15,11 @@ import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
 
-const OldSchema = Schema.Struct({ name: Schema.String })
+/** Its program cannot read an email that is not empty. */
+const OldSchema = Schema.Struct({
+  name: Schema.String,
+  email: Schema.optional(Schema.String.check(Schema.isMaxLength(0)))
+})
 const NewSchema = Schema.Struct({ name: Schema.String, email: Schema.optional(Schema.String) })
 
 /** The same map, as the program before an upgrade and the one after it define it. */

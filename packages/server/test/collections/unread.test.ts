@@ -61,10 +61,10 @@ describe("a value that the server cannot read", () => {
   it("is a failure among the results, and holds up no others", () =>
     connected(() =>
       Effect.gen(function* () {
-        const Newer = Schema.Struct({ ...User.fields, note: Schema.optionalKey(Schema.String) })
+        const Newer = Schema.Struct({ ...User.fields, age: Schema.optionalKey(Schema.BigInt) })
         const newer = DMap.make("users", { key: Schema.Tuple([Schema.String, Schema.BigInt]), value: Newer })
         yield* client.users.set(["a", 1n], { name: "Ada", age: 36n })
-        yield* newer.set(["b", 1n], { name: "Bob", age: 1n, note: "new" })
+        yield* newer.set(["b", 1n], { name: "Bob" })
         const [ada, bob] = yield* client.users.results()
         expect(ada).toEqual([["a", 1n], Result.succeed({ name: "Ada", age: 36n })])
         expect(bob![1]._tag === "Failure" && bob![1].failure.reason).toMatchObject({

@@ -175,7 +175,7 @@ const base = new Collection<Tuple>({
 })
 
 // The model's stores have no schemas. All values count as written by this program.
-const ownSchema = { number: 1, readers: new Map() }
+const ownSchema = { number: 1, readings: new Map() }
 base.registration.schemasIn = () => ownSchema
 
 export const makeCells = (maxReturns: number): SpaceCells<Tuple> => new SpaceCells(base, maxReturns)

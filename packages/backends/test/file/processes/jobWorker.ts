@@ -11,7 +11,9 @@ import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as FileBackend from "../../../src/FileBackend.ts"
 
-const older = DJobs.make("orders", { value: Schema.Struct({ id: Schema.Int }) })
+const older = DJobs.make("orders", {
+  value: Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) })
+})
 export const orders = DJobs.make("orders", {
   value: Schema.Struct({ id: Schema.Int, note: Schema.optional(Schema.String) })
 })

@@ -180,10 +180,10 @@ export class Importer {
     const own = base.registration.description
     const keys = incompatibilities(key, own.key, "key")
     const values = incompatibilities(value, own.value, "value")
-    if (keys.length + values.length === 0) return { collection, layout, migrate: (line) => line }
-    const migration = base.registration.migrations.find(
-      ({ shape }) => incompatibilities(value, shape, "value").length === 0
-    )
+    const migration = value && base.registration.migrationFrom(value)
+    if (keys.length + values.length === 0 && migration === undefined) {
+      return { collection, layout, migrate: (line) => line }
+    }
     if (keys.length > 0 || migration === undefined) return [...keys, ...values]
     const migrate = (line: Line): Line => ("value" in line ? { ...line, value: migration.up(line["value"]) } : line)
     return { collection, layout: layoutOf(description, migration.from), migrate }

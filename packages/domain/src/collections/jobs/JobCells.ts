@@ -40,7 +40,7 @@ const maxFailureCharacters = 500
  * Most bytes of a job's record without its progress and result. An error has up to 6 bytes per character in JSON.
  * Without this room, a job could not start or end.
  */
-const maxRecordBytes = 4_096
+export const maxRecordBytes = 4_096
 
 /** How late a schedule may add each of its jobs, in milliseconds. Older times become one job. */
 const maxLateMillis = 60_000

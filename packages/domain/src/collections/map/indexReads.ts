@@ -6,6 +6,7 @@ import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Attempt } from "../../transaction/run/Attempt.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import { tryRead } from "../Collection.ts"
 import { type Range, rangeOf } from "../schema/KeyRange.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
@@ -72,7 +73,7 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
     const placed = index.matches(tx, cells).map(({ item }) => {
       unplaced.delete(item.key)
-      return [keyOf(item.key), base.tryDecode(tx, item.value, item.key)] as const
+      return [keyOf(item.key), tryRead(() => base.decode(tx, item.value, item.key))] as const
     })
     return [...placed, ...[...unplaced].map(([cellKey, error]) => [keyOf(cellKey), Result.fail(error)] as const)]
   }

@@ -34,6 +34,8 @@ class KeptResults {
     return known
   }
 
+  /** The results of `remember`. */
+  readonly remembered = new Map<string, unknown>()
   /** What the user's function was given, and what it returned. */
   called: { readonly given: unknown; readonly result: unknown } | undefined = undefined
   /** Whether a run has stopped to fetch data after the call. What was read before it may have changed since. */
@@ -135,6 +137,14 @@ export class CodecEffects {
     })
     if (pending.length > 0) throw new PendingCodec(Effect.all(pending, { discard: true, concurrency: 8 }))
     return out
+  }
+
+  /** Calls `make` once for each `id`, however often the operation runs. */
+  remember<B>(id: string, make: () => B): B {
+    const remembered = this.#kept?.remembered
+    if (remembered === undefined) return make()
+    if (!remembered.has(id)) remembered.set(id, make())
+    return remembered.get(id) as B
   }
 
   /** Calls the user's function once, however often the operation runs. Calls it again if `given` has changed. */

@@ -1,67 +1,35 @@
 /**
- * Records the schemas that each collection was written under, and decides whether this program can use what is stored.
- * Each schema has a number, and each value contains the number of its schema.
+ * Registers the Schema of a collection in a store, and knows how to read the values of all others.
  *
- * Before the first operation, a collection compares its Schema with the stored ones, once per store. A stored schema is
- * the same, compatible, migrated, newer, or a `SchemaMismatch`. This only reads. The first write registers the schema
- * in its own transaction. So after a rollback, an older program finds only schemas under which something was written.
- * Numbers are never changed or removed.
- *
- * A stored schema is newer if it can read everything that this program writes, or if it was registered after this
- * program's own. Its values are readable as long as nothing in them is lost. Others fail one by one.
+ * Before the first operation, a collection compares its Schema with the stored ones (`Comparison.ts`), once per store.
+ * This only reads. The first write registers the schema and its migrations in its own transaction. So after a rollback,
+ * an older program finds only schemas under which something was written. Later writes read no schema.
  */
-import type * as Effect from "effect/Effect"
-import * as EffectModule from "effect/Effect"
-import type * as Schema from "effect/Schema"
-import { Codec, undecodable } from "./Codec.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { checkLength, encode } from "../../core/keys/KeyCodec.ts"
-import * as SystemKeys from "../../core/SystemKeys.ts"
-import { decode as decodeKey, format } from "../../core/keys/KeyDecode.ts"
-import type * as Shape from "../../core/values/Shape.ts"
-import { differences } from "../../core/values/ShapeDifference.ts"
-import { Value } from "../../core/values/Value.ts"
-import * as Bytes from "../../core/values/ValueCodec.ts"
-import * as Operation from "../../transaction/run/Operation.ts"
+import * as Effect from "effect/Effect"
+import { Corrupt, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { format } from "../../core/keys/KeyDecode.ts"
+import { isSame } from "../../core/values/Lineage.ts"
+import { equal, type Shape } from "../../core/values/Shape.ts"
+import { describe } from "../../core/values/ShapeDifference.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { maxSchemaNumber } from "../../core/values/ValueCodec.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import type { Attempt } from "../../transaction/run/Attempt.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { Opening } from "../../transaction/run/OperationSpec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import {
-  Corrupt,
-  LimitExceeded,
-  make as storeError,
-  SchemaMismatch,
-  type StoreError,
-  Undecodable
-} from "../../backend/StoreError.ts"
+import { hasValueOf } from "../migrate/valueCells.ts"
+import { Codec } from "./Codec.ts"
+import { Comparison, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
+import type { Migration, PreparedMigration } from "./Migration.ts"
+import type { ValueReader } from "./newerValues.ts"
+import * as Records from "./SchemaRecords.ts"
 
-/** Converts values of an old Schema to the current one. */
-export interface Migration<in out From, out To> {
-  readonly from: Schema.Constraint
-  readonly up: (value: From) => To
-}
-
-/**
- * Makes a migration. `from` is the Schema that old values were written under. `up` converts them to the collection's
- * current Schema.
- */
-export const migration = <S extends Schema.Constraint, B>(
-  from: S,
-  up: (value: S["Type"]) => B
-): Migration<S["Type"], B> => ({
-  from,
-  up
-})
-
-/** What a schema's cell contains. */
-export interface Description {
-  readonly format: 1
-  readonly kind: string
-  readonly key: Shape.Shape | undefined
-  readonly value: Shape.Shape | undefined
-}
-
-/** Reads values of one schema number. `codec` is the collection's own. */
-export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
+export { incompatibilities } from "./Comparison.ts"
+export { migration, type Migration } from "./Migration.ts"
+export type { ValueReader } from "./newerValues.ts"
+export { type Description, readSchemas, type SchemaRecord, schemasPrefix } from "./SchemaRecords.ts"
 
 /** A collection's schemas in one store. */
 export interface KnownSchemas {
@@ -69,46 +37,8 @@ export interface KnownSchemas {
   number: number | undefined
   /** The last transaction that registered the schema, and the cell that it wrote. */
   registered?: { readonly tx: TxView; readonly key: Key; readonly value: Value; readonly number: number } | undefined
-  /** Readers by schema number. `undefined`: the collection's own codec can read the values. */
-  readonly readers: Map<number, ValueReader | undefined>
-}
-
-/** A schema as its cell has it. `text` is a `Description` as JSON. */
-export interface SchemaRecord {
-  readonly key: Key
-  readonly name: string
-  readonly number: number
-  readonly text: string
-}
-
-/** The schemas of all collections are below this key. */
-export const schemasPrefix = SystemKeys.perCollection.schemas
-
-/**
- * Reads all schemas below a key. Leaves out cells whose keys no program of ours can have written. The text of a damaged
- * schema throws `Corrupt` when it is used.
- */
-export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
-  tx.range({ start: prefix, end: prefixEnd(prefix) }).flatMap(({ key, value }) => {
-    const [, , name, number] = partsOf(key)
-    if (typeof name !== "string" || typeof number !== "number") return []
-    const record = {
-      key,
-      name,
-      number,
-      get text() {
-        return textOf(value, key)
-      }
-    }
-    return [record]
-  })
-
-const partsOf = (key: Key): ReadonlyArray<unknown> => {
-  try {
-    return decodeKey(key)
-  } catch {
-    return []
-  }
+  /** By schema number. `undefined`: the collection's own codec can read the values. */
+  readonly readings: Map<number, Reading | undefined>
 }
 
 export interface RegistrationOptions {
@@ -116,22 +46,34 @@ export interface RegistrationOptions {
   /** The kind of the collection, such as `DMap`. It must stay the same. */
   readonly kind: string
   readonly store: StoreKey<any>
-  readonly key?: Shape.Shape | undefined
+  readonly key?: Shape | undefined
   readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
-  /** The codec of current values, which also checks what migrations return. */
+  /** The codec of current values. */
   readonly codec?: Codec<any> | undefined
+  /** Whether the collection refuses to open until `migrate` has rewritten all values that need a migration. */
+  readonly mustMigrateFirst?: boolean | undefined
+}
+
+/** What a comparison with a store has found. */
+export interface Findings {
+  readonly store: object
+  readonly schemas: KnownSchemas
+  /** Why the program must not use the collection. */
+  readonly mismatches: ReadonlyArray<StoreError>
+  /** Why single values may fail, or why a migration does not run. */
+  readonly warnings: ReadonlyArray<string>
 }
 
 /** The schemas of one collection. Reads them once per store. */
 export class Registration {
   readonly name: string
   /** The collection's own schema. */
-  description: Description
-  #text: string
-  readonly migrations: ReadonlyArray<
-    Migration<any, unknown> & { readonly shape: Shape.Shape; readonly reader: ValueReader }
-  >
-  readonly #prefix: Key
+  description: Records.Description
+  /** That as JSON. */
+  text: string
+  readonly migrations: ReadonlyArray<PreparedMigration>
+  readonly #options: RegistrationOptions
+  readonly #historyKey: Key
   /** Readers of schemas that were adopted. */
   #adopted: ReadonlyMap<number, ValueReader | undefined> = new Map()
   readonly #schemasByStore = new WeakMap<object, KnownSchemas>()
@@ -145,43 +87,40 @@ export class Registration {
 
   constructor(options: RegistrationOptions) {
     const { codec: currentCodec, key, kind, name } = options
-    const value = currentCodec?.shape
     this.name = name
-    this.description = { format: 1, kind, key, value }
-    this.#text = JSON.stringify(this.description)
-    this.#prefix = checkLength(schemasPrefix + encode([name]))
+    this.#options = options
+    this.#historyKey = Records.historyKey(name)
+    this.description = { format: 1, kind, key, value: currentCodec?.shape }
+    this.text = JSON.stringify(this.description)
     this.migrations = (options.migrations ?? []).map(({ from, up }) => {
       const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false)
-      const reader = (value: Value, key: Key) => {
-        const old = codec.decode(value, key)
-        let migrated: unknown
-        try {
-          migrated = up(old)
-        } catch (error) {
-          throw undecodable(key, `the migration threw ${String(error)}`)
-        }
-        currentCodec?.checkMigrated(migrated, key)
-        return migrated
-      }
-      return { from, up, shape: codec.shape, reader }
+      return { from, up, shape: codec.shape, codec }
     })
-    this.open = EffectModule.map(
-      Operation.make(options.store, `${name}.open`, (tx) => ({ store: tx.store, opened: this.#compareSchemas(tx) })),
-      ({ opened, store }) => {
-        this.#schemasByStore.set(store, opened)
-        // Opened again, for example after the store was restored. Earlier results are no longer valid.
-        this.#lastStore = undefined
-      }
-    )
+    this.open = this.#open(false)
+  }
+
+  #open(isToMigrate: boolean): Effect.Effect<void, StoreError, any> {
+    return Effect.flatMap(this.inspect(isToMigrate), ({ mismatches: [first], schemas, store }) => {
+      if (first !== undefined) return Effect.fail(first)
+      this.#schemasByStore.set(store, schemas)
+      // Opened again, for example after the store was restored. Earlier results are no longer valid.
+      this.#lastStore = undefined
+      return Effect.void
+    })
+  }
+
+  /** Makes an opening that reads the stored schemas again, and accepts old values in spite of `mustMigrateFirst`. */
+  openingToMigrate(): Opening<any> {
+    return { name: this.name, open: this.#open(true), openedIn: undefined }
   }
 
   /**
    * Takes a stored schema as the collection's own, for a collection that was made from it (`Catalog.ts`). `readers` are
    * for the schemas that were stored before it.
    */
-  adopt(description: Description, readers: ReadonlyMap<number, ValueReader | undefined>): void {
+  adopt(description: Records.Description, readers: ReadonlyMap<number, ValueReader | undefined>): void {
     this.description = description
-    this.#text = JSON.stringify(description)
+    this.text = JSON.stringify(description)
     this.#adopted = readers
   }
 
@@ -195,161 +134,188 @@ export class Registration {
     return opened
   }
 
-  /** Reads all stored schemas. Fails if one of them is incompatible. */
-  #compareSchemas(tx: TxView): KnownSchemas {
-    const stored = this.#readRecords(tx)
-    const own = stored.find(({ text }) => text === this.#text)?.number
-    return { number: own, readers: new Map(stored.map((each) => [each.number, this.#readerOf(each, own)])) }
+  /** The migration that must convert values of a shape that come from elsewhere, such as an export. */
+  migrationFrom(shape: Shape): PreparedMigration | undefined {
+    const comparison = new Comparison(this, { records: [], history: Records.noHistory })
+    return comparison.migrationsFrom({ shape, number: 0 })[0]
   }
 
-  #readRecords(tx: TxView): ReadonlyArray<SchemaRecord> {
-    return readSchemas(tx, this.#prefix)
+  // Opening ----------------------------------------------------------------------------------------------------------
+
+  /** Compares the program's schema with the stored ones. Only reads. */
+  inspect(isToMigrate = false): Effect.Effect<Findings, StoreError, any> {
+    const { mustMigrateFirst = false, store } = this.#options
+    const compared = Operation.make(store, `${this.name}.open`, (tx) => {
+      const comparison = this.#compare(tx)
+      const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
+      return { engine: tx.store, comparison, verdicts }
+    })
+    return Effect.flatMap(compared, ({ comparison, engine, verdicts }) => {
+      const all = mustMigrateFirst && !isToMigrate ? this.#refuseMigrated(comparison, verdicts) : verdicts
+      // If all values of a schema were replaced without `migrate`, only reading the collection can tell.
+      const isRefused = ({ dependsOnValues, mismatch, number }: Verdict) =>
+        dependsOnValues === true ? hasValueOf(store, this.name, number) : Effect.succeed(mismatch !== undefined)
+      return Effect.map(Effect.filter(all, isRefused), (refused) => this.#findings(engine, comparison, all, refused))
+    })
+  }
+
+  #compare(tx: TxView): Comparison {
+    return new Comparison(this, Records.readStored(tx, this.name))
+  }
+
+  #verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
+    const { number } = record
+    if (!this.#adopted.has(number)) return comparison.verdictOn(record)
+    const read = this.#adopted.get(number)
+    return { number, reading: read && { how: "adopted", read } }
+  }
+
+  #refuseMigrated({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>): ReadonlyArray<Verdict> {
+    return verdicts.map((verdict) => {
+      const { number, reading } = verdict
+      if (reading?.how !== "migrate" || stored.history.retired.includes(number)) return verdict
+      const message = `${this.#label} has old values (schema number ${number}) that its indexes can't find under the new Schema. Nothing was read or written. Run Migrations.migrate for it first`
+      return { ...verdict, mismatch: mismatchOf(this.name, message), dependsOnValues: true }
+    })
+  }
+
+  get #label(): string {
+    return `Collection ${JSON.stringify(this.name)}`
+  }
+
+  #findings(
+    store: object,
+    comparison: Comparison,
+    verdicts: ReadonlyArray<Verdict>,
+    refused: ReadonlyArray<Verdict>
+  ): Findings {
+    const { own, stored } = comparison
+    const isComplete = own !== undefined && this.#historyAfterWrite(stored.history, own.number) === stored.history
+    const readings = new Map(verdicts.map(({ number, reading }) => [number, reading]))
+    const advice = "Give it exactly the old Schema, or remove it"
+    const unused = comparison.unusedMigrations(verdicts)
+    // Once the schema has values, this is no longer the deploy that brought the migration. Refusing would be an outage.
+    const refusedUnused = comparison.isRegistered ? [] : unused
+    const mismatches = [
+      ...(stored.history.isDropping ? [beingDropped(this.name)] : []),
+      ...this.#ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
+      ...refused.map(({ mismatch }) => mismatch!),
+      ...refusedUnused.map((text) => mismatchOf(this.name, `${text}Nothing was read or written. ${advice}`))
+    ]
+    const warnings = [
+      ...verdicts.flatMap(({ warning }) => (warning === undefined ? [] : [warning.trimEnd()])),
+      ...(comparison.isRegistered ? unused.map((text) => text + advice) : [])
+    ]
+    return { store, schemas: { number: isComplete ? own.number : undefined, readings }, mismatches, warnings }
+  }
+
+  #ambiguousMigrations(): ReadonlyArray<string> {
+    return this.migrations.flatMap(({ shape }, i) => {
+      const from = `${this.#label} has a migration from ${describe(shape)}`
+      if (isSame(shape, this.description.value!)) {
+        return [
+          `${from}, which is also its current Schema. The store could not tell old values from new ones. Nothing was read or written. Change the Schema too: rename the field whose meaning changes, or add a field`
+        ]
+      }
+      const isSecond = this.migrations.slice(0, i).some((other) => isSame(other.shape, shape))
+      return isSecond ? [`${from} twice, and only one could run. Nothing was read or written. Join the two`] : []
+    })
+  }
+
+  // Writing ----------------------------------------------------------------------------------------------------------
+
+  /** The history once this program has written. Returns the same object if nothing changes. */
+  #historyAfterWrite(history: Records.History, number: number): Records.History {
+    const added = this.migrations
+      .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
+      .map(({ shape }) => ({ from: shape, to: number }))
+    if (added.length === 0 && !history.retired.includes(number) && !history.dropped.includes(number)) return history
+    const migrations = [...history.migrations, ...added]
+    const retired = history.retired.filter((each) => each !== number)
+    return { ...history, migrations, retired, dropped: history.dropped.filter((each) => each !== number) }
   }
 
   /**
-   * Returns the schema number for new values. Registers the schema if it is not stored yet. Two first writes conflict,
-   * once in the life of the collection.
+   * Returns the schema number for new values. Registers the schema and its migrations if they are not stored yet. Two
+   * first writes conflict, once for each schema.
    */
   register(tx: TxView, schemas: KnownSchemas): number {
     const { registered } = schemas
     // A rollback may have removed the cell.
     if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
-    const stored = this.#readRecords(tx)
-    const own = stored.find(({ text }) => text === this.#text)
-    if (own !== undefined) {
-      // Not in the transaction that registers the schema. If that fails, another program may get the number.
-      if (tx.versionOf(own.key) > 0) {
-        schemas.number = own.number
-        schemas.registered = undefined
-      }
-      return own.number
-    }
+    const comparison = this.#compare(tx)
+    const { history, records } = comparison.stored
+    if (history.isDropping) throw beingDropped(this.name)
     // Another program may have registered its schema since this one opened the collection.
-    for (const each of stored) this.#readerOf(each, undefined)
-    const number = Math.max(0, ...stored.map((each) => each.number)) + 1
-    if (number > Bytes.maxSchemaNumber) throw tooManySchemas(this.name, number)
-    const key = this.#prefix + encode([number])
-    const value = new Value(Bytes.encodeString(this.#text, 0, Bytes.codecBytes.json))
-    tx.set(key, value)
-    schemas.registered = { tx, key, value, number }
+    for (const record of records) {
+      const { dependsOnValues, mismatch } = this.#verdictOn(comparison, record)
+      if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(record.number))) throw mismatch
+    }
+    const number = comparison.own?.number ?? (records.at(-1)?.number ?? 0) + 1
+    if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
+    const next = this.#historyAfterWrite(history, number)
+    if (next !== history) Records.writeHistory(tx, this.name, next)
+    if (comparison.own === undefined) {
+      const key = Records.recordKey(this.name, number)
+      const value = Records.jsonValue(this.text)
+      tx.set(key, value)
+      schemas.registered = { tx, key, value, number }
+    } else if (this.#isCommitted(tx, comparison.own.key)) {
+      schemas.number = number
+      schemas.registered = undefined
+    }
     return number
   }
 
+  /** Whether a schema and the history are not this transaction's own writes. If it fails, they would be gone. */
+  #isCommitted(tx: TxView, recordKey: Key): boolean {
+    // Waits for a write of this process that is not acknowledged yet.
+    tx.versionOf(this.#historyKey)
+    // The view of a transaction is always an `Attempt`.
+    return tx.versionOf(recordKey) > 0 && !(tx as Attempt).determines(this.#historyKey)
+  }
+
+  // Reading ----------------------------------------------------------------------------------------------------------
+
   /**
-   * Returns the reader for a schema number. Reads the schema from the store if it was registered after this process
-   * opened the collection.
+   * Returns how to read the values of a schema number. Reads the schemas from the store if this one was registered after
+   * this process opened the collection.
    */
-  reader(tx: TxView, schemas: KnownSchemas, number: number): ValueReader | undefined {
-    if (schemas.readers.has(number)) return schemas.readers.get(number)
-    const key = this.#prefix + encode([number])
-    const stored = tx.get(key)
-    if (stored === undefined) {
-      throw storeError(
-        new Corrupt({
-          message: `A value of ${JSON.stringify(this.name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
-          key: format(key)
-        })
-      )
-    }
-    // After its first write, the program does not know its own number yet.
-    const own = schemas.number ?? this.#readRecords(tx).find(({ text }) => text === this.#text)?.number
-    const reader = this.#readerOf({ number, text: textOf(stored, key) }, own)
-    if (tx.versionOf(key) > 0) schemas.readers.set(number, reader)
-    return reader
-  }
-
-  #readerOf(
-    { number, text }: Pick<SchemaRecord, "number" | "text">,
-    ownNumber: number | undefined
-  ): ValueReader | undefined {
-    if (text === this.#text || this.#adopted.has(number)) return this.#adopted.get(number)
-    const own = this.description
-    const stored = JSON.parse(text) as Description
-    if (stored.format !== 1 || stored.kind !== own.kind) {
-      const message =
-        `Collection ${JSON.stringify(this.name)} is stored as another kind: it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}. ` +
-        "Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name"
-      throw storeError(new SchemaMismatch({ collection: this.name, message }))
-    }
-    const keys = incompatibilities(stored.key, own.key, "key")
-    const values = incompatibilities(stored.value, own.value, "value")
-    if (keys.length === 0 && values.length === 0) return undefined
-    // Whether the stored schema can read everything that this program writes.
-    const isSuccessor =
-      incompatibilities(own.key, stored.key, "key").length === 0 &&
-      incompatibilities(own.value, stored.value, "value").length === 0
-    const isNewer = isSuccessor || (ownNumber !== undefined && number > ownNumber)
-    if (keys.length > 0 && !isNewer) throw this.#mismatch(number, keys)
-    if (values.length === 0) return undefined
-    const migration = this.migrations.find(({ shape }) => incompatibilities(stored.value, shape, "value").length === 0)
-    if (migration !== undefined) return migration.reader
-    if (!isNewer) throw this.#mismatch(number, values)
-    return readNewer(number, isSuccessor, values)
-  }
-
-  #mismatch(number: number, why: ReadonlyArray<string>): StoreError {
-    return storeError(
-      new SchemaMismatch({
-        collection: this.name,
-        message:
-          `Collection ${JSON.stringify(this.name)} was stored under an incompatible schema (number ${number}):\n` +
-          why.map((line) => `  - ${line}`).join("\n") +
-          "\nNothing was read or written. Add a migration from the old Schema, make the change compatible (only new optional " +
-          "fields), or use another name"
-      })
-    )
+  reading(tx: TxView, schemas: KnownSchemas, number: number): Reading | undefined {
+    if (schemas.readings.has(number)) return schemas.readings.get(number)
+    const comparison = this.#compare(tx)
+    const { history, records } = comparison.stored
+    const record = records.find((each) => each.number === number)
+    if (record === undefined) throw missingSchema(this.name, number)
+    // The collection was dropped or migrated meanwhile. The next write must look again.
+    if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
+    const { mismatch, reading } = this.#verdictOn(comparison, record)
+    if (mismatch !== undefined) throw mismatch
+    if (tx.versionOf(record.key) > 0) schemas.readings.set(number, reading)
+    return reading
   }
 }
 
-/**
- * Reads a value of a newer schema if encoding the result gives the same bytes. Then nothing in it is unknown to this
- * program. Otherwise fails. If `isSuccessor` is false, the same bytes may mean another value, so it always fails.
- */
-const readNewer =
-  (number: number, isSuccessor: boolean, why: ReadonlyArray<string>): ValueReader =>
-  (value, key, codec) => {
-    if (isSuccessor && codec.isLossless(value, number, key)) return codec.decode(value, key)
-    throw storeError(
-      new Undecodable({
-        message:
-          `The value of ${format(key)} was written under another schema (number ${number}), and this program cannot read it:\n` +
-          why.map((line) => `  - ${line}`).join("\n") +
-          "\nIt is unchanged. Read it with the program that wrote it, or add a migration from its Schema. `set` can replace it and `removeMany` can remove it",
-        key: format(key),
-        newerSchema: number
-      })
-    )
-  }
+const beingDropped = (name: string): StoreError =>
+  mismatchOf(
+    name,
+    `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If the drop was interrupted, run it again`
+  )
 
-/** What keeps values of one shape from being read under another. */
-export const incompatibilities = (
-  old: Shape.Shape | undefined,
-  next: Shape.Shape | undefined,
-  path: string
-): ReadonlyArray<string> => {
-  if (old === undefined || next === undefined) return old === next ? [] : [`${path}: only one of the two has one`]
-  return differences(old, next, path)
-}
-
-const textOf = (value: Value, key: Key): string => {
-  try {
-    return Bytes.decodeString(value.bytes, Bytes.codecBytes.json)
-  } catch (error) {
-    throw storeError(
-      new Corrupt({
-        message: `A stored schema is damaged: ${String(error)}. The collection cannot be used. Restore a backup`,
-        key: format(key)
-      })
-    )
-  }
-}
+const missingSchema = (name: string, number: number): StoreError =>
+  storeError(
+    new Corrupt({
+      message: `A value of ${JSON.stringify(name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
+      key: format(Records.recordKey(name, number))
+    })
+  )
 
 const tooManySchemas = (name: string, actual: number): StoreError =>
   storeError(
     new LimitExceeded({
-      message: `Collection ${JSON.stringify(name)} already has ${Bytes.maxSchemaNumber} schemas, the most that are possible. Nothing was written. Copy its values to a new collection`,
+      message: `Collection ${JSON.stringify(name)} already has ${maxSchemaNumber} schemas, the most that are possible. Nothing was written. Copy its values to a new collection`,
       limit: "schemasPerCollection",
-      max: Bytes.maxSchemaNumber,
+      max: maxSchemaNumber,
       actual
     })
   )

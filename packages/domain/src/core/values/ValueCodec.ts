@@ -38,6 +38,10 @@ const header = (bytes: Uint8Array, codec: number, schema: number): Uint8Array =>
   return bytes
 }
 
+/** Copies the bytes of a value, with another schema number. */
+export const withSchemaNumber = (bytes: Uint8Array, schema: number): Uint8Array =>
+  header(new Uint8Array(bytes), bytes[0]!, schema)
+
 /** Writes the header of a text at `at`. Its characters follow (`Value.ascii`). */
 export const writeTextHeader = (bytes: Uint8Array, at: number, schema: number): void => {
   bytes[at] = codecBytes.string

@@ -12,6 +12,7 @@
  * saves a cache miss.
  */
 import { Value } from "./Value.ts"
+import { headerBytes } from "./ValueCodec.ts"
 
 const timedFlag = 0x80
 const deliveredFlag = 0x40
@@ -102,6 +103,16 @@ const withMetadata = (
     viewOf(bytes).setFloat64(body.length + failed + delivered, deadline)
   }
   return new Value(bytes)
+}
+
+/** Gives a value the metadata of another one. */
+export const withMetadataOf = (value: Value, other: Value): Value =>
+  hasMetadata(other.bytes) ? withMetadata(value, deliveriesOf(other), failureOf(other), deadlineOf(other)) : value
+
+/** Whether two values have the same bytes, apart from their headers and their metadata. */
+export const hasSameContent = (a: Value, b: Value): boolean => {
+  const [first, second] = [withoutMetadata(a.bytes), withoutMetadata(b.bytes)]
+  return first.length === second.length && first.every((byte, i) => i < headerBytes || byte === second[i])
 }
 
 /** Adds a deadline to a value, or replaces it. */

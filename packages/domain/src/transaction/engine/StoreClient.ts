@@ -121,8 +121,13 @@ export class StoreClient {
     if (epoch <= this.epoch) return false
     const isAnother = this.epoch >= 0
     this.epoch = epoch
-    if (isAnother) this.opened = new WeakSet()
+    if (isAnother) this.forgetOpened()
     return isAnother
+  }
+
+  /** Makes every collection open again before its next operation. */
+  forgetOpened(): void {
+    this.opened = new WeakSet()
   }
 
   /** Called after a commit of this engine took effect at `version`. */

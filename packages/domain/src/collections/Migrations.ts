@@ -1,0 +1,197 @@
+/**
+ * Changes the collections of a store that is in use: rewrites old values, drops collections, and checks whether a
+ * program fits a store.
+ *
+ * A value reads back as it was written, or as a migration says, or the read fails with a typed error.
+ *
+ * A new optional field needs nothing from this module. For any other change of a Schema:
+ * 1. Give the collection a `migration`, and deploy. Old values are converted when they are read.
+ * 2. When no old process runs any more, call `migrate`.
+ * 3. Delete the migration from the code.
+ */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import { attemptOf } from "../transaction/run/runTransaction.ts"
+import { Store } from "../transaction/Store.ts"
+import { Collection } from "./Collection.ts"
+import * as Description from "./Description.ts"
+import { dropInSteps, type DropProgress } from "./migrate/drop.ts"
+import { type MigrateProgress, Rewriter } from "./migrate/rewrite.ts"
+import { mismatchOf } from "./schema/Comparison.ts"
+
+export type { DropProgress } from "./migrate/drop.ts"
+export type { MigrateProgress } from "./migrate/rewrite.ts"
+export { migration, type Migration } from "./schema/SchemaRegistry.ts"
+
+/** Any collection, or a tuple space in a store. */
+interface Named {
+  readonly name: string
+}
+
+const invalid = (message: string) => Effect.fail(storeError(new InvalidInput({ message })))
+
+const baseOf = (collection: Named): Effect.Effect<Collection<any>, StoreError> => {
+  // Data structures of other packages, such as tuple spaces, have no description.
+  const base = Description.of(collection)?.base ?? ("base" in collection ? collection.base : undefined)
+  return base instanceof Collection
+    ? Effect.succeed(base)
+    : invalid(`${JSON.stringify(collection.name)} is no collection in a store. Nothing was done`)
+}
+
+const outsideTransactions = (what: string): Effect.Effect<void, StoreError> =>
+  Effect.withFiber((fiber) =>
+    attemptOf(fiber) === undefined
+      ? Effect.void
+      : invalid(`Migrations.${what} runs transactions of its own. Nothing was done. Call it outside a transaction`)
+  )
+
+export interface MigrateOptions<E, R> {
+  /** Runs after each step, so hundreds of times in a second. */
+  readonly onProgress?: ((progress: MigrateProgress) => Effect.Effect<unknown, E, R>) | undefined
+  /** Most values in one transaction. Default 64. More finish sooner, and make other writers wait longer. */
+  readonly valuesPerStep?: number | undefined
+}
+
+/**
+ * Rewrites every old value of a collection under its current Schema. When it succeeds, you can delete the collection's
+ * migrations from the code. Returns how many values it has rewritten.
+ *
+ * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
+ * delivery counts and indexes stay as they are. A rewritten value gets a new version, and `changes` reports it as
+ * `Updated`. Values of a newer program stay, unless you have a migration from its Schema.
+ *
+ * Other programs go on meanwhile, and no write of theirs is lost. After each step it pauses for as long as the step
+ * took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
+ * what is done. Cost: it reads the collection twice, and writes each old value once.
+ *
+ * **Stop programs with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
+ * the migration is gone, reading that value fails with `Undecodable`. Put the migration back and call `migrate` again.
+ *
+ * Errors, after which you keep the migrations and call it again:
+ * - `SchemaMismatch`: a migration is missing or does not match. Nothing was written.
+ * - `Undecodable`: some values can't be converted. The error names them. It tries the others, up to 100 failures.
+ * - `Unavailable`: old values keep appearing, or the store can't be reached.
+ * - `InvalidInput`: it was called inside a transaction.
+ */
+export const migrate = <C extends Named, E = never, R = never>(
+  collection: C,
+  options?: MigrateOptions<E, R>
+): Effect.Effect<MigrateProgress, StoreError | E, Description.ServicesOf<C> | R> =>
+  Effect.gen(function* () {
+    const { onProgress = () => Effect.void, valuesPerStep = 64 } = options ?? {}
+    yield* outsideTransactions("migrate")
+    if (!Number.isInteger(valuesPerStep) || valuesPerStep < 1) {
+      return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)
+    }
+    const done = yield* new Rewriter<E, R>(yield* baseOf(collection), valuesPerStep, onProgress).run
+    yield* Description.of(collection)?.indexUpkeep?.markMigrated ?? Effect.void
+    return done
+  })
+
+export interface DropOptions<E, R, Id> {
+  /** Runs after each step. */
+  readonly onProgress?: ((progress: DropProgress) => Effect.Effect<unknown, E, R>) | undefined
+  /** The store of a collection that you give by its name. Default: `Store`. */
+  readonly store?: StoreKey<Id> | undefined
+}
+
+/**
+ * Removes a collection permanently: its values, indexes, counters and subscriptions. Afterwards `Catalog` does not list
+ * it, and its name is free for any kind and Schema. A name is enough, so you need not keep the collection's code.
+ * `existed` is `false` if there was nothing to drop.
+ *
+ * It removes 512 cells in each transaction. Until the end, opening the collection fails with `SchemaMismatch`. If it is
+ * interrupted or killed, call it again. A few bytes remain for each Schema, so that its number is never used again.
+ *
+ * **Stop other processes that use the collection first.** One that has it open can still write to it. A new collection
+ * of that name with another Schema never returns such a value: reading it fails with `Undecodable`. Its key and
+ * additions to counters do show.
+ *
+ * Fails with `InvalidInput` inside a transaction.
+ */
+export const drop = <C extends Named | string, E = never, R = never, Id = Store>(
+  collection: C,
+  options?: DropOptions<E, R, Id>
+): Effect.Effect<
+  DropProgress & { readonly existed: boolean },
+  StoreError | E,
+  (C extends string ? Id : Description.ServicesOf<C>) | R
+> =>
+  Effect.gen(function* () {
+    yield* outsideTransactions("drop")
+    const { name, store } =
+      typeof collection === "string" ? { name: collection, store: options?.store ?? Store } : yield* baseOf(collection)
+    if (name === "" || !name.isWellFormed()) {
+      return yield* invalid(`${JSON.stringify(name)} can't be the name of a collection. Nothing was done`)
+    }
+    return yield* dropInSteps<E, R>(store, name, options?.onProgress ?? (() => Effect.void))
+  })
+
+/** A difference between a program and a store. */
+export interface Mismatch {
+  readonly collection: string
+  /**
+   * `error`: operations would fail with `SchemaMismatch`. `warning`: the collection works, but single values may be
+   * unreadable, as after a rollback, or a migration never runs, or an index is not built yet or has duplicates.
+   */
+  readonly severity: "error" | "warning"
+  /** What differs, and what to do. */
+  readonly message: string
+}
+
+const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
+  const { name, registration } = yield* baseOf(collection)
+  const { mismatches, warnings } = yield* registration.inspect()
+  // A map that can't be opened can't look at its indexes.
+  const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
+  const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems
+  return [
+    ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
+    ...warnings.map((message): Mismatch => ({ collection: name, severity: "warning", message })),
+    ...indexProblems.map(({ kind, message }): Mismatch => ({
+      collection: name,
+      severity: kind === "changed" ? "error" : "warning",
+      message
+    }))
+  ]
+})
+
+/**
+ * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the program can read all that
+ * is stored. Use it in CI, against the store of production or a copy of it.
+ *
+ * It only reads, so the right to read these collections is enough. Cost: one read for each collection, and a few for each index. If you have
+ * deleted a migration without `migrate`, it also reads the collection up to its first old value.
+ */
+export const check = <const C extends ReadonlyArray<Named>>(
+  collections: C
+): Effect.Effect<ReadonlyArray<Mismatch>, StoreError, Description.ServicesOf<C[number]>> =>
+  Effect.map(
+    Effect.andThen(outsideTransactions("check"), Effect.forEach(collections, mismatchesOf, { concurrency: 8 })),
+    (found) => found.flat()
+  )
+
+/**
+ * A Layer that runs `check` when your program starts. It logs the warnings. If there are errors, it fails with one
+ * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request.
+ *
+ * ```ts
+ * const Data = Migrations.layerCheck([users, orders]).pipe(Layer.provideMerge(Store.layer(backend)))
+ * ```
+ */
+export const layerCheck = <const C extends ReadonlyArray<Named>>(
+  collections: C
+): Layer.Layer<never, StoreError, Description.ServicesOf<C[number]>> =>
+  Layer.effectDiscard(
+    Effect.gen(function* () {
+      const found = yield* check(collections)
+      for (const { message, severity } of found) if (severity === "warning") yield* Effect.logWarning(message)
+      const errors = found.filter(({ severity }) => severity === "error")
+      if (errors.length === 0) return
+      const names = [...new Set(errors.map(({ collection }) => collection))]
+      const heading = `This program does not fit its store, in ${names.map((name) => JSON.stringify(name)).join(", ")}.`
+      return yield* mismatchOf(names[0]!, [heading, ...errors.map(({ message }) => message)].join("\n\n"))
+    })
+  )

@@ -1,0 +1,127 @@
+/**
+ * Reads and writes the cells in which a store records the schemas of its collections.
+ *
+ * A schema has a number, and each value contains the number of its schema. The cell of a number never changes and is
+ * never removed, because a running process may still write under that number. What can change is in one more cell per
+ * collection, its `History`.
+ */
+import { Corrupt, make as storeError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { checkLength, encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { decode as decodeKey, format } from "../../core/keys/KeyDecode.ts"
+import * as SystemKeys from "../../core/SystemKeys.ts"
+import type { Shape } from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import * as Bytes from "../../core/values/ValueCodec.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+
+/** What a schema's cell contains. */
+export interface Description {
+  readonly format: 1
+  readonly kind: string
+  readonly key: Shape | undefined
+  readonly value: Shape | undefined
+}
+
+/** A schema as its cell has it. `text` is a `Description` as JSON. */
+export interface SchemaRecord {
+  readonly key: Key
+  readonly name: string
+  readonly number: number
+  readonly text: string
+}
+
+/** What has happened to the schemas of a collection. */
+export interface History {
+  /** The migrations of all programs that have written: from which shape, to the schema with which number. */
+  readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
+  /** Schemas of which `migrate` has left no value. */
+  readonly retired: ReadonlyArray<number>
+  /** Schemas from before the collection was dropped. */
+  readonly dropped: ReadonlyArray<number>
+  /** Whether a drop has begun and not ended. */
+  readonly isDropping: boolean
+}
+
+export const noHistory: History = { migrations: [], retired: [], dropped: [], isDropping: false }
+
+/** All schemas of a collection by their numbers, also those that were dropped. */
+export interface StoredSchemas {
+  readonly records: ReadonlyArray<SchemaRecord>
+  readonly history: History
+}
+
+/** The schemas of all collections are below this key. */
+export const schemasPrefix = SystemKeys.perCollection.schemas
+
+const historyPart = "history"
+
+export const historyKey = (name: string): Key => checkLength(schemasPrefix + encode([name, historyPart]))
+
+export const recordKey = (name: string, number: number): Key => schemasPrefix + encode([name, number])
+
+/** The keys that have more parts after `prefix`. `prefixEnd` would also cover names that go on with a zero byte. */
+export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
+
+/** Reads the cells below a key, by collection. Leaves out those whose keys no program of ours can have written. */
+const readByName = (tx: TxView, prefix: Key): ReadonlyMap<string, StoredSchemas> => {
+  const byName = new Map<string, { records: Array<SchemaRecord>; history: History }>()
+  for (const { key, value } of tx.range(keysBelow(prefix))) {
+    const [, , name, number] = partsOf(key)
+    if (typeof name !== "string") continue
+    const stored = byName.get(name) ?? { records: [], history: noHistory }
+    byName.set(name, stored)
+    if (number === historyPart) stored.history = parse(value, key, (text) => JSON.parse(text) as History)
+    if (typeof number !== "number") continue
+    stored.records.push({
+      key,
+      name,
+      number,
+      get text() {
+        return parse(value, key, (text) => text)
+      }
+    })
+  }
+  return byName
+}
+
+/** Reads the schemas of one collection. The text of a damaged schema throws `Corrupt` when it is used. */
+export const readStored = (tx: TxView, name: string): StoredSchemas =>
+  readByName(tx, schemasPrefix + encodePart(name)).get(name) ?? { records: [], history: noHistory }
+
+/**
+ * Reads the schemas below a key, without those that were dropped. The last one of a collection is its current one:
+ * retired schemas come first, and otherwise the numbers rise.
+ */
+export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
+  [...readByName(tx, prefix).values()].flatMap(({ history: { dropped, retired }, records }) =>
+    records
+      .filter(({ number }) => !dropped.includes(number))
+      .sort((a, b) => Number(retired.includes(b.number)) - Number(retired.includes(a.number)))
+  )
+
+export const writeHistory = (tx: TxView, name: string, history: History): void =>
+  tx.set(historyKey(name), jsonValue(JSON.stringify(history)))
+
+export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
+
+const partsOf = (key: Key): ReadonlyArray<unknown> => {
+  try {
+    return decodeKey(key)
+  } catch {
+    return []
+  }
+}
+
+const parse = <A>(value: Value, key: Key, fromText: (text: string) => A): A => {
+  try {
+    return fromText(Bytes.decodeString(value.bytes, Bytes.codecBytes.json))
+  } catch (error) {
+    throw storeError(
+      new Corrupt({
+        message: `A stored schema is damaged: ${String(error)}. The collection cannot be used. Restore a backup`,
+        key: format(key)
+      })
+    )
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * Decides what migrations mean for the shapes of a collection.
+ *
+ * A migration may change what a value means without changing whether it fits: prices become cents, and the Schema only
+ * gains an optional currency. So each migration divides the shapes into those before it and those after it. A value
+ * never crosses that line as it is, in either direction. The store remembers the line after the migration has left the
+ * code.
+ */
+import { equal, type Shape } from "./Shape.ts"
+import { differences } from "./ShapeDifference.ts"
+
+/** A shape and the number of its schema. `Infinity` if the store has none for it. */
+export interface Numbered {
+  readonly shape: Shape
+  readonly number: number
+}
+
+/** A migration, without its function. */
+export interface Step {
+  readonly from: Shape
+  readonly to: Numbered
+}
+
+/** Whether every value written under `old` reads the same under `next`. */
+export const fits = (old: Shape, next: Shape): boolean => equal(old, next) || differences(old, next).length === 0
+
+/** Whether two shapes have the same values. */
+export const isSame = (a: Shape, b: Shape): boolean => fits(a, b) && fits(b, a)
+
+/** After a migration are its result, and the shapes that have widened the result since. */
+const sideOf = ({ number, shape }: Numbered, { from, to }: Step): "before" | "after" | undefined => {
+  if (isSame(shape, to.shape)) return "after"
+  if (number > to.number && fits(to.shape, shape) && !isSame(shape, from)) return "after"
+  return fits(shape, from) ? "before" : undefined
+}
+
+/** Whether a migration lies between two shapes: `a` is before it, and `b` after it. */
+export const isBefore = (a: Numbered, b: Numbered, steps: ReadonlyArray<Step>): boolean =>
+  steps.some((step) => sideOf(a, step) === "before" && sideOf(b, step) === "after")
+
+/** Whether a shape is the result of a migration from `from`, or has widened that result. */
+export const isPast = (stored: Numbered, from: Shape, steps: ReadonlyArray<Step>): boolean =>
+  steps.some((step) => isSame(step.from, from) && sideOf(stored, step) === "after")
+
+/** Why a migration from `from` can't read the values of a stored shape. Empty if it can. */
+export const whyNotMatching = (stored: Numbered, from: Numbered, steps: ReadonlyArray<Step>): ReadonlyArray<string> => {
+  const found = differences(stored.shape, from.shape)
+  if (found.length > 0 || isSame(stored.shape, from.shape)) return found
+  if (isBefore(stored, from, steps)) return ["value: an earlier migration must run first, and this program lacks it"]
+  return isBefore(from, stored, steps) ? ["value: it is the result of this migration already"] : []
+}
+
+/**
+ * Sorts the migrations that match a stored shape, the best first: one from exactly that shape, then those from the
+ * narrowest shapes, then in the order of the program.
+ */
+export const bestFirst = <M extends { readonly shape: Shape }>(matching: ReadonlyArray<M>): ReadonlyArray<M> => {
+  const narrower = (migration: M) => matching.filter((other) => fits(other.shape, migration.shape)).length
+  return matching.toSorted((a, b) => narrower(a) - narrower(b))
+}
+
+/**
+ * Returns `stored` without the optional fields that `own` lacks, at any depth. The codec of `own` skips exactly these
+ * fields when it reads a value of `stored`.
+ */
+export const withoutNewFields = (stored: Shape, own: Shape): Shape => {
+  if (stored.t === "union") {
+    const members = own.t === "union" ? own.of : [own]
+    const of = stored.of.map((member) => {
+      const older = members.find((each) => fits(each, member))
+      return older === undefined ? member : withoutNewFields(member, older)
+    })
+    return { ...stored, of }
+  }
+  if (stored.t === "struct" && own.t === "struct") {
+    const fields = Object.entries(stored.fields).flatMap(([name, field]) => {
+      if (!Object.hasOwn(own.fields, name)) return field.optional && own.index.length === 0 ? [] : [[name, field]]
+      return [[name, { ...field, shape: withoutNewFields(field.shape, own.fields[name]!.shape) }]]
+    })
+    const index = stored.index.map(([key, shape], i) => [key, paired(shape, own.index[i]?.[1])] as const)
+    return { ...stored, fields: Object.fromEntries(fields), index }
+  }
+  if (stored.t === "array" && own.t === "array") {
+    const elements = stored.elements.map((each, i) => ({ ...each, shape: paired(each.shape, own.elements[i]?.shape) }))
+    return { ...stored, elements, rest: stored.rest.map((shape, i) => paired(shape, own.rest[i])) }
+  }
+  if (stored.t === "declared" && own.t === "declared") {
+    const of = stored.of.map((shape, i) => paired(shape, own.of[i]))
+    return { ...stored, of, encoded: stored.encoded && paired(stored.encoded, own.encoded) }
+  }
+  if (stored.t !== "coded" || own.t !== "coded") return stored
+  return { ...stored, type: paired(stored.type, own.type), encoded: paired(stored.encoded, own.encoded) }
+}
+
+const paired = (stored: Shape, own: Shape | undefined): Shape =>
+  own === undefined ? stored : withoutNewFields(stored, own)

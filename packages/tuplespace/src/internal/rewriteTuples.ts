@@ -1,0 +1,45 @@
+/** Rewrites the old tuples of a space for `Migrations.migrate`, and moves their index entries. */
+import type { Key } from "@weft/domain/core/keys/Key"
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import { schemaNumberOf } from "@weft/domain/core/values/ValueCodec"
+import type { Item, TxView } from "@weft/domain/extension"
+import { entryValue } from "@weft/domain/internal"
+import * as StoreError from "@weft/domain/StoreError"
+import type { SpaceCells } from "./SpaceCells.ts"
+import { classesOf, stampOf } from "./SpaceKeys.ts"
+
+type Tuple = ReadonlyArray<unknown>
+
+/** `Collection.prepareRewrite` of a tuple space. */
+export const prepareRewrite = (cells: SpaceCells<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
+  const { base, keys } = cells
+  const entriesOf = (tuple: Tuple, key: Key) =>
+    classesOf(tuple, cells.masks(tx, tuple.length)).map((each) => keys.entries + each + stampOf(key))
+  const writes = base.convertAll(items, ({ key, value }) => {
+    const next = base.upgrade(tx, value, key)
+    const reading = base.readingOf(tx, schemaNumberOf(value.bytes))
+    if (reading?.how !== "migrate" || key.startsWith(keys.dead)) return { key, next, removed: [], added: [] }
+    const before = entriesOf(base.decodeBy(reading.migrations[0]!.codec, value, key), key)
+    const after = entriesOf(base.decodeBy(base.codec!, next, key), key)
+    const removed = before.filter((entry) => !after.includes(entry))
+    const added = after.filter((entry) => !before.includes(entry))
+    // The cleanup action of its session has the entries under which it would come back.
+    if (key.startsWith(keys.inFlight) && removed.length + added.length > 0) throw leased(key)
+    return { key, next, removed, added }
+  })
+  return () => {
+    for (const { added, key, next, removed } of writes) {
+      tx.set(key, next)
+      for (const entry of removed) tx.delete(entry)
+      for (const entry of added) tx.set(entry, entryValue)
+    }
+  }
+}
+
+const leased = (key: Key) =>
+  StoreError.make(
+    new StoreError.Undecodable({
+      message: `The tuple ${format(key)} is leased, and the migration changes its indexed fields. It is unchanged. Wait until the lease has ended`,
+      key: format(key)
+    })
+  )
