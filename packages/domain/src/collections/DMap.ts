@@ -85,14 +85,15 @@ export interface IndexedOptions<
  *
  * **Changes.** The store records how each index was built. It is built anew if you change its `key`, `unique` or
  * `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
- * So does deleting a migration after `migrate` has finished.
+ * So does deleting a migration.
  *
  * **Builds.** The first read of a new index builds it, in steps of 500 entries, and logs its progress. If the index is
- * unique, so does the first `set`. These calls wait, and all others go on. To build ahead of them, run `migrate`.
+ * unique, so does the first `set`. These calls wait, and all others go on. To build ahead of them, run `Migrations.migrate`.
  *
  * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
  * you can roll back. A process that can't update an index notes which entries it changes, and the next reader catches
- * up. When no old process is left, call `dropUnusedIndexes`.
+ * up. When no old process is left, call `dropUnusedIndexes`. After a migration, `Migrations.migrate` does that for the
+ * indexes of the old Schema.
  *
  * The Schema of the values may transform them, but not wait for anything. Otherwise `set` fails with `InvalidInput`.
  */

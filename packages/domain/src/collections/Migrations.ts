@@ -59,8 +59,11 @@ export interface MigrateOptions<E, R> {
  * migrations from the code. Returns how many values it has rewritten.
  *
  * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
- * delivery counts and indexes stay as they are. A rewritten value gets a new version, and `changes` reports it as
+ * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
  * `Updated`. Values of a newer program stay, unless you have a migration from its Schema.
+ *
+ * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. At the
+ * end it drops the indexes that were built for the old Schema.
  *
  * Other programs go on meanwhile, and no write of theirs is lost. After each step it pauses for as long as the step
  * took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
@@ -70,7 +73,7 @@ export interface MigrateOptions<E, R> {
  * the migration is gone, reading that value fails with `Undecodable`. Put the migration back and call `migrate` again.
  *
  * Errors, after which you keep the migrations and call it again:
- * - `SchemaMismatch`: a migration is missing or does not match. Nothing was written.
+ * - `SchemaMismatch`: a migration is missing or does not match, or an index needs a new `version`. No value was written.
  * - `Undecodable`: some values can't be converted. The error names them. It tries the others, up to 100 failures.
  * - `Unavailable`: old values keep appearing, or the store can't be reached.
  * - `InvalidInput`: it was called inside a transaction.
@@ -85,8 +88,11 @@ export const migrate = <C extends Named, E = never, R = never>(
     if (!Number.isInteger(valuesPerStep) || valuesPerStep < 1) {
       return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)
     }
-    const done = yield* new Rewriter<E, R>(yield* baseOf(collection), valuesPerStep, onProgress).run
-    yield* Description.of(collection)?.indexUpkeep?.markMigrated ?? Effect.void
+    const base = yield* baseOf(collection)
+    const indexes = Description.of(collection)?.indexUpkeep
+    if (indexes !== undefined) yield* indexes.complete
+    const done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
+    if (indexes !== undefined) yield* indexes.dropMigrated
     return done
   })
 

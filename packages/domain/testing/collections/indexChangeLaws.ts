@@ -6,6 +6,7 @@ import * as Schema from "effect/Schema"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Description from "../../src/collections/Description.ts"
 import * as DMap from "../../src/collections/DMap.ts"
+import * as Migrations from "../../src/collections/Migrations.ts"
 import { type Part, prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import * as Operation from "../../src/transaction/run/Operation.ts"
@@ -47,10 +48,8 @@ const logsOf = <A, E, R>(self: Effect.Effect<A, E, R>) =>
     return Effect.map(Effect.provide(self, logger), () => lines.join("\n"))
   })
 
-const upkeepOf = (map: object) => Description.of(map)!.indexUpkeep!
-
 const problemsOf = (map: object): Effect.Effect<ReadonlyArray<string>, StoreError, Store> =>
-  Effect.map(upkeepOf(map).problems, (all) => all.map(({ kind }) => kind))
+  Effect.map(Description.of(map)!.indexUpkeep!.problems, (all) => all.map(({ kind }) => kind))
 
 /** A migration turns euros into cents. `Next` is the Schema after it. */
 const pricesOf = <S extends Schema.Codec<{ readonly price: number }, unknown>>(name: string, Next: S) => {
@@ -130,6 +129,43 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "index change: migrate builds the new index and drops the old one, and the migration can go without a build",
+    run: Effect.gen(function* () {
+      // The old values also fit this Schema, so only the migration tells the indexes apart.
+      const Next = Schema.Struct({ price: Schema.Number, currency: Schema.optionalKey(Schema.String) })
+      const { cents, euros, withoutMigration } = pricesOf("changed-migrated", Next)
+      yield* euros.set("tea", { price: 3 })
+      assert.match((yield* Migrations.check([cents]))[0]!.message, /index "price" .* is new or has changed/)
+      yield* Migrations.migrate(cents)
+      const stored = yield* DMap.storedIndexes(cents)
+      assert.deepEqual(
+        stored.map(({ isUsed, state }) => [isUsed, state]),
+        [[true, "ready"]]
+      )
+      // An old process that still runs builds its index again. The later program must not take that one.
+      assert.equal(yield* reasonOf(euros.by.price.get(3)), "Undecodable")
+      assert.deepEqual(yield* keysOf(withoutMigration.by.price.get(300)), ["tea"])
+      yield* DMap.dropUnusedIndexes(withoutMigration)
+      assert.deepEqual(yield* DMap.storedIndexes(withoutMigration), stored)
+      assert.deepEqual(yield* Migrations.check([withoutMigration]), [])
+    })
+  },
+  {
+    name: "index change: an older program removes no cell that comes from a field that it does not know",
+    run: Effect.gen(function* () {
+      const of = (user: User & { readonly phone?: string }) => [user.phone ?? "none"]
+      const options = { key: Schema.Int, indexes: { phone: { key: Schema.String, of } } }
+      const value = Schema.Struct({ ...User.fields, phone: Schema.optionalKey(Schema.String) })
+      const older = DMap.indexed("changed-unseen", { ...options, value: User })
+      const newer = DMap.indexed("changed-unseen", { ...options, value })
+      yield* older.set(1, { email: "ada" })
+      yield* newer.setMany([2, 3].map((key) => [key, { email: "bob", phone: "1" }] as const))
+      yield* older.by.phone.entries()
+      yield* older.set(3, { email: "eve" })
+      assert.deepEqual(yield* keysOf(newer.by.phone.entries()), [2, 1, 3])
+    })
+  },
+  {
     name: "index change: a new optional field keeps the index",
     run: Effect.gen(function* () {
       const name = "changed-optional"
@@ -143,7 +179,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       yield* newer.set(2, { email: "ada", phone: "1" })
       yield* older.set(3, { email: "ada" })
       assert.deepEqual(yield* cellsOf(name, null, "todo"), [])
-      assert.deepEqual(yield* keysOf(newer.by.email.get("ada")), [1, 2, 3])
+      for (const { by } of [older, newer]) assert.deepEqual(yield* keysOf(by.email.get("ada")), [1, 2, 3])
       assert.equal((yield* DMap.storedIndexes(newer)).length, 1)
     })
   },
@@ -180,7 +216,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* problemsOf(unique), ["flawed"])
       yield* unique.remove(0)
       assert.deepEqual(yield* problemsOf(unique), [])
-      yield* upkeepOf(unique).complete
+      yield* Migrations.migrate(unique)
       assert.deepEqual(yield* cellsOf(name, null, "flaw"), [])
 
       const plain = DMap.make(name, { key: Schema.Int, value: User })

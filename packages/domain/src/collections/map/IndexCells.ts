@@ -11,6 +11,7 @@ import { uniqueMarker } from "../../core/commits/TakenItems.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker, tryRead } from "../Collection.ts"
@@ -108,6 +109,11 @@ export class IndexCells<K, V> {
     }
   }
 
+  /** Whether a value may have fields that this program does not see. Its writer's `of` may have seen them. */
+  #isNewer(tx: TxView, value: Value): boolean {
+    return value.codec !== this.base.codec && this.base.readingOf(tx, schemaNumberOf(value.bytes))?.how === "newer"
+  }
+
   // Writes -----------------------------------------------------------------------------------------------------------
 
   /**
@@ -124,7 +130,8 @@ export class IndexCells<K, V> {
     const entrySuffix = this.suffixOf(cellKey)
     const before = Result.getOrElse(this.cellsOf(tx, cellKey, old), () => noCells).cells
     const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true)).cells
-    const added = [...after].filter((cell) => !before.has(cell))
+    const isKnown = old === undefined || !this.#isNewer(tx, old)
+    const added = [...after].filter((cell) => !isKnown || !before.has(cell))
     if (this.isUnique && added.length > 0) {
       catchUp(added.map(holdersOf))
       for (const cell of added) {
@@ -164,14 +171,18 @@ export class IndexCells<K, V> {
 
   // Reads ------------------------------------------------------------------------------------------------------------
 
-  /** Whether an index cell fits its entry. A value that this program cannot read was indexed by one that can. */
-  #statusOf(tx: TxView, cell: Key, entrySuffix: Key): "current" | "expired" | "stale" {
+  /**
+   * Whether an index cell fits its entry. A value that this program cannot read was indexed by one that can. A `hidden`
+   * cell does not fit, but is not this program's to remove.
+   */
+  #statusOf(tx: TxView, cell: Key, entrySuffix: Key): "current" | "hidden" | "stale" {
     const cellKey = this.base.items + entrySuffix
     const value = tx.get(cellKey)
     if (value === undefined) return "stale"
-    if (isExpiredNow(tx, value)) return "expired"
+    if (isExpiredNow(tx, value)) return "hidden"
     const found = this.cellsOf(tx, cellKey, value)
-    return Result.isFailure(found) || found.success.cells.has(cell) ? "current" : "stale"
+    if (Result.isFailure(found) || found.success.cells.has(cell)) return "current"
+    return this.#isNewer(tx, value) ? "hidden" : "stale"
   }
 
   /**

@@ -8,12 +8,12 @@ import * as Hash from "effect/Hash"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import * as Lineage from "../../core/values/Lineage.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
-import { incompatibilities } from "../schema/SchemaRegistry.ts"
 
 /** What every writer must know about a generation. */
 export interface Generation {
@@ -29,10 +29,8 @@ export interface Generation {
 export interface Definition extends Pick<Generation, "name" | "version" | "isUnique"> {
   readonly key: Shape.Shape
   readonly value: Shape.Shape
-  /** The Schemas that migrations convert from. */
+  /** The Schemas that migrations convert from, also those that have left the program. */
   readonly migrations: ReadonlyArray<Shape.Shape>
-  /** Whether all values have been rewritten, so that the migrations no longer matter. */
-  readonly isMigrated?: true
 }
 
 export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: prefixEnd(prefix) })
@@ -54,19 +52,19 @@ export const cellPrefix = (
 export const generationsKey = (base: Collection<any>): Key => base.meta + encodePart("indexes")
 
 const includesAll = (all: ReadonlyArray<Shape.Shape>, some: ReadonlyArray<Shape.Shape>): boolean =>
-  some.every((shape) => all.some((each) => Shape.equal(each, shape)))
-
-const reads = (reader: Definition, writer: Definition): boolean =>
-  incompatibilities(writer.value, reader.value, "value").length === 0
+  some.every((shape) => all.some((each) => Lineage.isSame(each, shape)))
 
 /** Whether both give each stored entry the same index keys. A compatible change of the value's Schema does no harm. */
-const fits = (stored: Definition, own: Definition): boolean => {
-  if (stored.version !== own.version || stored.isUnique !== own.isUnique) return false
-  if (!Shape.equal(stored.key, own.key) || !includesAll(stored.migrations, own.migrations)) return false
-  // Without a migration, only a later program reads the same values. An earlier one wrote what was converted.
-  if (!includesAll(own.migrations, stored.migrations)) return stored.isMigrated === true && reads(own, stored)
-  return reads(own, stored) || reads(stored, own)
-}
+const fits = (stored: Definition, own: Definition): boolean =>
+  stored.version === own.version &&
+  stored.isUnique === own.isUnique &&
+  Shape.equal(stored.key, own.key) &&
+  includesAll(stored.migrations, own.migrations) &&
+  includesAll(own.migrations, stored.migrations) &&
+  (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
+
+/** What a program declares of a definition. The store knows the rest. */
+export type DeclaredDefinition = Omit<Definition, "value" | "migrations">
 
 const none: ReadonlyArray<Generation> = []
 
@@ -103,8 +101,23 @@ export class IndexRecords {
     return value && (jsonOf(value) as Definition)
   }
 
-  /** Returns the generation that a program with this definition uses, if there is one. */
-  find(tx: TxView, own: Definition): Generation | undefined {
+  #complete(tx: TxView, declared: DeclaredDefinition): Definition {
+    const { codec, registration } = this.#base
+    return { ...declared, value: codec!.shape, migrations: registration.migratedFrom(tx) }
+  }
+
+  /** Whether a generation was built for values that this program migrates, by a program without that migration. */
+  isBeforeMigration(tx: TxView, id: number): boolean {
+    const stored = this.definitionOf(tx, id)
+    return this.#base.registration.migrations.some(
+      ({ shape }) =>
+        stored !== undefined && Lineage.fits(stored.value, shape) && !includesAll(stored.migrations, [shape])
+    )
+  }
+
+  /** Returns the generation that this program uses for an index, if there is one. */
+  find(tx: TxView, declared: DeclaredDefinition): Generation | undefined {
+    const own = this.#complete(tx, declared)
     const named = this.list(tx).filter(({ name, state }) => name === own.name && state !== "dropping")
     tx.prefetch(
       named.map(({ id }) => this.#definitionKey(id)),
@@ -117,7 +130,8 @@ export class IndexRecords {
   }
 
   /** Adds a generation. From then on, all writers update it or note what they change. */
-  add(tx: TxView, own: Definition): Generation {
+  add(tx: TxView, declared: DeclaredDefinition): Generation {
+    const own = this.#complete(tx, declared)
     const list = this.list(tx)
     // Not a counter: after a drop, running programs and cursors must not take another definition for theirs.
     let id = Hash.string(JSON.stringify([this.#base.name, own])) >>> 0
@@ -131,13 +145,6 @@ export class IndexRecords {
 
   setState(tx: TxView, id: number, state: Generation["state"]): void {
     tx.set(this.listKey, jsonValue(this.list(tx).map((each) => (each.id === id ? { ...each, state } : each))))
-  }
-
-  /** Records that no value needs the migrations of a generation any more. */
-  markMigrated(tx: TxView, id: number): void {
-    const stored = this.definitionOf(tx, id)
-    if (stored === undefined || stored.migrations.length === 0 || stored.isMigrated === true) return
-    tx.set(this.#definitionKey(id), jsonValue({ ...stored, isMigrated: true }))
   }
 
   /** Removes up to `limit` cells of a generation that is `dropping`, and at last its record. Returns whether it is gone. */

@@ -23,7 +23,7 @@ import type { KeyOf } from "../schema/Key.ts"
 import { inSmallSteps, isTooLarge } from "../scan.ts"
 import { holdersOf, IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
-import { cellKinds, cellPrefix, type Definition, type Generation, IndexRecords } from "./IndexRecords.ts"
+import { cellKinds, cellPrefix, type DeclaredDefinition, type Generation, IndexRecords } from "./IndexRecords.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
 /** Entries at each end of the map by which a program checks that its `of` has built the index. */
@@ -42,7 +42,7 @@ export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "De
 
 /** An index that this program declares. */
 export interface Declared<K, V> {
-  readonly definition: Definition
+  readonly definition: DeclaredDefinition
   readonly options: IndexOptions<any, K, V>
 }
 
@@ -72,9 +72,7 @@ export class MapIndexes<K, V> {
         name,
         version: wholeOption(`The version of index ${JSON.stringify(name)}`, options.version ?? 1),
         isUnique: options.unique === true,
-        key: Shape.of(options.key),
-        value: base.codec!.shape,
-        migrations: registration.migrations.map(({ shape }) => shape)
+        key: Shape.of(options.key)
       }
     }))
     base.beforeChange = (tx, cellKey, before, after, isImport) => this.#update(tx, cellKey, before, after, isImport)

@@ -48,10 +48,19 @@ export class IndexUpkeep {
 
   /** Drops the indexes that this program does not use, or one of them. Returns them. */
   dropUnused(id: number | undefined): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
+    return this.#drop((_, each) => id === undefined || each === id)
+  }
+
+  /** Drops the indexes of programs from before this program's migrations. They can read no value after `migrate`. */
+  get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
+    return this.#drop((tx, id) => this.#indexes.records.isBeforeMigration(tx, id))
+  }
+
+  #drop(isSelected: (tx: TxView, id: number) => boolean): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {
       const unused = yield* indexes.operation((tx) => {
-        const found = this.#list(tx).filter((each) => !each.isUsed && (id === undefined || each.id === id))
+        const found = this.#list(tx).filter((each) => !each.isUsed && isSelected(tx, each.id))
         for (const each of found) indexes.records.setState(tx, each.id, "dropping")
         return found
       })
@@ -102,7 +111,7 @@ export class IndexUpkeep {
         if (state !== "ready" && size > 0) {
           add(
             "unbuilt",
-            `The index ${JSON.stringify(name)} is new or has changed. Its first use indexes ${size} entries`
+            `The index ${JSON.stringify(name)} of map ${JSON.stringify(indexes.base.name)} is new or has changed. Its first use must index ${size} entries. Migrations.migrate does that ahead of it`
           )
         }
         if (index?.mismatch !== undefined) add("changed", index.mismatch.reason.message)
@@ -123,13 +132,5 @@ export class IndexUpkeep {
         yield* this.#flaws(index, true)
       }
     }).pipe(outsideTransaction)
-  }
-
-  /** Records that all values are rewritten. Then the indexes stay valid when the migrations are deleted from the code. */
-  get markMigrated(): Effect.Effect<void, StoreError, any> {
-    const mark = this.#indexes.operation((tx) => {
-      for (const { id, isUsed } of this.#list(tx)) if (isUsed) this.#indexes.records.markMigrated(tx, id)
-    })
-    return outsideTransaction(mark)
   }
 }

@@ -98,6 +98,13 @@ export class Comparison {
     return [...this.#recordedSteps, ...this.#declared.migrations.map(({ shape }) => ({ from: shape, to }))]
   }
 
+  /** The Schemas that migrations convert from, if the program has these migrations or comes after them. */
+  get migratedFrom(): ReadonlyArray<Shape> {
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    const steps = this.#steps
+    return steps.map(({ from }) => from).filter((from) => Lineage.isPast(own, from, steps))
+  }
+
   #whyNotMatching(stored: Lineage.Numbered, { shape }: PreparedMigration): ReadonlyArray<string> {
     const record = this.#records.find((each) => {
       const { value } = descriptionOf(each)

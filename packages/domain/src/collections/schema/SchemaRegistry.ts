@@ -140,6 +140,11 @@ export class Registration {
     return comparison.migrationsFrom({ shape, number: 0 })[0]
   }
 
+  /** The Schemas that migrations convert from. The store remembers those that have left the program. */
+  migratedFrom(tx: TxView): ReadonlyArray<Shape> {
+    return this.#compare(tx).migratedFrom
+  }
+
   // Opening ----------------------------------------------------------------------------------------------------------
 
   /** Compares the program's schema with the stored ones. Only reads. */
