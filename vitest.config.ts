@@ -8,6 +8,7 @@ export default defineConfig({
   test: {
     projects: projects.map((test) => ({ test })),
     reporters: [...configDefaults.reporters, new NotRunReporter()],
+    silent: "passed-only",
     globalSetup: "scripts/tests/temporaryDirectory.ts",
     // Many files wait for disks, servers and leases. With one worker for each core, the cores were idle a quarter of the time.
     maxWorkers: availableParallelism() + 1,

@@ -1,5 +1,5 @@
 /**
- * Flaws of tuple space designs that model checking found, as far as the models (`TupleModels.test.ts`) don't cover
+ * Flaws of tuple space designs that model checking found, as far as the models (`TupleModels.simulation.test.ts`) don't cover
  * them. docs/internals/TUPLES.md explains them by number.
  */
 import { Operation, type TxView } from "@weft/domain/extension"

@@ -10,6 +10,7 @@ import * as Prng from "@weft/domain/testing/Prng"
 import { BatchMaker } from "@weft/domain/testing/backend/Histories"
 import { Model } from "@weft/domain/testing/backend/Model"
 import { encodeCreate, encodeRaiseEpoch, StoreMachine } from "../../src/internal/raft/StoreMachine.ts"
+import { chooseSeed } from "@weft/domain/testing/Prng"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const given = process.env["WEFT_SEED"]
@@ -88,7 +89,7 @@ const run = (seed: number): void => {
 }
 
 describe("replicas of a Raft store", () => {
-  const start = given === undefined ? Math.floor(Math.random() * 2 ** 30) : Number(given)
+  const start = chooseSeed()
   it(`give the same replies after snapshots (${histories} histories)`, () => {
     for (let seed = start; seed < start + histories; seed++) {
       try {

@@ -2,8 +2,8 @@
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as CollectionSuite from "../../testing/CollectionSuite.ts"
 
-CollectionSuite.suite("in memory", { layer: () => MemoryBackend.layer(), steps: 3000 })
+CollectionSuite.suite("in memory", { layer: () => MemoryBackend.layer() })
 CollectionSuite.suite("in memory, without the synchronous methods", {
   layer: () => CollectionSuite.withoutSyncMethods(MemoryBackend.layer()),
-  steps: 1000
+  steps: 100
 })

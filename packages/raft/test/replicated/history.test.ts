@@ -10,8 +10,8 @@ import * as Objects from "../../src/Objects.ts"
 import type { Consistency } from "../../src/Replicated.ts"
 import { check, HistoryRecorder, map, type MapInput, type MapOutput } from "../../testing/Linearizability.ts"
 import { startThree } from "../support/objects.ts"
+import { seed } from "../support/seed.ts"
 
-const seed = Number(process.env["WEFT_SEED"] ?? Math.floor(Math.random() * 2 ** 31))
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/history.test.ts`
 const cuts = process.env["WEFT_SCALE"] === "full" ? 100 : 3
 const clientsPerNode = 2

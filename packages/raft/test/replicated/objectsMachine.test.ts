@@ -11,8 +11,8 @@ import * as Replicated from "../../src/Replicated.ts"
 import { commandCodecs } from "../../src/replicated/Definition.ts"
 import { encodeCommands, nameOf, ObjectsMachine } from "../../src/replicated/ObjectsMachine.ts"
 import { encodeChunks } from "../../src/replicated/snapshots.ts"
+import { seed } from "../support/seed.ts"
 
-const seed = Number(process.env["WEFT_SEED"] ?? Math.floor(Math.random() * 2 ** 31))
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/objectsMachine.test.ts`
 const commandCount = process.env["WEFT_SCALE"] === "full" ? 200_000 : 5000
 

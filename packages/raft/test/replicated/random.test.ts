@@ -6,8 +6,8 @@ import { LocalNetwork } from "../../src/LocalNetwork.ts"
 import * as Objects from "../../src/Objects.ts"
 import type { RaftError } from "../../src/RaftError.ts"
 import { startThree } from "../support/objects.ts"
+import { seed } from "../support/seed.ts"
 
-const seed = Number(process.env["WEFT_SEED"] ?? Math.floor(Math.random() * 2 ** 31))
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/replicated/random.test.ts`
 const scale = process.env["WEFT_SCALE"] === "full" ? 50 : 1
 

@@ -8,7 +8,7 @@
  *   checkpoint.
  * - A real SIGKILL of a process that writes through the worker thread.
  *
- * Not tested here: disks that lose synced bytes (corruption, see corruption.test.ts), and directories that lose
+ * Not tested here: disks that lose synced bytes (corruption, see corruption.chaos.test.ts), and directories that lose
  * synced names.
  *
  * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/storage/crash.chaos.test.ts

@@ -13,8 +13,8 @@ import { decodeHello, encodeHello, encodeWelcome, refusalOf } from "../../src/tc
 import { SeededRandom } from "../../testing/sim/Random.ts"
 import { certificates } from "../support/certificates.ts"
 import { awaitEvent, startNode, startOnTcp } from "../support/nodes.ts"
+import { seed } from "../support/seed.ts"
 
-const seed = Number(process.env["WEFT_SEED"] ?? Math.floor(Math.random() * 2 ** 32))
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/tcp/tcp.test.ts`
 
 const password = Redacted.make("correct horse battery staple")

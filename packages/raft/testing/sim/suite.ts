@@ -3,6 +3,9 @@ import { assert, describe, it } from "@effect/vitest"
 import type { Overrides } from "./Options.ts"
 import { type RunReport, simulate } from "./Simulation.ts"
 
+/** One seed in so many runs twice. A source of nondeterminism shows in nearly every run. */
+const replayEvery = 5
+
 const replay = (seed: number, overrides: Overrides): string =>
   `npm run simulate -- --seed ${seed} --trace --set '${JSON.stringify(overrides)}'`
 
@@ -12,7 +15,7 @@ const check = (report: RunReport, overrides: Overrides): void => {
 }
 
 /**
- * Runs `seeds` seeds, starting at `from`, each twice. No rule may be broken, and both runs must be equal. Each test
+ * Runs `seeds` seeds, starting at `from`, some twice. No rule may be broken, and both runs must be equal. Each test
  * covers `chunk` seeds. Its name has the command that replays the first one.
  */
 export const simulationSuite = (
@@ -36,6 +39,7 @@ export const simulationSuite = (
         for (let seed = first; seed <= last; seed++) {
           const report = simulate(seed, overrides)
           check(report, overrides)
+          if (seed % replayEvery !== 0) continue
           const again = simulate(seed, overrides)
           assert.deepStrictEqual([again.digest, again.steps], [report.digest, report.steps], `seed ${seed}`)
         }

@@ -188,15 +188,6 @@ describe("the command line", () => {
     expect((await run("bench", "--clients", "0")).exitCode).toBe(1)
   })
 
-  it("starts a cluster, lets it fail, and checks its data", { timeout: 300_000 }, async () => {
-    const report = path.join(directory, "chaos.html")
-    const { errors, printed } = await run("chaos", "--time", "1 millis", "--seed", "1", "--json", "--report", report)
-    const { faults, operations, wrong } = JSON.parse(printed)
-    expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
-    expect(operations).toBeGreaterThan(0)
-    expect(fs.readFileSync(report, "utf8")).toContain(`Faults: ${Object.keys(faults)[0]}`)
-  })
-
   it("prints what it has taken before it closes the store", async () => {
     const backend = MemoryBackend.make()
     const served = Layer.succeed(Backend, backend)

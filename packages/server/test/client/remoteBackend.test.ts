@@ -1,4 +1,4 @@
-/** A store over RPC and real sockets: the suite of all stores, and connections that break. */
+/** A store over RPC and real sockets, and connections that break. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -16,37 +16,11 @@ import { DMap, DRef, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { BackendSuite } from "@weft/domain/testing"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { layerHandlers, StoreRpcs } from "../../src/StoreRpcs.ts"
 import * as RpcServer from "effect/rpc/RpcServer"
-import {
-  type Format,
-  listen,
-  listenWeb,
-  protocol,
-  protocolWeb,
-  type Proxy,
-  proxy,
-  storeServer as server
-} from "../support/connection.ts"
-
-/** A store in memory, served on a free port, and used from there. */
-const remote = (format: Format) =>
-  Layer.unwrap(
-    Effect.map(listen(server, format), (port) => RemoteBackend.layer().pipe(Layer.provide(protocol(port, format))))
-  ).pipe(Layer.provide(MemoryBackend.layer()))
-
-BackendSuite.suite("remote, binary", { layer: () => remote("binary") })
-BackendSuite.suite("remote, WebSocket", {
-  layer: () =>
-    Layer.unwrap(
-      Effect.map(listenWeb(server), (port) => RemoteBackend.layer().pipe(Layer.provide(protocolWeb(port))))
-    ).pipe(Layer.provide(MemoryBackend.layer())),
-  methods: ["effect"],
-  ...(process.env["WEFT_SCALE"] === "full" ? {} : { themes: ["cells", "ranges", "changes"] })
-})
+import { listen, protocol, type Proxy, openRemote, proxy, storeServer as server } from "../support/connection.ts"
 
 describe("a remote store without answers", () => {
   /** Runs a program on a remote store behind a proxy. */
@@ -211,7 +185,7 @@ it("commits that are too long for one message only together fail as a whole, so 
     ...rest
   }))
   const { reason } = await Effect.flatMap(Backend, ({ commit }) => Effect.flip(commit(commits))).pipe(
-    Effect.provide(remote("binary")),
+    Effect.provide(openRemote("long commit")),
     Effect.runPromise
   )
   expect(reason).toMatchObject({ _tag: "LimitExceeded", limit: "requestBytes" })

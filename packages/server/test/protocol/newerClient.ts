@@ -1,5 +1,5 @@
 /**
- * A program of the next version, which `newerClient.test.ts` runs beside changed sources. It uses today's servers, and
+ * A program of the next version, which `newerClient.processes.test.ts` runs beside changed sources. It uses today's servers, and
  * prints the outcome of each call.
  */
 import * as Effect from "effect/Effect"

@@ -5,7 +5,7 @@
  * acknowledged entries it cannot read, and returns all others unchanged. After those entries are stored again, the log
  * is complete. It never loses or changes anything silently (Jepsen NATS 2.12.1; CTRL, FAST 2018).
  *
- * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/storage/corruption.test.ts
+ * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/storage/corruption.chaos.test.ts
  */
 import * as assert from "node:assert/strict"
 import * as fs from "node:fs"
@@ -29,7 +29,7 @@ import { copyLog, removeDirectory, temporaryDirectory } from "../support/sqliteL
 
 const full = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 20261121)
-const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/storage/corruption.test.ts`
+const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/storage/corruption.chaos.test.ts`
 
 let directory = ""
 beforeEach(() => (directory = temporaryDirectory()))

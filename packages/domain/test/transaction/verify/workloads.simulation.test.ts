@@ -25,7 +25,7 @@ const all: ReadonlyArray<() => Workloads.Workload> = [
   () => Workloads.listAppend("logs", { keys: 3, layout: "log" })
 ]
 
-const file = "workloads.test.ts"
+const file = "workloads.simulation.test.ts"
 
 /** Runs rounds of every workload until `least` transactions were validated in all. */
 const until = async (least: number, round: (workload: Workloads.Workload, seed: number) => Promise<number>) => {

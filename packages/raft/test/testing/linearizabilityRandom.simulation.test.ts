@@ -2,7 +2,7 @@
  * Compares the checker with an exhaustive one on small random histories, and tests it on simulated objects with and
  * without faults.
  *
- * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/testing/linearizabilityRandom.test.ts
+ * Replay: WEFT_SEED=<seed> npx vitest run packages/raft/test/testing/linearizabilityRandom.simulation.test.ts
  */
 import { expect, it } from "vitest"
 import {
@@ -31,7 +31,7 @@ import { exhaustive, type Lies, randomHistory, simulate } from "../support/small
 
 const full = process.env["WEFT_SCALE"] === "full"
 const seed = Number(process.env["WEFT_SEED"] ?? 20261121)
-const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/testing/linearizabilityRandom.test.ts`
+const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/testing/linearizabilityRandom.simulation.test.ts`
 
 const agree = <S, I, O>(name: string, model: Model<S, I, O>, draw: (random: SeededRandom) => readonly [I, O]): void => {
   it(`${name}: agrees with an exhaustive checker (${replay})`, () => {

@@ -1,6 +1,6 @@
 /**
  * Repairs corrupted logs with random histories. Corrupted nodes must end up with exactly their lost entries, from a leader
- * and from each other. `SEED=n npx vitest run packages/raft/test/core/paper/repairRandom.test.ts` replays a run.
+ * and from each other. `SEED=n npx vitest run packages/raft/test/core/paper/repairRandom.simulation.test.ts` replays a run.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Raft } from "../../../src/core/Raft.ts"

@@ -1,6 +1,6 @@
 /**
  * Compares `Machine` with the reference store on random histories. Replay one with `WEFT_SEED=<seed> npx vitest run
- * packages/domain/test/core/machine.test.ts`.
+ * packages/domain/test/core/machine.simulation.test.ts`.
  */
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
@@ -15,6 +15,7 @@ import { BatchMaker } from "../../testing/backend/Histories.ts"
 import { Model } from "../../testing/backend/Model.ts"
 import { cellToArray, entryToArray } from "../../testing/backend/values.ts"
 import * as Prng from "../../testing/Prng.ts"
+import { chooseSeed } from "../../testing/Prng.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const given = process.env["WEFT_SEED"]
@@ -210,14 +211,17 @@ describe("Machine", () => {
   })
 
   it(`is apply and install, by ${histories} random histories`, () => {
-    const first = given === undefined ? Math.floor(Math.random() * 2 ** 31) : Number(given)
+    const first = chooseSeed()
     for (let seed = first; seed < first + histories; seed++) {
       try {
         run(seed)
       } catch (error) {
-        throw new Error(`replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/machine.test.ts`, {
-          cause: error
-        })
+        throw new Error(
+          `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/machine.simulation.test.ts`,
+          {
+            cause: error
+          }
+        )
       }
     }
     if (given !== undefined) return

@@ -122,7 +122,7 @@ it("each tuple is put out once and taken once while connections are cut", { time
         )
       })
       yield* Effect.provideContext(throughCuts(round, { cut, swallowAnswers }, random, faultsMin), context)
-      const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/server/test/collections/tuples.test.ts`
+      const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/server/test/collections/tuples.laws.test.ts`
       expect(
         taken.toSorted((a, b) => a - b),
         replay

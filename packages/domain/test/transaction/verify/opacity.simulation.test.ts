@@ -10,7 +10,7 @@ import { withoutHistory } from "./support/withoutHistory.ts"
 import { validate, runOn } from "./support/runs.ts"
 import { replay, scale, seedOf } from "./support/scale.ts"
 
-const file = "opacity.test.ts"
+const file = "opacity.simulation.test.ts"
 const accounts = 4
 const clients = 8
 

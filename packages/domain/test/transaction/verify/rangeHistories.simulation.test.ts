@@ -44,7 +44,7 @@ const validated = async (stores: number, rates?: FaultyBackend.Plan["rates"]) =>
     try {
       count += await Sim.make({ seed }).run(Effect.scoped(program))
     } catch (cause) {
-      throw new Error(replay("rangeHistories.test.ts", seed), { cause })
+      throw new Error(replay("rangeHistories.simulation.test.ts", seed), { cause })
     }
   }
   expect(count).toBeGreaterThan(rounds * 30)

@@ -1,0 +1,38 @@
+/** The law suites on a file store. Its files are in memory where possible: no law is about the disk. */
+import * as fs from "node:fs"
+import * as path from "node:path"
+import { afterAll } from "@effect/vitest"
+import { Effect, Layer } from "effect"
+import { BackendSuite } from "@weft/domain/testing"
+import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
+import * as FileBackend from "../../src/FileBackend.ts"
+import { temporaryDirectory } from "../services/kit.ts"
+
+type Settings = Omit<FileBackend.Options, "path">
+
+const newStores = (settings: Settings): (() => FileBackend.Options) => {
+  const directory = temporaryDirectory("laws")
+  afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
+  let files = 0
+  return () => ({ path: path.join(directory, `${++files}.weft`), ...settings })
+}
+
+export const contractSuite = (name: string, settings: Settings): void => {
+  const newStore = newStores(settings)
+  BackendSuite.suite(`file, ${name}`, {
+    methods: ["effect"],
+    layer: () => {
+      const options = newStore()
+      return {
+        layer: FileBackend.layer(options),
+        reopen: Layer.fresh(FileBackend.layer(options)),
+        newEpoch: Layer.unwrap(Effect.as(FileBackend.raiseEpoch(options), Layer.fresh(FileBackend.layer(options))))
+      }
+    }
+  })
+}
+
+export const collectionSuite = (journal: "wal" | "rollback"): void => {
+  const newStore = newStores({ journal })
+  CollectionSuite.suite(`file, ${journal}`, { layer: () => FileBackend.layer(newStore()), steps: 120 })
+}

@@ -1,0 +1,18 @@
+/** The suite of all stores, on a store over RPC and real sockets. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { BackendSuite } from "@weft/domain/testing"
+import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
+import { listenWeb, openRemote, protocolWeb, storeServer as server } from "../support/connection.ts"
+
+let stores = 0
+BackendSuite.suite("remote, binary", { layer: () => openRemote(`contract ${++stores}`) })
+BackendSuite.suite("remote, WebSocket", {
+  layer: () =>
+    Layer.unwrap(
+      Effect.map(listenWeb(server), (port) => RemoteBackend.layer().pipe(Layer.provide(protocolWeb(port))))
+    ).pipe(Layer.provide(MemoryBackend.layer())),
+  methods: ["effect"],
+  ...(process.env["WEFT_SCALE"] === "full" ? {} : { themes: ["cells", "ranges", "changes"] })
+})
