@@ -1,6 +1,7 @@
 /** What only Weft's own packages need. These names can change in any version. */
 export * as Description from "./collections/Description.ts"
 export * as JsonCodec from "./collections/json/JsonCodec.ts"
+export { toJsonBy } from "./collections/json/toJson.ts"
 export { DocNode } from "./collections/doc/DocNode.ts"
 export { cronOf, storedCron, StoredCron } from "./collections/jobs/StoredCron.ts"
 export { buildingValue, entryValue, putBack, readyValue } from "./sessions/tupleCleanup.ts"

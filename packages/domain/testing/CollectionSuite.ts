@@ -18,6 +18,7 @@ import { Backend } from "../src/backend/Backend.ts"
 import { Store } from "../src/transaction/Store.ts"
 import { subjects } from "./collections/subjects/subjects.ts"
 import { archiveLaws } from "./collections/archiveLaws.ts"
+import { exactExportLaws } from "./collections/exactExportLaws.ts"
 import { closingLaw } from "./collections/closingLaws.ts"
 import { concurrentLaws } from "./collections/concurrentLaws.ts"
 import { interruptionLaws } from "./collections/interruptionLaws.ts"
@@ -94,6 +95,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     it(closingLaw.name, { timeout }, () => Effect.runPromise(closingLaw.run(() => Store.layer(options.layer()))))
     for (const law of [
       ...archiveLaws,
+      ...exactExportLaws,
       ...atomicityLaws,
       ...optionLaws,
       ...timeLaws,

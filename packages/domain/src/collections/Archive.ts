@@ -8,94 +8,77 @@
  * yield* Archive.import(collections, text).pipe(Stream.runForEach(({ line }) => Console.log(`${line} lines`)))
  * ```
  *
- * All lines are of one version of the store. Deadlines are times in milliseconds since 1970, so they stay the same. If
+ * Each value is written under the Schema that it was stored with, and an import stores the same bytes. Only numbers of
+ * schemas and positions in queues change.
+ *
+ * All lines are of one version of the store. Expiry times are in milliseconds since 1970, so they stay the same. If
  * you import an export into an empty store and export it again, you get the same bytes.
  *
  * docs/guide/collections.md shows a file. Locks, sessions and tuple spaces are not collections.
  */
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
-import type { StoreError } from "../backend/StoreError.ts"
-import type { Entry } from "../core/commits/Commit.ts"
+import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
-import { Importer, type ImportError, type Progress } from "./archive/Importer.ts"
-import { endLine, firstLine, jsonOf, type PreparedCollection, prepareCollections } from "./archive/exportFormat.ts"
+import { Exporter } from "./archive/Exporter.ts"
+import { Importer, type ImportError, type ImportOptions, type Progress } from "./archive/Importer.ts"
+import { endLine, firstLine, type PreparedCollection, prepareCollections } from "./archive/exportFormat.ts"
 import type { ServicesOf } from "./Description.ts"
-import { type Page, scan } from "./scan.ts"
+import { scan } from "./scan.ts"
 
-export { ImportError, type Progress } from "./archive/Importer.ts"
+export { ImportError, type ImportOptions, type Progress } from "./archive/Importer.ts"
 
 type Collections = ReadonlyArray<{ readonly name: string }>
 
 /**
- * Streams lines, each with its line end. Needs memory for about a thousand entries. Fails with `Undecodable` at a value
- * that this program cannot read. To show progress, count the lines.
+ * Streams lines, each with its line end. Each value is exported under the Schema that it was written with, also if this
+ * program can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
+ *
+ * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, or with `Unavailable` if the
+ * store forgets the version of the export. Then the last line, `{"end":true}`, is missing, and an import fails.
  */
 const exportLines = <const C extends Collections>(
   collections: C
 ): Stream.Stream<string, StoreError, ServicesOf<C[number]>> =>
-  Stream.suspend(() => {
-    const prepared = prepareCollections(collections)
-    return Stream.succeed(firstLine(prepared)).pipe(
-      Stream.concat(contentOf(prepared)),
-      Stream.concat(Stream.succeed(endLine)),
-      Stream.map((line) => `${line}\n`)
-    )
-  })
+  Stream.suspend(() => contentOf(prepareCollections(collections))).pipe(
+    Stream.concat(Stream.succeed(endLine)),
+    Stream.map((line) => `${line}\n`)
+  )
 
-/** The lines of all collections, without the first and the last one. */
+/** All lines but the last one. */
 const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<string, StoreError, any> => {
-  const sections = prepared.flatMap((collection) =>
-    collection.layout.ranges.map((range, i, all) => ({
-      collection,
-      range,
-      isFirst: i === 0,
-      isLast: i === all.length - 1
-    }))
-  )
-  const linesOf = (page: Page): Effect.Effect<ReadonlyArray<string>, StoreError, any> => {
-    const { isFirst, isLast, collection } = sections[page.range]!
-    const { base, layout } = collection
-    const read = base.operation("export", (tx) => {
-      const { read, readExpired } = layout
-      const isGone = ({ cell }: Entry) => base.isExpired(tx, cell.value)
-      const entries = readExpired === undefined ? page.entries.filter((entry) => !isGone(entry)) : page.entries
-      return base.convertAll(entries, (entry) =>
-        readExpired !== undefined && isGone(entry)
-          ? readExpired(entry.key)
-          : read(tx, { key: entry.key, value: entry.cell.value })
+  const exporter = new Exporter(prepared)
+  const [first, ...others] = exporter.ranges
+  if (first === undefined) return Stream.succeed(firstLine([]))
+  const { store } = prepared[0]!.base
+  return Stream.unwrap(Effect.map(store, ({ engine }: StoreShape) => scan(engine.backend, [first, ...others]))).pipe(
+    Stream.mapEffect((page) =>
+      Effect.catchDefect(
+        Effect.map(Clock.currentTimeMillis, (now) => exporter.linesOf(page, now)),
+        (thrown) => (thrown instanceof StoreError ? Effect.fail(thrown) : Effect.die(thrown))
       )
-    })
-    return Effect.gen(function* () {
-      const found = yield* read
-      const lines = layout.arrange?.(found, isLast && page.isLast) ?? found
-      const texts = yield* Effect.forEach(lines, (line) => jsonOf(layout, line))
-      return isFirst && page.isFirst ? [JSON.stringify({ collection: base.name }), ...texts] : texts
-    })
-  }
-  const [first, ...others] = sections
-  if (first === undefined) return Stream.empty
-  const pages = Effect.map(first.collection.base.store, ({ engine }: StoreShape) =>
-    scan(engine.backend, [first.range, ...others.map(({ range }) => range)])
+    ),
+    Stream.flattenIterable
   )
-  return Stream.unwrap(pages).pipe(Stream.mapEffect(linesOf), Stream.flattenIterable)
 }
 
 /**
  * Stores the collections of an export. `text` can be cut anywhere. Runs while you read the stream, which says after
- * each step how many lines are stored.
+ * each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run when
+ * you read them. Programs should not write to the collections meanwhile.
  *
- * Fails with `ImportError` at a line that is wrong. Steps before it remain stored. To repeat an import, or to replace
- * what a collection contains, set `replace`. Otherwise the collections must be empty. Programs should not write to them
- * meanwhile.
+ * Fails with `ImportError` at a line that is wrong, and if the last line is missing. Steps before it remain stored, so
+ * check a text with `dryRun` before you `replace` something by it. Fails before it changes anything with `InvalidInput`
+ * if a collection is not empty, and with `SchemaMismatch` if the store has another kind or other keys under its name.
  */
 const importLines = <const C extends Collections, E, R>(
   collections: C,
   text: Stream.Stream<string, E, R>,
-  options?: { readonly replace?: boolean | undefined }
+  options: ImportOptions = {}
 ): Stream.Stream<Progress, E | ImportError | StoreError, R | ServicesOf<C[number]>> =>
   Stream.suspend(() => {
-    const importer = new Importer(prepareCollections(collections), options?.replace ?? false)
+    const importer = new Importer(prepareCollections(collections), options)
     return text.pipe(
       Stream.splitLines,
       Stream.grouped(Importer.stepLines),

@@ -8,6 +8,7 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
 import { StoreError } from "../backend/StoreError.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { Store } from "../transaction/Store.ts"
@@ -26,7 +27,8 @@ import * as DRef from "./DRef.ts"
 import * as DSet from "./DSet.ts"
 import * as DStruct from "./DStruct.ts"
 import * as DTopic from "./DTopic.ts"
-import { Codec } from "./schema/Codec.ts"
+import { toJsonBy } from "./json/toJson.ts"
+import { Codec, undecodable } from "./schema/Codec.ts"
 import type { Part } from "./schema/Key.ts"
 import * as Registry from "./schema/SchemaRegistry.ts"
 import { type RestoredSchema, restoreSchema } from "./schema/restoreSchema.ts"
@@ -51,7 +53,10 @@ export type Entry = Handle & {
   readonly name: string
   /** Schema of the keys of a map, or the elements of a set. */
   readonly key: Schema.Codec<unknown, unknown> | undefined
+  /** The newest Schema of the values. Older values are read by the Schema that they were written under. */
   readonly value: Schema.Codec<unknown, unknown> | undefined
+  /** Returns the JSON of a value that `handle` has returned, with all its fields, also if its Schema is an older one. */
+  readonly toJson: (value: unknown) => Schema.Json
   /**
    * Why you should only read it: something that the program checks is not stored. `undefined` if its other programs can
    * use whatever you write.
@@ -91,23 +96,21 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>): Entry
   let readable: RestoredSchema | undefined
   try {
     storedKind = String((JSON.parse(stored.at(-1)!.text) as Registry.Description).kind)
-    const schemas = stored.map(({ number, text }) => {
-      const description = JSON.parse(text) as Registry.Description
-      return { number, description, value: description.value && restoreSchema(description.value) }
-    })
-    const { description, value } = schemas.at(-1)!
+    const descriptions = stored.map(({ text }) => JSON.parse(text) as Registry.Description)
+    const values = descriptions.map(({ value }) => value && restoreSchema(value))
+    const [description, value] = [descriptions.at(-1)!, values.at(-1)]
     readable = value
     const key = description.key && restoreSchema(description.key)
     const opened = handleOf(name, description.kind, { key: key?.schema, value: value?.schema })
-    // Records and documents have a codec for each part, so they read all their schemas by the newest one.
+    // Records and documents have a codec for each part, so they read only schemas that are compatible with the newest.
     const hasParts = opened.kind === "DStruct" || opened.kind === "DDoc"
-    const readers = schemas.map(({ number, value }) => [number, hasParts ? undefined : readerOf(value)] as const)
-    Description.of(opened.handle)!.base.registration.adopt(description, new Map(readers.slice(0, -1)))
+    Description.of(opened.handle)!.base.registration.adopt(description, hasParts ? undefined : readerOf)
     return {
       ...opened,
       name,
       key: key?.schema,
       value: value?.schema,
+      toJson: toJsonBy(...values.toReversed().map((each) => each?.schema)),
       readOnly: readOnlyOf(key, value)
     }
   } catch (error) {
@@ -117,16 +120,28 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>): Entry
   }
 }
 
+/**
+ * Returns a collection that only `Archive` can use, for any Schema. `kind` is the kind as it is stored. Throws
+ * `TypeError` for a tuple space, and for a kind that this version of Weft does not know.
+ */
+export const forArchive = (name: string, kind: string): { readonly name: string } => {
+  const { handle } = handleOf(name, kind, { key: Schema.String, value: Schema.Record(Schema.String, Schema.String) })
+  const { registration } = Description.of(handle)!.base
+  registration.adopt(registration.description, readerOf)
+  return handle
+}
+
 const decodeFirstLine = Schema.decodeUnknownSync(FirstLine)
 
 /**
- * Opens the collections that an export contains (`Archive`), to import them without their programs. `line`: its first
+ * Returns the collections that an export contains, to import them without their programs (`Archive`). `line`: its first
  * line. Throws if this is another text.
  */
-export const ofExport = (line: string): ReadonlyArray<Entry | Unreadable> =>
-  decodeFirstLine(JSON.parse(line)).collections.map(({ name, ...schema }) =>
-    open(name, [{ key: "", name, number: 1, text: JSON.stringify({ format: 1, ...schema }) }])
-  )
+export const ofExport = (line: string): ReadonlyArray<{ readonly name: string }> =>
+  decodeFirstLine(JSON.parse(line)).collections.map(({ name, schemas }) => forArchive(name, schemas[0].kind))
+
+/** JSON as it is stored, with its marks. The Schema of a job's result is not stored. */
+const StoredJson = Schema.declare(Schema.is(Schema.Json), { toCodecJson: () => undefined })
 
 interface Schemas {
   readonly key: Schema.Codec<unknown, unknown> | undefined
@@ -144,7 +159,7 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
     case "DDoc":
       return { kind, handle: DDoc.make(name, { value, initial: {} }) }
     case "DJobs":
-      return { kind, handle: DJobs.make<typeof value, unknown>(name, { value, result: Schema.Unknown }) }
+      return { kind, handle: DJobs.make<typeof value, unknown>(name, { value, result: StoredJson }) }
     case "DList":
       return { kind, handle: DList.make(name, { value }) }
     case "DMap":
@@ -170,16 +185,22 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
 }
 
 /** The Schemas of a record's fields. Its own Schema has each as an optional key. */
-const fieldsOf = (value: Schema.Constraint): Readonly<Record<string, Schema.Codec<unknown, unknown>>> => {
-  const { fields } = value as Schema.Struct<Record<string, Schema.optionalKey<Schema.Codec<unknown, unknown>>>>
-  return Object.fromEntries(Object.entries(fields).map(([name, field]) => [name, field.schema]))
+const fieldsOf = ({ ast }: Schema.Constraint): Readonly<Record<string, Schema.Codec<unknown, unknown>>> => {
+  const fields = SchemaAST.isObjects(ast) ? ast.propertySignatures : []
+  return Object.fromEntries(fields.map(({ name, type }) => [name, Schema.make<Schema.Codec<unknown, unknown>>(type)]))
 }
 
-/** Reads the values of an earlier schema. */
-const readerOf = (value: RestoredSchema | undefined): Registry.ValueReader | undefined => {
-  if (value === undefined) return undefined
-  const codec = new Codec<unknown>(value.schema)
-  return (stored, key) => codec.decode(stored, key)
+/** Reads the values of another schema of a collection. */
+const readerOf = ({ value }: Registry.Description): Registry.ValueReader => {
+  let codec: Codec<unknown> | undefined
+  return (stored, key) => {
+    try {
+      codec ??= new Codec(restoreSchema(value!).schema)
+    } catch (error) {
+      throw undecodable(key, String(error))
+    }
+    return codec.decode(stored, key)
+  }
 }
 
 const readOnlyOf = (key: RestoredSchema | undefined, value: RestoredSchema | undefined): string | undefined =>

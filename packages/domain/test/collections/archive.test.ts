@@ -8,6 +8,7 @@ import * as Archive from "../../src/collections/Archive.ts"
 import * as DMap from "../../src/collections/DMap.ts"
 import * as DQueue from "../../src/collections/DQueue.ts"
 import { Store } from "../../src/transaction/Store.ts"
+import { checkGeneratedExports } from "../../testing/collections/exactExportLaws.ts"
 
 const User = Schema.Struct({ name: Schema.String, age: Schema.optionalKey(Schema.Int) })
 const users = DMap.make("users", { key: Schema.String, value: User })
@@ -24,7 +25,7 @@ const text = Effect.gen(function* () {
   return (yield* Stream.runCollect(Archive.export(collections))).join("")
 })
 
-const load = (content: string, options?: { readonly replace?: boolean }, into: typeof collections = collections) =>
+const load = (content: string, options?: Archive.ImportOptions, into: typeof collections = collections) =>
   Stream.runCollect(Archive.import(into, Stream.succeed(content), options))
 
 describe("an export", () => {
@@ -35,7 +36,7 @@ describe("an export", () => {
       '{"collection":"inbox"}',
       '{"value":"hello"}',
       '{"collection":"users"}',
-      '{"key":"ada","value":{"name":"Ada","age":36}}',
+      '{"key":"ada","value":{"age":36,"name":"Ada"}}',
       '{"key":"bob","value":{"name":"Bob"}}',
       '{"end":true}',
       ""
@@ -62,6 +63,8 @@ describe("an import refuses", () => {
     ["another format", (all) => all.replace('"weft":1', '"weft":2'), 1, "is not the first line of an export"],
     ["another kind", (all) => all.replace('"kind":"DQueue"', '"kind":"DList"'), 1, "has a DList"],
     ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1, "nick"],
+    ["a key of another type", (all) => all.replace('"key":"bob"', '"key":7'), 6, "has a key that does not fit"],
+    ["an unknown schema", (all) => all.replace('"key":"bob"', '"schema":2,"key":"bob"'), 6, "names a schema"],
     ["something behind the end", (all) => `${all}{}`, 8, "is behind the last line"],
     ["a key that is too long", (all) => all.replace('"key":"bob"', `"key":"${"\\u0001".repeat(5000)}"`), 6, "key"]
   ]
@@ -110,13 +113,44 @@ describe("an import refuses", () => {
     expect(left).toEqual(["eve"])
   })
 
+  it("a wrong line in a dry run, which changes nothing", async () => {
+    const content = await run(text)
+    const [error, keys] = await run(
+      Effect.gen(function* () {
+        yield* users.set("eve", { name: "Eve" })
+        const options = { replace: true, dryRun: true }
+        yield* load(content, options)
+        return [yield* Effect.flip(load(content.replace('"Bob"', "5"), options)), yield* users.keys()] as const
+      })
+    )
+    expect(error.message).toMatch(/^Line 6 does not fit.*Nothing was imported$/s)
+    expect(keys).toEqual(["eve"])
+  })
+
+  it("a value that fails a check of the program's own", async () => {
+    const even = DMap.make("even", {
+      key: Schema.String,
+      value: Schema.Int.check(Schema.makeFilter((n) => n % 2 === 0))
+    })
+    const lines = await run(Effect.andThen(even.set("a", 42), Stream.runCollect(Archive.export([even]))))
+    const changed = Stream.succeed(lines.join("").replace('"value":42', '"value":43'))
+    expect(await run(Effect.flip(Stream.runDrain(Archive.import([even], changed))))).toMatchObject({ line: 3 })
+  })
+
+  it("a store that has another kind of collection under the name", async () => {
+    const content = await run(text)
+    const other = DQueue.make("users", { value: Schema.Int })
+    const error = await run(Effect.andThen(other.offer(1), Effect.flip(load(content, { replace: true }))))
+    expect(error.message).toContain("is a DQueue in the store")
+  })
+
   it("a collection that was not given", async () => {
     const content = await run(text)
     expect((await run(Effect.flip(load(content, {}, [inbox] as never)))).message).toContain("which you have not given")
   })
 })
 
-it("an import converts values of an old Schema by the migrations of the collection", async () => {
+it("an import keeps values of an old Schema for the migrations of the collection", async () => {
   const content = await run(text)
   const Person = Schema.Struct({ first: Schema.String })
   const people = DMap.make("users", {
@@ -129,3 +163,7 @@ it("an import converts values of an old Schema by the migrations of the collecti
   )
   expect(values).toEqual([{ first: "Ada" }, { first: "Bob" }])
 })
+
+it("values of many generated Schemas come back the same", { timeout: 3_600_000 }, () =>
+  run(checkGeneratedExports(process.env["WEFT_SCALE"] === "full" ? 1_000 : 10))
+)

@@ -27,7 +27,6 @@ import {
   DSet,
   DStruct,
   DTopic,
-  Key,
   Store
 } from "../../src/index.ts"
 
@@ -84,9 +83,7 @@ describe("Catalog", () => {
       assert.strictEqual(handles.length, Object.keys(cellar).length)
       const lines = yield* Stream.runCollect(Archive.export(handles))
       assert.deepStrictEqual(lines, yield* Stream.runCollect(Archive.export(Object.values(cellar))))
-      const imported = Catalog.ofExport(lines[0]!).flatMap((entry) =>
-        entry.kind === "unreadable" ? [] : [entry.handle]
-      )
+      const imported = Catalog.ofExport(lines[0]!)
       const again = Effect.andThen(
         Stream.runDrain(Archive.import(imported, Stream.fromArray(lines))),
         Stream.runCollect(Archive.export(Object.values(cellar)))
@@ -191,14 +188,17 @@ describe("Catalog", () => {
 
   it.effect("names a collection whose type only its program knows", () =>
     Effect.gen(function* () {
-      const own = DRef.make("own", { value: Key.StampSchema, initial: new Key.Stamp(0, 0) })
-      yield* own.set(new Key.Stamp(1, 2))
+      const own = DRef.make("own", {
+        value: Schema.declare(Schema.is(Schema.Int), { identifier: "Own", toCodecJson: () => undefined }),
+        initial: 0
+      })
+      yield* own.set(1)
       const [entry] = yield* Catalog.list
       assert.deepStrictEqual(entry, {
         kind: "unreadable",
         storedKind: "DRef",
         name: "own",
-        reason: "the type Stamp is not one of Effect's own",
+        reason: "the type Own is not one of Effect's own",
         value: undefined
       })
     }).pipe(run)

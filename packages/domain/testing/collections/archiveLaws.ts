@@ -27,17 +27,21 @@ const isFullTest = process.env["WEFT_SCALE"] === "full"
 
 type Collections = ReadonlyArray<{ readonly name: string }>
 
-const exportText = (collections: Collections): Effect.Effect<string, unknown, Store> =>
+export const exportText = (collections: Collections): Effect.Effect<string, unknown, Store> =>
   Effect.map(Stream.runCollect(Archive.export(collections)), (lines) => lines.join(""))
 
 /** Imports a text that arrives in pieces. */
-const importText = (collections: Collections, text: string, replace = false): Effect.Effect<void, unknown, Store> => {
+export const importText = (
+  collections: Collections,
+  text: string,
+  replace = false
+): Effect.Effect<void, unknown, Store> => {
   const pieces = Array.from({ length: Math.ceil(text.length / 1000) }, (_, i) => text.slice(1000 * i, 1000 * (i + 1)))
   return Stream.runDrain(Archive.import(collections, Stream.fromArray(pieces), { replace }))
 }
 
 /** Runs an effect on a new store in memory. */
-const inNewStore = <A, E>(self: Effect.Effect<A, E, Store>): Effect.Effect<A, E> =>
+export const inNewStore = <A, E>(self: Effect.Effect<A, E, Store>): Effect.Effect<A, E> =>
   Effect.provide(self, Store.layer(MemoryBackend.layer()))
 
 /** Laws that run on the test clock. */

@@ -3,7 +3,6 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import * as Archive from "../../src/collections/Archive.ts"
 import type * as Changes from "../../src/collections/Changes.ts"
 import * as DDoc from "../../src/collections/DDoc.ts"
 import * as DMap from "../../src/collections/DMap.ts"
@@ -115,7 +114,7 @@ export const versionLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "change streams report fields that only a newer program knows, and exports fail there",
+    name: "change streams report fields that only a newer program knows",
     run: Effect.gen(function* () {
       const fields = { a: Schema.Int }
       const initial = { a: 0 }
@@ -129,7 +128,6 @@ export const versionLaws: ReadonlyArray<Law> = [
       yield* Effect.andThen(writeStruct, writeDoc)
       const oldStruct = DStruct.make("law-fields", { fields, initial })
       const oldDoc = DDoc.make("law-parts", { value: Schema.Struct(fields), initial })
-      for (const old of [oldStruct, oldDoc]) yield* expectUndecodable(Stream.runDrain(Archive.export([old])))
       const streams: ReadonlyArray<Stream.Stream<Changes.Change<unknown, unknown>, StoreError, Store>> = [
         oldStruct.changes({ from: version }),
         oldDoc.changes({ from: version })

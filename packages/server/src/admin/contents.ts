@@ -12,6 +12,7 @@ import type * as Catalog from "@weft/domain/Catalog"
 import type * as DJobs from "@weft/domain/DJobs"
 import type * as DQueue from "@weft/domain/DQueue"
 import { Stamp, type Part as KeyPart } from "@weft/domain/Key"
+import { JsonCodec, toJsonBy } from "@weft/domain/internal"
 import type { Row } from "../protocol/AdminRpcs.ts"
 
 type Read<A> = Effect.Effect<A, StoreError, Store>
@@ -33,7 +34,7 @@ export interface Part {
 
 /** Returns the parts of a collection, the most important one first. */
 export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Part> => {
-  const value = jsonOf(entry.value)
+  const value = { encode: entry.toJson }
   const key = jsonOf(entry.key)
   switch (entry.kind) {
     case "DMap": {
@@ -94,16 +95,20 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Part> => {
     case "DStruct": {
       // The stores of these collections have one value. Its type depends on the kind.
       const get: Read<unknown> = entry.handle.get
-      return [
-        { name: "value", rows: () => Effect.map(get, (found) => [{ id: "", cells: { value: value.encode(found) } }]) }
-      ]
+      const shown = (found: unknown) =>
+        value.encode(entry.kind === "DStruct" ? fieldsThatAreSet(found) : (found ?? null))
+      return [{ name: "value", rows: () => Effect.map(get, (found) => [{ id: "", cells: { value: shown(found) } }]) }]
     }
     case "DBytes":
       return [{ name: "size", rows: () => Effect.map(entry.handle.size, (bytes) => [{ id: "", cells: { bytes } }]) }]
   }
 }
 
-const queueParts = (queue: DQueue.DQueue<unknown>, value: Json): ReadonlyArray<Part> => {
+/** Only the program knows the initial values of the others. */
+const fieldsThatAreSet = (record: unknown): object =>
+  Object.fromEntries(Object.entries(record as object).filter(([, field]) => field !== undefined))
+
+const queueParts = (queue: DQueue.DQueue<unknown>, value: Pick<Json, "encode">): ReadonlyArray<Part> => {
   const undelivered = (found: ReadonlyArray<DQueue.Undelivered<unknown>>): ReadonlyArray<Row> =>
     found.map(({ deliveries, dueMillis, failure, stamp, value: item }) => ({
       id: JSON.stringify([stamp.version, stamp.index]),
@@ -132,7 +137,7 @@ const queueParts = (queue: DQueue.DQueue<unknown>, value: Json): ReadonlyArray<P
 
 const jobStates = ["waiting", "active", "delayed", "dead", "completed"] as const
 
-const jobPart = (jobs: DJobs.DJobs<unknown, unknown>, state: DJobs.State, value: Json): Part => ({
+const jobPart = (jobs: DJobs.DJobs<unknown, unknown>, state: DJobs.State, value: Pick<Json, "encode">): Part => ({
   name: state,
   count: Effect.map(jobs.counts, (counts) => counts[state]),
   rows: ({ after, limit }) =>
@@ -157,7 +162,7 @@ const jobPart = (jobs: DJobs.DJobs<unknown, unknown>, state: DJobs.State, value:
 })
 
 /** Rows of values that have no key. */
-const toNumberedRows = (value: Json) => (found: ReadonlyArray<unknown>) =>
+const toNumberedRows = (value: Pick<Json, "encode">) => (found: ReadonlyArray<unknown>) =>
   found.map((each, i): Row => ({ id: String(i), cells: { place: i + 1, value: value.encode(each) } }))
 
 /** Returns a time as a text. Times without an end, such as those of `Duration.infinity`, are no dates. */
@@ -174,15 +179,11 @@ interface Json {
   readonly decode: (text: string) => unknown
 }
 
-/** Converts values to JSON, and rows' ids back to keys. */
-const jsonOf = (schema: Schema.Codec<unknown, unknown> | undefined): Json => {
-  if (schema === undefined) return { encode: (value) => (value ?? null) as Schema.Json, decode: parseId }
-  const codec = Schema.toCodecJson(schema)
-  const encode = Schema.encodeUnknownOption(codec)
-  const decode = Schema.decodeUnknownOption(codec)
+/** Converts keys to JSON, and rows' ids back to keys. */
+const jsonOf = (schema: Schema.Codec<unknown, unknown> = Schema.Unknown): Json => {
+  const decode = Schema.decodeUnknownOption(JsonCodec.of(schema))
   return {
-    // A record or a document may lack what was never set.
-    encode: (value) => Option.getOrElse(encode(value), () => (value ?? null) as Schema.Json) as Schema.Json,
+    encode: toJsonBy(schema),
     decode: (text) => Option.getOrThrowWith(decode(parseId(text)), () => invalidId(text))
   }
 }

@@ -4,13 +4,15 @@ import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import * as Option from "effect/Option"
 import { PlatformError } from "effect/PlatformError"
+import type { Scope } from "effect/Scope"
+import * as Sink from "effect/Sink"
 import * as Stdio from "effect/Stdio"
 import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import type * as CliError from "effect/cli/CliError"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { Archive } from "@weft/domain"
+import { Archive, type Store } from "@weft/domain"
 import type { ImportError } from "@weft/domain/Archive"
 import * as Catalog from "@weft/domain/Catalog"
 import { StoreError } from "@weft/domain/StoreError"
@@ -23,23 +25,37 @@ const names = Argument.String("name").pipe(
   Argument.variadic()
 )
 
-/** The named collections, or all that can be read. */
+/** The named collections, or all. Fails if one of them can't be exported. */
 const collectionsOf = Effect.fnUntraced(function* (names: ReadonlyArray<string>) {
   const entries = yield* Catalog.list
   const wanted = entries.filter(({ name }) => names.length === 0 || names.includes(name))
   const missing = names.filter((name) => !wanted.some((entry) => entry.name === name))
-  if (missing.length > 0) return yield* refuse(`There is no collection ${missing.join(", ")}. \`weft list\` shows all.`)
-  const unreadable = wanted.flatMap((each) => (each.kind === "unreadable" ? [`${each.name} (${each.reason})`] : []))
-  if (unreadable.length > 0) {
-    const what = `Only their programs can copy ${unreadable.join(", ")}`
-    if (names.length > 0) return yield* refuse(`${what}. Nothing was exported.`)
-    yield* Console.error(`${what}. The export has all other collections.`)
+  if (missing.length > 0) {
+    return yield* refuse(`There is no collection ${missing.join(", ")}. Nothing was exported. \`weft list\` shows all.`)
   }
-  return handlesOf(wanted)
+  const spaces = wanted.filter((entry) => entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace"))
+  if (spaces.length > 0) {
+    const what = `An export has no tuple spaces. Only \`weft backup\` copies ${spaces.map(({ name }) => name).join(", ")}.`
+    yield* names.length > 0 ? refuse(`${what} Nothing was exported.`) : Console.error(what)
+  }
+  return yield* Effect.forEach(
+    wanted.filter((entry) => !spaces.includes(entry)),
+    handleOf
+  )
 })
 
-const handlesOf = (entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>) =>
-  entries.flatMap((entry) => (entry.kind === "unreadable" ? [] : [entry.handle]))
+const handleOf = (
+  entry: Catalog.Entry | Catalog.Unreadable
+): Effect.Effect<{ readonly name: string }, CliError.UserError> =>
+  entry.kind !== "unreadable"
+    ? Effect.succeed(entry.handle)
+    : Effect.catch(
+        Effect.try(() => Catalog.forArchive(entry.name, entry.storedKind)),
+        () =>
+          refuse(
+            `${JSON.stringify(entry.name)} can't be exported: ${entry.reason}. Nothing was exported. To export the other collections, name them.`
+          )
+      )
 
 /** Ends a command: shows its errors, and removes the line of its progress. */
 const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | PlatformError | StoreError, R>) =>
@@ -53,29 +69,93 @@ const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | Platform
 
 const textOf = (error: Error): string => (error instanceof StoreError ? error.reason.message : error.message)
 
+/** Writes beside the file, and renames when all is on the disk. So the file is complete, or as it was before. */
+const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream.Stream<Uint8Array, E, R>) {
+  const fs = yield* FileSystem.FileSystem
+  const partial = `${path}.${process.pid}.partial`
+  const write = Effect.gen(function* () {
+    // An export has all data of the store, so only its owner may read it.
+    const file = yield* fs.open(partial, { flag: "w", mode: 0o600 })
+    yield* Stream.runForEach(bytes, (chunk) => file.writeAll(chunk))
+    yield* file.sync
+  })
+  yield* Effect.scoped(write).pipe(
+    Effect.andThen(fs.rename(partial, path)),
+    Effect.onError(() => Effect.ignore(fs.remove(partial)))
+  )
+})
+
+/** Effect's sink does not wait for its last write, so it would miss that write's error. */
+const flushStdout = Effect.callback<void, Error>((resume) => {
+  process.stdout.write("", (error) => resume(error ? Effect.fail(process.stdout.errored ?? error) : Effect.void))
+})
+
+const writeStdout = Effect.fnUntraced(function* <E, R>(bytes: Stream.Stream<Uint8Array, E, R>) {
+  const { stdout } = yield* Stdio.Stdio
+  const errors: Array<Error> = []
+  const note = (error: Error) => void errors.push(error)
+  yield* Effect.acquireRelease(
+    Effect.sync(() => process.stdout.on("error", note)),
+    () => Effect.sync(() => process.stdout.off("error", note))
+  )
+  yield* Stream.run(
+    bytes,
+    Sink.mapError(stdout({ endOnDone: false }), ({ cause }) => cause as Error)
+  )
+  yield* flushStdout
+  if (errors.length > 0) return yield* Effect.fail(errors[0]!)
+})
+
+/** Refuses to replace anything but an export, such as the store itself or a device. */
+const checkReplaceable = Effect.fnUntraced(function* (path: string) {
+  const fs = yield* FileSystem.FileSystem
+  if (!(yield* fs.exists(path))) return
+  const isFile = (yield* fs.stat(path)).type === "File"
+  const start = isFile ? yield* Stream.mkString(Stream.decodeText(fs.stream(path, { bytesToRead: 16 }))) : undefined
+  if (start === "" || start?.startsWith('{"weft"') === true) return
+  return yield* refuse(`${path} exists and is not an export. Nothing was exported. Remove it, or choose another file.`)
+})
+
 export const exported = Command.make(
   "export",
-  { ...target, names },
-  Effect.fnUntraced(function* ({ names, ...options }) {
-    const { stdout } = yield* Stdio.Stdio
+  {
+    ...target,
+    names,
+    output: Flag.String("output").pipe(
+      Flag.withMetavar("file"),
+      Flag.withDescription("Writes to this file, which is replaced only by a complete export. Default: stdout"),
+      Flag.optional
+    )
+  },
+  Effect.fnUntraced(function* ({ names, output, ...options }) {
+    if (Option.isSome(output)) yield* checkReplaceable(output.value)
     const count = yield* progress("lines")
+    const left = Option.isSome(output) ? `${output.value} is unchanged` : "Discard what was written"
     const write = Effect.gen(function* () {
-      yield* Archive.export(yield* collectionsOf(names)).pipe(
-        Stream.tap(() => count(1)),
-        Stream.encodeText,
-        Stream.run(stdout({ endOnDone: false })),
-        Effect.catchTag("StoreError", (error) => refuse(`The export is not complete: ${textOf(error)}`)),
-        Effect.catchTag("PlatformError", ({ cause }) => {
-          const problem = cause as NodeJS.ErrnoException
-          // The reader has seen enough, as in `weft export | head`.
-          if (problem.code === "EPIPE") return Effect.void
-          return refuse(`The export is not complete, because it could not be written: ${problem.message}`)
-        })
+      const bytes = Archive.export(yield* collectionsOf(names)).pipe(
+        Stream.chunks,
+        Stream.tap((lines) => count(lines.length)),
+        Stream.map((lines) => lines.join("")),
+        Stream.encodeText
+      )
+      const written: Effect.Effect<void, Error, Store | Scope | FileSystem.FileSystem | Stdio.Stdio> = Option.isSome(
+        output
+      )
+        ? writeFile(output.value, bytes)
+        : writeStdout(bytes)
+      yield* written.pipe(
+        Effect.catch((error) => {
+          const why =
+            error instanceof StoreError ? `: ${textOf(error)}` : `, because it could not be written: ${error.message}`
+          return refuse(`The export is not complete${why}. ${left}.`)
+        }),
+        Effect.catchDefect((defect) => refuse(`The export is not complete: ${String(defect)}. ${left}.`)),
+        Effect.onInterrupt(() => Console.error(`The export is not complete, because it was interrupted. ${left}.`))
       )
     })
     yield* onStore(options, write)
   }, handleErrors)
-).pipe(Command.withDescription("Writes collections to stdout, as JSON lines of one version"))
+).pipe(Command.withDescription("Writes collections as JSON lines of one version"))
 
 /** Fails if an export was cut off, for example by a full disk. `--replace` would delete what the rest of it had. */
 const checkComplete = Effect.fnUntraced(function* (file: string, bytes: number) {
@@ -98,19 +178,23 @@ export const imported = Command.make(
     replace: Flag.Boolean("replace").pipe(
       Flag.withDescription("Replaces what the collections contain. Otherwise they must be empty"),
       Flag.withDefault(false)
+    ),
+    dryRun: Flag.Boolean("dry-run").pipe(
+      Flag.withDescription("Only checks the file and the store. --replace does that first, too"),
+      Flag.withDefault(false)
     )
   },
-  Effect.fnUntraced(function* ({ file, json, replace, ...options }) {
+  Effect.fnUntraced(function* ({ dryRun, file, json, replace, ...options }) {
     const fs = yield* FileSystem.FileSystem
     const text = Stream.decodeText(fs.stream(file))
     const first = yield* Stream.runHead(Stream.splitLines(text))
     const collections = yield* Effect.try({
-      try: () => handlesOf(Catalog.ofExport(Option.getOrElse(first, () => ""))),
+      try: () => Catalog.ofExport(Option.getOrElse(first, () => "")),
       catch: String
     }).pipe(Effect.catch((problem) => refuse(`${file} can't be imported. Nothing was changed. ${problem}`)))
     const bytes = Number((yield* fs.stat(file)).size)
     yield* checkComplete(file, bytes)
-    const count = yield* progress("bytes", bytes)
+    const count = yield* progress("bytes", replace && !dryRun ? 2 * bytes : bytes)
     const counted = text.pipe(Stream.tap((part) => count(Buffer.byteLength(part))))
     let lines = 0
     const hasChanged = () => replace || lines > 0
@@ -123,7 +207,10 @@ export const imported = Command.make(
       ),
       Effect.onInterrupt(() => (hasChanged() ? Console.error(`${incomplete()}.`) : Effect.void))
     )
-    yield* onStore({ ...options, create: true }, store)
+    // A wrong line must not come to light after the collections were emptied.
+    const check = Stream.runLast(Archive.import(collections, counted, { replace, dryRun: true }))
+    const checked = Effect.map(check, (last) => void (lines = Option.getOrThrow(last).line))
+    yield* onStore({ ...options, create: !dryRun }, dryRun ? checked : replace ? Effect.andThen(check, store) : store)
     yield* printRows(json, [{ collections: collections.length, lines }])
   }, handleErrors)
 ).pipe(Command.withDescription("Stores what `weft export` has written"))

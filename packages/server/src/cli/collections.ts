@@ -9,6 +9,7 @@ import * as Argument from "effect/cli/Argument"
 import type * as CliError from "effect/cli/CliError"
 import type { Store } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
+import { JsonCodec, toJsonBy } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { refuse } from "./common.ts"
 
@@ -51,19 +52,15 @@ export const writable = <E extends Catalog.Entry>(entry: E): Effect.Effect<E, Cl
 
 type AnySchema = Schema.Codec<unknown, unknown> | undefined
 
-/** A value as JSON. Values of an earlier Schema stay as they are. */
-export const toJson = (schema: AnySchema, value: unknown): unknown => {
-  if (schema === undefined) return value
-  const exit = Schema.encodeUnknownExit(Schema.toCodecJson(schema))(value)
-  return Exit.isSuccess(exit) ? exit.value : value
-}
+/** A key or a tuple as JSON. For the values of a collection, use the `toJson` of its entry. */
+export const toJson = (schema: AnySchema, value: unknown): Schema.Json => toJsonBy(schema)(value)
 
 /**
  * Reads a value from JSON, or from plain text where JSON doesn't fit: `5` is a number, but a text where one is
  * expected.
  */
 export const fromText = (what: string, schema: AnySchema, text: string): Effect.Effect<any, CliError.UserError> => {
-  const decode = Schema.decodeUnknownExit(Schema.toCodecJson(schema ?? Schema.Unknown), { onExcessProperty: "error" })
+  const decode = Schema.decodeUnknownExit(JsonCodec.of(schema ?? Schema.Unknown), { onExcessProperty: "error" })
   const parsed = parse(text)
   const json = decode(parsed)
   if (Exit.isSuccess(json)) {

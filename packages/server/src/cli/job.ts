@@ -6,7 +6,7 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import type { State } from "@weft/domain/DJobs"
 import { dateOf } from "../admin/contents.ts"
-import { fromText, name, open, toJson, writable } from "./collections.ts"
+import { fromText, name, open, writable } from "./collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "./common.ts"
 import { printRows, printValue, type Row } from "./output.ts"
 
@@ -54,7 +54,7 @@ const list = Command.make(
   },
   Effect.fnUntraced(function* ({ json, limit, name, state, ...options }) {
     const read = Effect.gen(function* () {
-      const { handle, value: schema } = yield* open(name, "DJobs")
+      const { handle, toJson } = yield* open(name, "DJobs")
       if (Option.isNone(state)) {
         const counts = yield* handle.counts
         return states.map((state): Row => ({ state, jobs: counts[state] }))
@@ -64,7 +64,7 @@ const list = Command.make(
         attempts: job.attempts,
         since: dateOf(job.finishedMillis ?? job.startedMillis ?? job.readyMillis),
         failure: job.failure,
-        value: Option.getOrUndefined(Option.map(job.value, (value) => toJson(schema, value)))
+        value: Option.getOrUndefined(Option.map(job.value, toJson))
       }))
     })
     const rows = yield* onStore(options, read)

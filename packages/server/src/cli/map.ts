@@ -24,7 +24,7 @@ export const get = Command.make(
     const read = Effect.gen(function* () {
       const map = yield* open(name, "DMap")
       const value = yield* map.handle.get(yield* fromText("key", map.key, key))
-      return Option.map(value, (value) => toJson(map.value, value))
+      return Option.map(value, (value) => map.toJson(value))
     })
     const value = yield* onStore(options, read)
     if (Option.isNone(value)) return yield* new NothingThere({ message: `${name} has no key ${key}.` })
@@ -119,13 +119,13 @@ export const range = Command.make(
   },
   Effect.fnUntraced(function* ({ after, from, json, limit, name, prefix, reverse, until, ...options }) {
     const read = Effect.gen(function* () {
-      const { handle, key, value: schema } = yield* open(name, "DMap")
+      const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
       const [first, last, end] = yield* Effect.forEach([from, after, until], (text) =>
         Option.isNone(text) ? Effect.undefined : fromText("key", key, text.value)
       )
       const beginning = Option.isNone(prefix) ? undefined : yield* prefixOf(key!, prefix.value)
       const entries = yield* handle.entries({ from: first, after: last, until: end, prefix: beginning, limit, reverse })
-      return entries.map(([at, value]): Row => ({ key: toJson(key, at), value: toJson(schema, value) }))
+      return entries.map(([at, value]): Row => ({ key: toJson(key, at), value: valueJson(value) }))
     })
     const rows = yield* onStore(options, read)
     yield* printRows(json, rows)
@@ -138,13 +138,13 @@ export const watch = Command.make(
   { ...target, name },
   Effect.fnUntraced(function* ({ json, name, ...options }) {
     const follow = Effect.gen(function* () {
-      const { handle, key, value: schema } = yield* open(name, "DMap")
+      const { handle, key, toJson: valueJson } = yield* open(name, "DMap")
       yield* Stream.runForEach(handle.changes(), (change) => {
         if (change._tag === "Gap")
           return Console.error("The store has forgotten some changes. `weft range` shows the present entries.")
         const { _tag: what, version } = change
         const at = change.key === undefined ? undefined : toJson(key, change.key)
-        const value = "value" in change ? toJson(schema, change.value) : undefined
+        const value = "value" in change ? valueJson(change.value) : undefined
         return json
           ? Console.log(JSON.stringify({ change: what, key: at, value, version }))
           : Console.log([what.toLowerCase().padEnd(8), ...[at, value].map(textOf)].join(" ").trimEnd())

@@ -4,7 +4,7 @@ import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { fromText, name, open, toJson, writable } from "./collections.ts"
+import { fromText, name, open, writable } from "./collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "./common.ts"
 import { printRows, printValue, type Row } from "./output.ts"
 
@@ -38,11 +38,11 @@ const take = Command.make(
   },
   Effect.fnUntraced(function* ({ json, name, wait, ...options }) {
     const takeAndPrint = Effect.gen(function* () {
-      const { handle, value: schema } = yield* openQueue(name)
+      const { handle, toJson } = yield* openQueue(name)
       const item: Option.Option<unknown> = yield* wait ? Effect.asSome(handle.take) : handle.poll
       if (Option.isNone(item)) return yield* new NothingThere({ message: `${name} is empty.` })
       // Before the store closes, which may take long. An interruption would lose the item.
-      yield* printValue(json, toJson(schema, item.value))
+      yield* printValue(json, toJson(item.value))
     })
     yield* onStore(options, takeAndPrint)
   }, showStoreError)
@@ -61,12 +61,12 @@ const list = Command.make(
   },
   Effect.fnUntraced(function* ({ dead, json, limit, name, ...options }) {
     const read = Effect.gen(function* () {
-      const { handle, value: schema } = yield* openQueue(name)
-      if (!dead) return (yield* handle.values(limit)).map((value): Row => ({ value: toJson(schema, value) }))
+      const { handle, toJson } = yield* openQueue(name)
+      if (!dead) return (yield* handle.values(limit)).map((value): Row => ({ value: toJson(value) }))
       return (yield* handle.deadLetters({ limit })).map(({ deliveries, failure, value }): Row => ({
         deliveries,
         failure,
-        value: Option.getOrUndefined(Option.map(value, (value) => toJson(schema, value)))
+        value: Option.getOrUndefined(Option.map(value, toJson))
       }))
     })
     const rows = yield* onStore(options, read)

@@ -4,7 +4,7 @@ import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { fromText, name, open, toJson, writable } from "./collections.ts"
+import { fromText, name, open, writable } from "./collections.ts"
 import { onStore, showStoreError, target } from "./common.ts"
 import { printLine } from "./output.ts"
 
@@ -32,10 +32,8 @@ const watch = Command.make(
   },
   Effect.fnUntraced(function* ({ json, last, name, ...options }) {
     const follow = Effect.gen(function* () {
-      const { handle, value: schema } = yield* open(name, "DTopic")
-      yield* Stream.runForEach(handle.messages({ from: { last } }), ({ value }) =>
-        printLine(json, toJson(schema, value))
-      )
+      const { handle, toJson } = yield* open(name, "DTopic")
+      yield* Stream.runForEach(handle.messages({ from: { last } }), ({ value }) => printLine(json, toJson(value)))
     })
     yield* onStore(options, follow)
   }, showStoreError)

@@ -2,9 +2,10 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
-import { Store } from "@weft/domain"
+import { Archive, DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
@@ -67,6 +68,23 @@ describe("a user of a store", () => {
           const { reason } = yield* Effect.flip(ada.read({ keys: [price], ranges: [], at }))
           expect(reason._tag).toBe("Denied")
         }
+      })
+    ))
+
+  it("exports a collection with the right to read it, and not even the schema of another one", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, backend, mayRead } = yield* served
+        const on = (used: Backend["Service"]) => Effect.provide(Store.layer(Layer.succeed(Backend, used)))
+        const [prices, secrets] = ["prices", "secrets"].map((name) =>
+          DMap.make(name, { key: Schema.String, value: Schema.Int })
+        )
+        yield* Effect.all([prices!.set("tea", 3), secrets!.set("pin", 1)]).pipe(on(backend))
+        yield* mayRead("prices")
+        const lines = yield* Stream.runCollect(Archive.export([prices!])).pipe(on(adaOn({})))
+        expect(lines).toContain('{"key":"tea","value":3}\n')
+        const error = yield* Effect.flip(Stream.runHead(Archive.export([secrets!]))).pipe(on(adaOn({})))
+        expect(error.reason._tag).toBe("Denied")
       })
     ))
 

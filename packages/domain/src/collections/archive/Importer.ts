@@ -7,13 +7,17 @@ import * as Schema from "effect/Schema"
 import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
-import type * as Shape from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
 import { generationsKey } from "../map/IndexRecords.ts"
 import { isTooLarge } from "../scan.ts"
-import { incompatibilities } from "../schema/SchemaRegistry.ts"
-import type { Layout, Line } from "./Layout.ts"
-import { layoutOf } from "./layouts.ts"
-import { codecOf, FirstLine, type PreparedCollection } from "./exportFormat.ts"
+import { readStored } from "../schema/SchemaRecords.ts"
+import { ExportedSchemas } from "./ExportedSchemas.ts"
+import type { Line } from "./Layout.ts"
+import { type CheckedLine, LineReader, messageOf } from "./LineReader.ts"
+import { FirstLine, type Heading, type PreparedCollection } from "./exportFormat.ts"
 
 /** A line of an import is wrong. The message says which lines are stored, and what to do. */
 export class ImportError extends Schema.TaggedError<ImportError>()("ImportError", {
@@ -21,6 +25,14 @@ export class ImportError extends Schema.TaggedError<ImportError>()("ImportError"
   /** The line, counted from 1. */
   line: Schema.Int
 }) {}
+
+/** Options of `import`. */
+export interface ImportOptions {
+  /** Replaces what the collections contain. Default: they must be empty. */
+  readonly replace?: boolean | undefined
+  /** Only checks the text and the store, and changes nothing. */
+  readonly dryRun?: boolean | undefined
+}
 
 /** How far an import is. */
 export interface Progress {
@@ -36,20 +48,11 @@ const maxStepCharacters = 4_000_000
 /** Most cells that one transaction removes. */
 const maxClearedCells = 1_000
 
-/** A collection of the file. */
-interface Source {
-  readonly collection: PreparedCollection
-  readonly layout: Layout
-  /** Converts values of an old Schema. */
-  readonly migrate: (line: Line) => Line
-}
-
-/** A decoded line that is not stored yet. */
-interface PendingLine {
+/** A line that is not stored yet. */
+interface PendingLine extends CheckedLine {
   /** Its number in the text, and the number of lines of its collection before it. */
   readonly number: number
   readonly index: number
-  readonly line: Line
 }
 
 const decodeFirstLine = Schema.decodeUnknownEffect(FirstLine, { onExcessProperty: "error" })
@@ -58,10 +61,10 @@ export class Importer {
   /** Lines of one step. */
   static readonly stepLines = 500
   readonly #collections: ReadonlyMap<string, PreparedCollection>
-  readonly #isReplacing: boolean
+  readonly #options: ImportOptions
   /** The collections of the file, from its first line on. Those that have begun are removed. */
-  #sources: Map<string, Source> | undefined
-  #source: Source | undefined
+  #sources: Map<string, LineReader> | undefined
+  #source: LineReader | undefined
   /** How many lines of this collection were read. */
   #lineCount = 0
   #pending: Array<PendingLine> = []
@@ -73,14 +76,14 @@ export class Importer {
   #lastStoredLine = 0
   #hasEnded = false
 
-  constructor(collections: ReadonlyArray<PreparedCollection>, isReplacing: boolean) {
+  constructor(collections: ReadonlyArray<PreparedCollection>, options: ImportOptions) {
     this.#collections = new Map(collections.map((collection) => [collection.base.name, collection]))
-    this.#isReplacing = isReplacing
+    this.#options = options
   }
 
   #error(why: string, line = this.#lineNumber): ImportError {
     const done =
-      this.#lastStoredLine === 0
+      this.#lastStoredLine === 0 || this.#options.dryRun === true
         ? "Nothing was imported"
         : `Lines 1 to ${this.#lastStoredLine} are imported, the others are not. Correct the file, then import it again with \`replace: true\``
     return new ImportError({ message: `Line ${line} ${why}. ${done}`, line })
@@ -128,17 +131,9 @@ export class Importer {
       }
       if ("collection" in json) return yield* this.#beginCollection(json["collection"])
       if (this.#source === undefined) return yield* this.#fail("belongs to no collection")
-      const { layout, migrate } = this.#source
-      const schema = layout.schemaOf(json)
-      if (schema === undefined) return yield* this.#fail("is of a part that its collection does not have")
-      const decoded = yield* Effect.mapError(codecOf(schema).decode(json), ({ message }) =>
-        this.#error(`does not fit its Schema: ${message}`)
-      )
-      const line = yield* Effect.try({
-        try: () => migrate(decoded),
-        catch: (error) => this.#error(`can't be migrated: ${String(error)}`)
-      })
-      this.#pending.push({ number: this.#lineNumber, index: this.#lineCount++, line })
+      const checked = yield* Effect.mapError(this.#source.read(json), (why) => this.#error(why))
+      if (this.#options.dryRun === true) return
+      this.#pending.push({ ...checked, number: this.#lineNumber, index: this.#lineCount++ })
       this.#pendingCharacters += text.length
     })
   }
@@ -149,48 +144,41 @@ export class Importer {
       const { collections } = yield* Effect.mapError(decodeFirstLine(json), ({ message }) =>
         this.#error(`is not the first line of an export: ${message}`)
       )
-      const sources = new Map<string, Source>()
-      for (const { key, kind, name, value } of collections) {
-        const collection = this.#collections.get(name)
-        const label = JSON.stringify(name)
-        if (collection === undefined)
-          return yield* this.#fail(`names the collection ${label}, which you have not given`)
-        // What follows the kind, such as "bounded", is a setting of the program that imports.
-        if (collection.description.kind !== kind.split(" ", 1)[0]) {
-          return yield* this.#fail(`has a ${kind} ${label}, but yours is a ${collection.description.kind}`)
-        }
-        const source = this.#sourceOf(collection, key as Shape.Shape | undefined, value as Shape.Shape | undefined)
-        if (Array.isArray(source)) {
-          return yield* this.#fail(`has another Schema for ${label}: ${source.join("; ")}. Add a migration`)
-        }
-        sources.set(name, source as Source)
-        if (!this.#isReplacing) yield* this.#checkEmpty(collection)
+      const sources = new Map<string, LineReader>()
+      for (const heading of collections) {
+        const source = yield* this.#sourceOf(heading)
+        sources.set(heading.name, source)
+        yield* this.#checkStore(source)
       }
       this.#sources = sources
     })
   }
 
-  /** Finds out how to read the values of a collection. Returns the differences if they have an unknown Schema. */
-  #sourceOf(
-    collection: PreparedCollection,
-    key: Shape.Shape | undefined,
-    value: Shape.Shape | undefined
-  ): Source | ReadonlyArray<string> {
-    const { base, description, layout } = collection
-    const own = base.registration.description
-    const keys = incompatibilities(key, own.key, "key")
-    const values = incompatibilities(value, own.value, "value")
-    const migration = value && base.registration.migrationFrom(value)
-    if (keys.length + values.length === 0 && migration === undefined) {
-      return { collection, layout, migrate: (line) => line }
-    }
-    if (keys.length > 0 || migration === undefined) return [...keys, ...values]
-    const migrate = (line: Line): Line => ("value" in line ? { ...line, value: migration.up(line["value"]) } : line)
-    return { collection, layout: layoutOf(description, migration.from), migrate }
+  /** Fails unless the program could use the collection after the import. */
+  #sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError> {
+    const label = JSON.stringify(heading.name)
+    const collection = this.#collections.get(heading.name)
+    if (collection === undefined) return this.#fail(`names the collection ${label}, which you have not given`)
+    const own = collection.base.registration.description.kind
+    const other = heading.schemas.find(({ kind }) => kind !== own)
+    if (other !== undefined) return this.#fail(`has a ${other.kind} ${label}, but yours is a ${own}`)
+    return Effect.flatMap(
+      Effect.try({
+        try: () => new LineReader(collection, new ExportedSchemas(heading)),
+        catch: (error) => this.#error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
+      }),
+      (source) =>
+        source.mismatch === undefined
+          ? Effect.succeed(source)
+          : this.#fail(`has another Schema for ${label}. ${source.mismatch}`)
+    )
   }
 
-  #checkEmpty({ base }: PreparedCollection): Effect.Effect<void, StoreError, any> {
-    return base.operation("import", (tx) => {
+  #checkStore({ collection, schemas }: LineReader): Effect.Effect<void, StoreError, any> {
+    const { base } = collection
+    return operation(collection, (tx) => {
+      schemas.checkAgainst(readStored(tx, base.name))
+      if (this.#options.replace === true) return
       for (const start of [base.items, base.index]) {
         if (tx.range({ start, end: prefixEnd(start), limit: 1 }).length > 0) throw notEmpty(base.name)
       }
@@ -208,6 +196,8 @@ export class Importer {
       this.#sources!.delete(name as string)
       this.#source = source
       this.#lineCount = 0
+      if (this.#options.dryRun === true) return
+      yield* operation(source.collection, (tx) => source.schemas.register(tx))
       yield* this.#clear(source.collection)
       this.#lastStoredLine = this.#lineNumber
     })
@@ -220,7 +210,7 @@ export class Importer {
   #clear(collection: PreparedCollection, limit = maxClearedCells): Effect.Effect<void, StoreError, any> {
     const { base } = collection
     const start = encode([base.name])
-    const step = base.operation("import", (tx) => {
+    const step = operation(collection, (tx) => {
       const kept = generationsKey(base)
       for (const span of [
         { start: prefixEnd(kept), end: prefixEnd(start) },
@@ -244,27 +234,30 @@ export class Importer {
     return Effect.suspend(() => {
       const lines = this.#pending
       if (lines.length === 0) return Effect.void
-      const { layout, collection } = this.#source!
-      let encodedLine = 0
-      const stored = collection.base.operation("import", (tx) => {
-        // All lines are encoded before the first one is written, because a codec may stop this operation.
-        const writes = collection.base.convertAll(lines, ({ index, line, number }) => {
-          encodedLine = number
-          return layout.write(tx, line, index)
-        })
-        if (layout.cellOf !== undefined) {
-          tx.prefetch(
-            lines.map(({ line }) => layout.cellOf!(line)),
-            []
+      const { collection, schemas } = this.#source!
+      const { layout } = collection
+      let writtenLine = 0
+      const stored = operation(collection, (tx) => {
+        tx.prefetch(
+          lines.flatMap(({ line }) => layout.cellOf?.(line) ?? []),
+          []
+        )
+        const numbers = schemas.register(tx)
+        for (const { bytes, index, line, number, schema: exported } of lines) {
+          writtenLine = number
+          const schema = numbers[exported - 1]!
+          layout.write(
+            tx,
+            { ...line, schema, ...(bytes && { value: new Value(withSchemaNumber(bytes, schema)) }) },
+            index
           )
         }
-        for (const write of writes) write()
       })
       return Effect.matchEffect(stored, {
         onFailure: (error) =>
           Effect.fail(
             error.reason._tag === "InvalidInput"
-              ? this.#error(`can't be stored: ${error.reason.message}`, encodedLine)
+              ? this.#error(`can't be stored: ${error.reason.message}`, writtenLine)
               : error
           ),
         onSuccess: () =>
@@ -284,6 +277,10 @@ export class Importer {
     )
   }
 }
+
+/** An import needs no Schema of the program, so it does not open the collection. */
+const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
+  Operation.make(base.store, "import", run)
 
 const notEmpty = (name: string): StoreError =>
   storeError(

@@ -3,35 +3,46 @@
  * one `Layout` for each kind of collection.
  */
 import * as Schema from "effect/Schema"
-import { type Key, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
+import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
 import { deadlineOf, withDeadline } from "../../core/values/ValueMetadata.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
 import type { KeySpan } from "../scan.ts"
 
-/** The content of one line, decoded. Its type follows from the collection's kind and Schemas. */
+/**
+ * The content of one line. Its type follows from the collection's kind. If the layout has `pathOf`, the field `value` is
+ * a `Value`, as it is stored. `schema` is a schema number of the store: `write` always gets one, and `read` gives one if
+ * a cell without a value has it.
+ */
 export type Line = Readonly<Record<string, any>>
 
 export interface Layout {
   /** What an export reads, in this order. */
   readonly ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>]
-  /**
-   * The Schema of a line. If the parts of a collection have different Schemas, the line names its part. `undefined` if
-   * the collection has no such part.
-   */
-  readonly schemaOf: (line: Line) => Schema.Constraint | undefined
-  /** Makes the line of a cell. */
-  readonly read: (tx: TxView, item: Item) => Line
+  /** The Schema of a line, with `storedValue` in the place of its value. */
+  readonly schemaOf: (line: Line) => Schema.Codec<Line, unknown>
+  /** Which part of the collection's Schema the value of a line has. `undefined` if the kind stores no values. */
+  readonly pathOf?: (line: Line) => ReadonlyArray<string>
+  /** The key of a line, for kinds with a Schema of keys. */
+  readonly keyOf?: (line: Line) => Part
+  /** Makes the line of a cell. `undefined` if it needs none. */
+  readonly read: (item: Item) => Line | undefined
   /** Called for items that have expired, if their absence matters to other lines. */
   readonly readExpired?: (key: Key) => Line
-  /** The cell that `write` reads. An import fetches those of many lines at once. */
+  /** The cell that `write` reads. An import fetches those of many lines at once. Throws `StoreError` for a bad key. */
   readonly cellOf?: (line: Line) => Key
-  /** Encodes a line, and returns how to write it. `index`: how many lines of the collection come before. */
-  readonly write: (tx: TxView, line: Line, index: number) => () => void
+  /** Stores a line. `index`: how many lines of the collection come before. */
+  readonly write: (tx: TxView, line: Line, index: number) => void
   /** Puts the lines of a page into their final order. Lines may wait for a later page. Called once per page. */
   readonly arrange?: (lines: ReadonlyArray<Line>, isLast: boolean) => ReadonlyArray<Line>
 }
+
+/** Stands for the value of a line, which `ValueText` converts. */
+export const storedValue = Schema.Any
+
+/** For kinds whose values have the whole Schema. */
+export const wholeValue = (): ReadonlyArray<string> => []
 
 /** All keys that begin with `prefix`. */
 export const keysWithin = (prefix: Key): KeySpan => ({ start: prefix, end: prefixEnd(prefix) })

@@ -2,8 +2,8 @@
  * Defines the text format of exports: the first line, the last line, and how the lines between them become JSON. Also
  * checks which collections can be exported or imported together.
  */
-import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import type * as Result from "effect/Result"
 import type { Collection } from "../Collection.ts"
 import * as Description from "../Description.ts"
 import type { Layout, Line } from "./Layout.ts"
@@ -29,7 +29,7 @@ export const prepareCollections = (
   const prepared = collections.map((handle): PreparedCollection => {
     const description = Description.of(handle)
     if (description === undefined) throw new TypeError("Give collections, such as those that DMap.make returns")
-    return { base: description.base, description, layout: layoutOf(description, description.value) }
+    return { base: description.base, description, layout: layoutOf(description) }
   })
   prepared.sort((a, b) => (a.base.items < b.base.items ? -1 : 1))
   for (const [i, { base }] of prepared.entries()) {
@@ -42,46 +42,54 @@ export const prepareCollections = (
   return prepared
 }
 
-const Shape = Schema.optionalKey(Schema.Json)
+const Shape = Schema.JsonObject
 
-/** The first line: the schemas of all collections, as the store keeps them. */
-export const FirstLine = Schema.Struct({
-  weft: Schema.Literal(format),
-  collections: Schema.Array(Schema.Struct({ name: Schema.String, kind: Schema.String, key: Shape, value: Shape }))
-})
-
-export const firstLine = (prepared: ReadonlyArray<PreparedCollection>): string => {
-  const collections = prepared.map(({ base }) => {
-    const { key, kind, value } = base.registration.description
-    return { name: base.name, kind, key, value }
+/** What the first line says of a collection. An export numbers its schemas from 1, whatever their numbers in the store. */
+const Heading = Schema.Struct({
+  name: Schema.String,
+  /** As the store keeps them, the oldest first. */
+  schemas: Schema.NonEmptyArray(
+    Schema.Struct({
+      format: Schema.Literal(1),
+      kind: Schema.String,
+      key: Schema.optionalKey(Shape),
+      value: Schema.optionalKey(Shape)
+    })
+  ),
+  migrations: Schema.optionalKey(Schema.Array(Schema.Struct({ from: Shape, to: Schema.Int }))),
+  retired: Schema.optionalKey(Schema.Array(Schema.Int))
+}).check(
+  Schema.makeFilter(({ migrations = [], schemas }) => migrations.every(({ to }) => schemas[to - 1] !== undefined), {
+    expected: "migrations to schemas of this collection"
   })
-  return JSON.stringify({ weft: format, collections })
-}
+)
+
+export type Heading = typeof Heading.Type
+
+export const FirstLine = Schema.Struct({ weft: Schema.Literal(format), collections: Schema.Array(Heading) })
+
+export const firstLine = (collections: ReadonlyArray<Heading>): string => JSON.stringify({ weft: format, collections })
 
 /** The last line. Without it the file is incomplete. */
 export const endLine = JSON.stringify({ end: true })
 
-interface JsonCodec {
-  readonly encode: (line: Line) => Effect.Effect<unknown, Schema.SchemaError, any>
-  readonly decode: (json: unknown) => Effect.Effect<Line, Schema.SchemaError, any>
+interface LineCodec {
+  /** What was read from a store always fits. */
+  readonly encode: (line: Line) => unknown
+  readonly decode: (json: unknown) => Result.Result<Line, Schema.SchemaError>
 }
 
-const codecs = new WeakMap<object, JsonCodec>()
+const codecs = new WeakMap<object, LineCodec>()
 
-/** The codec of a line. A field that its Schema doesn't have is an error, because it would be lost. */
-export const codecOf = (schema: Schema.Constraint): JsonCodec => {
+/** The codec of a line, apart from its value. A field that its Schema doesn't have is an error, because it would be lost. */
+export const lineCodecOf = (schema: Schema.Codec<Line, unknown>): LineCodec => {
   const known = codecs.get(schema)
   if (known !== undefined) return known
-  const json = Schema.toCodecJson(schema as Schema.Top)
+  const json = Schema.toCodecJson(schema)
   const codec = {
-    encode: Schema.encodeUnknownEffect(json),
-    // Each Schema of a layout is a struct, or a union of them.
-    decode: Schema.decodeUnknownEffect(json, { onExcessProperty: "error" }) as JsonCodec["decode"]
+    encode: Schema.encodeUnknownSync(json),
+    decode: Schema.decodeUnknownResult(json, { onExcessProperty: "error" })
   }
   codecs.set(schema, codec)
   return codec
 }
-
-/** The text of a line. What was read from a store always fits. */
-export const jsonOf = (layout: Layout, line: Line): Effect.Effect<string, never, any> =>
-  Effect.orDie(Effect.map(codecOf(layout.schemaOf(line)!).encode(line), (json) => JSON.stringify(json)))

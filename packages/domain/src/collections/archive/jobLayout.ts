@@ -10,7 +10,7 @@ import { JobCells, withoutRun } from "../jobs/JobCells.ts"
 import { decodeJob, encodeJob, type JobRecord } from "../jobs/JobValue.ts"
 import { StoredCron } from "../jobs/StoredCron.ts"
 import { KeyOf } from "../schema/Key.ts"
-import { type Layout, type Line, keysWithin } from "./Layout.ts"
+import { type Layout, type Line, keysWithin, storedValue as value, wholeValue } from "./Layout.ts"
 
 const optionalCount = Schema.optionalKey(Schema.Int)
 const optionalMillis = Schema.optionalKey(Schema.Finite)
@@ -36,7 +36,7 @@ const record = {
 const unfinished = Schema.Literals(["waiting", "delayed"])
 const finished = Schema.Literals(["completed", "dead"])
 
-export const jobLayout = (base: Collection<any>, value: Schema.Constraint): Layout => {
+export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
   const id = Schema.String
@@ -51,7 +51,8 @@ export const jobLayout = (base: Collection<any>, value: Schema.Constraint): Layo
   return {
     ranges: [keysWithin(cells.jobs), keysWithin(cells.next)],
     schemaOf: () => schema,
-    read: (tx, { key, value: stored }) => {
+    pathOf: wholeValue,
+    read: ({ key, value: stored }) => {
       const { record, value } = decodeJob(stored)
       const { state, ...rest } = record.state === "active" ? { ...withoutRun(record), state: "waiting" } : record
       const isNext = key.startsWith(cells.next)
@@ -59,19 +60,19 @@ export const jobLayout = (base: Collection<any>, value: Schema.Constraint): Layo
         id: decodePart(key, (isNext ? cells.next : cells.jobs).length).part,
         ...(isNext ? { isNext } : {}),
         state,
-        ...(value === undefined ? {} : { value: base.decode(tx, value, key) }),
+        ...(value === undefined ? {} : { value }),
         // Without the fields that are `undefined`.
         ...(JSON.parse(JSON.stringify(rest)) as object)
       }
     },
     cellOf,
-    write: (tx, { id, isNext, value, ...line }) => {
+    write: (tx, { id, isNext, schema: _, value, ...line }) => {
       const cellKey = cellOf({ id, isNext })
       // The Schema has checked the fields.
       const record = line as JobRecord
-      const job = { id, value: record.state === "used" ? undefined : base.encode(tx, value, cellKey), record }
-      if (isNext === true) return () => tx.set(cellKey, encodeJob(job))
-      return () => cells.replace(tx, cells.getJob(tx, id), job)
+      const job = { id, value, record }
+      if (isNext === true) tx.set(cellKey, encodeJob(job))
+      else cells.replace(tx, cells.getJob(tx, id), job)
     }
   }
 }

@@ -3,67 +3,94 @@
  * indexes are not exported. An import computes them, so you can add, change and remove lines.
  */
 import * as Schema from "effect/Schema"
-import type { Key } from "../../core/keys/Key.ts"
+import type { Key, Part } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
 import { deliveriesOf, failureOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
-import { fromCounter, toCounter } from "../../core/values/Value.ts"
-import { codecOf, type Collection, presenceMarker } from "../Collection.ts"
+import { fromCounter, toCounter, Value } from "../../core/values/Value.ts"
+import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { type Collection, presenceMarker } from "../Collection.ts"
 import { blockBytes } from "../DBytes.ts"
 import type { Description } from "../Description.ts"
-import { DocNode } from "../doc/DocNode.ts"
+import * as JsonCodec from "../json/JsonCodec.ts"
 import type { QueueCells } from "../queue/QueueCells.ts"
-import { KeyOf } from "../schema/Key.ts"
+import { KeyOf, StampSchema } from "../schema/Key.ts"
 import { jobLayout } from "./jobLayout.ts"
-import { expiryField, withExpiry, expiryOf, type Layout, type Line, onlyKey, stampOf, keysWithin } from "./Layout.ts"
+import {
+  expiryField,
+  withExpiry,
+  expiryOf,
+  type Layout,
+  type Line,
+  onlyKey,
+  stampOf,
+  keysWithin,
+  storedValue as value,
+  wholeValue
+} from "./Layout.ts"
 import { topicLayout } from "./topicLayout.ts"
 
-const mapLayout = (base: Collection<any>, key: Schema.Constraint, value: Schema.Constraint): Layout => {
-  const keys = new KeyOf<unknown>(key, `map ${JSON.stringify(base.name)}`)
-  const schema = Schema.Struct({ key, value, ...expiryField })
+const AnyPart: Schema.Codec<unknown, unknown> = Schema.Union([
+  Schema.String,
+  Schema.Number,
+  Schema.Boolean,
+  Schema.Null,
+  Schema.BigInt,
+  Schema.Uint8Array,
+  StampSchema,
+  Schema.Array(Schema.suspend(() => AnyPart))
+])
+
+/** A stored key says its own type, so it needs no schema. */
+const PartJson = JsonCodec.of(AnyPart)
+
+/** Returns a function that appends a part to a key. It throws `StoreError` if the key would be too long. */
+const keysOf = (base: Collection<any>): ((part: Part) => Key) => {
+  const keys = new KeyOf<Part>(Schema.Any, JSON.stringify(base.name))
+  return (part) => keys.encode(base.items, part)
+}
+
+const mapLayout = (base: Collection<any>): Layout => {
+  const cellOf = keysOf(base)
+  const schema = Schema.Struct({ key: PartJson, value, ...expiryField })
   return {
     ranges: [keysWithin(base.items)],
     schemaOf: () => schema,
-    read: (tx, { key, value }) => ({
-      key: keys.decode(key, base.items.length),
-      value: base.decode(tx, value, key),
-      ...expiryOf(value)
-    }),
-    cellOf: ({ key }) => keys.encode(base.items, key),
+    pathOf: wholeValue,
+    keyOf: ({ key }) => key,
+    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryOf(value) }),
+    cellOf: ({ key }) => cellOf(key),
     write: (tx, { expiresMillis, key, value }) => {
-      const cellKey = keys.encode(base.items, key)
-      const encoded = base.encode(tx, value, cellKey)
-      return () => base.write(tx, cellKey, tx.get(cellKey), encoded, expiresMillis, true)
+      const cellKey = cellOf(key)
+      base.write(tx, cellKey, tx.get(cellKey), value, expiresMillis, true)
     }
   }
 }
 
-const setLayout = (base: Collection<any>, element: Schema.Constraint): Layout => {
-  const keys = new KeyOf<unknown>(element, `set ${JSON.stringify(base.name)}`)
-  const schema = Schema.Struct({ value: element, ...expiryField })
+const setLayout = (base: Collection<any>): Layout => {
+  const cellOf = keysOf(base)
+  const schema = Schema.Struct({ value: PartJson, ...expiryField })
   return {
     ranges: [keysWithin(base.items)],
     schemaOf: () => schema,
-    read: (_, { key, value }) => ({ value: keys.decode(key, base.items.length), ...expiryOf(value) }),
-    cellOf: ({ value }) => keys.encode(base.items, value),
+    keyOf: ({ value }) => value,
+    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryOf(value) }),
+    cellOf: ({ value }) => cellOf(value),
     write: (tx, { expiresMillis, value }) => {
-      const cellKey = keys.encode(base.items, value)
-      base.registerSchema(tx)
-      return () => base.write(tx, cellKey, tx.get(cellKey), presenceMarker, expiresMillis)
+      const cellKey = cellOf(value)
+      base.write(tx, cellKey, tx.get(cellKey), presenceMarker, expiresMillis)
     }
   }
 }
 
-const refLayout = (base: Collection<any>, value: Schema.Constraint): Layout => {
+const refLayout = (base: Collection<any>): Layout => {
   const schema = Schema.Struct({ value, ...expiryField })
   return {
     ranges: [onlyKey(base.items)],
     schemaOf: () => schema,
-    read: (tx, { key, value }) => ({ value: base.decode(tx, value, key), ...expiryOf(value) }),
-    write: (tx, line) => {
-      const encoded = base.encode(tx, line["value"], base.items)
-      return () => tx.set(base.items, withExpiry(base, tx, encoded, line))
-    }
+    pathOf: wholeValue,
+    read: ({ value }) => ({ value, ...expiryOf(value) }),
+    write: (tx, line) => tx.set(base.items, withExpiry(base, tx, line["value"], line))
   }
 }
 
@@ -72,50 +99,22 @@ const counterLayout = (base: Collection<any>): Layout => {
   return {
     ranges: [onlyKey(base.items)],
     schemaOf: () => schema,
-    read: (_, { value }) => ({ value: toCounter(value) ?? 0 }),
-    write: (tx, { value }) => {
-      base.registerSchema(tx)
-      return () => tx.set(base.items, fromCounter(value))
-    }
+    read: ({ value }) => ({ value: toCounter(value) ?? 0 }),
+    write: (tx, { value }) => tx.set(base.items, fromCounter(value))
   }
 }
 
-const structLayout = (base: Collection<any>, given: Readonly<Record<string, Schema.Constraint>>): Layout => {
-  const fields = new Map(
-    Object.entries(given).map(([name, value]) => [
-      name,
-      { codec: codecOf(value), schema: Schema.Struct({ field: Schema.String, value }) }
-    ])
-  )
-  return {
-    ranges: [keysWithin(base.items)],
-    schemaOf: ({ field }) => fields.get(field)?.schema,
-    read: (tx, { key, value }) => {
-      const field = decodePart(key, base.items.length).part as string
-      return { field, value: base.decodeField(tx, value, key, fields.get(field)?.codec) }
-    },
-    write: (tx, { field, value }) => {
-      const cellKey = base.items + encodePart(field)
-      const encoded = base.encode(tx, value, cellKey, fields.get(field)!.codec)
-      return () => tx.set(cellKey, encoded)
-    }
-  }
-}
-
-const listLayout = (base: Collection<any>, value: Schema.Constraint): Layout => {
+const listLayout = (base: Collection<any>): Layout => {
   const end = base.meta + encodePart("end")
   const schema = Schema.Struct({ value })
   return {
     ranges: [keysWithin(base.items)],
     schemaOf: () => schema,
-    read: (tx, { key, value }) => ({ value: base.decode(tx, value, key) }),
+    pathOf: wholeValue,
+    read: ({ value }) => ({ value }),
     write: (tx, { value }, index) => {
-      const cellKey = base.items + encodePart(index)
-      const encoded = base.encode(tx, value, cellKey)
-      return () => {
-        tx.set(cellKey, encoded)
-        tx.set(end, fromCounter(index + 1))
-      }
+      tx.set(base.items + encodePart(index), value)
+      tx.set(end, fromCounter(index + 1))
     }
   }
 }
@@ -130,73 +129,60 @@ const bytesLayout = (base: Collection<any>): Layout => {
   return {
     ranges: [onlyKey(size), keysWithin(base.items)],
     schemaOf: (line) => ("size" in line ? whole : block),
-    read: (tx, { key, value }) =>
+    read: ({ key, value }) =>
       key === size
         ? { size: toCounter(value) ?? 0 }
         : {
             offset: (decodePart(key, base.items.length).part as number) * blockBytes,
-            bytes: base.decode(tx, value, key)
+            bytes: base.codec!.decode(value, key)
           },
     write: (tx, line) => {
-      const growTo = (end: number): void => {
-        if (end > tx.counter(size)) tx.set(size, fromCounter(end))
-      }
       // Emptied bytes have a size of 0, and new ones have none.
-      if ("size" in line) {
-        base.registerSchema(tx)
-        return () => tx.set(size, fromCounter(line["size"]))
-      }
-      const { bytes, offset } = line
+      if ("size" in line) return tx.set(size, fromCounter(line["size"]))
+      const { bytes, offset, schema } = line
       const cellKey = base.items + encodePart(offset / blockBytes)
-      const encoded = base.encode(tx, bytes, cellKey)
-      return () => {
-        tx.set(cellKey, encoded)
-        growTo(offset + bytes.length)
-      }
+      tx.set(cellKey, base.codec!.encode(bytes, schema, cellKey))
+      if (offset + bytes.length > tx.counter(size)) tx.set(size, fromCounter(offset + bytes.length))
     }
   }
 }
 
-/** One line per leaf. The line with an empty path says that the object was changed, so that it has no initial value. */
-const docLayout = (base: Collection<any>, value: Schema.Constraint): Layout => {
-  const root = new DocNode(value.ast)
-  const stored = base.meta + encodePart("stored")
-  const path = Schema.Array(Schema.String)
-  const whole = Schema.Struct({ path })
-  const schemas = new WeakMap<DocNode, Schema.Constraint>()
-  const leafAt = (keys: unknown): DocNode | undefined =>
-    Array.isArray(keys) ? keys.reduce<DocNode | undefined>((node, key) => node?.child(key), root) : undefined
+/**
+ * One line for each field of a `DStruct`, or each leaf of a `DDoc`. The line with an empty path stands for the marker of
+ * the object (`Parts.ts`). It says that a `DDoc` has no initial value any more, and up to which schema it is migrated.
+ */
+const partsLayout = (base: Collection<any>, kind: "DDoc" | "DStruct"): Layout => {
+  const marker = base.meta + encodePart("stored")
+  const whole = Schema.Struct({ path: Schema.Tuple([]) })
+  const part: Schema.Codec<Line, unknown> =
+    kind === "DDoc"
+      ? Schema.Struct({ path: Schema.NonEmptyArray(Schema.String), value })
+      : Schema.Struct({ field: Schema.String, value })
+  const pathOf = ({ field, path = [field] }: Line): ReadonlyArray<string> => path
   return {
-    ranges: [onlyKey(stored), keysWithin(base.items)],
-    schemaOf: ({ path: keys }) => {
-      if (Array.isArray(keys) && keys.length === 0) return whole
-      const leaf = leafAt(keys)
-      if (leaf?.codec === undefined) return undefined
-      const schema = schemas.get(leaf) ?? Schema.Struct({ path, value: leaf.schema })
-      schemas.set(leaf, schema)
-      return schema
+    ranges: [onlyKey(marker), keysWithin(base.items)],
+    schemaOf: ({ path }) => (path?.length === 0 ? whole : part),
+    pathOf,
+    read: ({ key, value }) => {
+      if (key === marker)
+        return schemaNumberOf(value.bytes) === 0 ? undefined : { path: [], schema: schemaNumberOf(value.bytes) }
+      const path = decodeFrom(key, base.items.length)
+      return kind === "DDoc" ? { path, value } : { field: path[0], value }
     },
-    read: (tx, { key, value }) => {
-      if (key === stored) return { path: [] }
-      const keys = decodeFrom(key, base.items.length) as ReadonlyArray<string>
-      return { path: keys, value: base.decodeField(tx, value, key, leafAt(keys)?.codec) }
-    },
-    write: (tx, { path: keys, value }) => {
-      const cellKey: Key = keys.reduce((above: Key, key: string) => above + encodePart(key), base.items)
-      const encoded = keys.length === 0 ? undefined : base.encode(tx, value, cellKey, leafAt(keys)!.codec)
-      return () => {
-        tx.set(stored, presenceMarker)
-        if (encoded !== undefined) tx.set(cellKey, encoded)
-      }
+    write: (tx, line) => {
+      const path = pathOf(line)
+      if (path.length === 0) return tx.set(marker, new Value(encodeString("", line["schema"])))
+      if (kind === "DDoc" && tx.get(marker) === undefined) tx.set(marker, presenceMarker)
+      tx.set(base.items + path.map((key) => encodePart(key)).join(""), line["value"])
     }
   }
 }
 
 /** Items that are being processed are due at once, as if their process had ended. */
-const queueLayout = (base: Collection<any>, cells: QueueCells, value: Schema.Constraint): Layout => {
+const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
   const schema = Schema.Struct({
     value,
-    // Lower ones are taken first, also if the queue takes the highest priority first. Only its program knows that.
+    // Lower ones are taken first, also if the queue takes the highest priority first.
     order: Schema.optionalKey(Schema.Number),
     dueMillis: Schema.optionalKey(Schema.Number),
     isDead: Schema.optionalKey(Schema.Literal(true)),
@@ -212,10 +198,11 @@ const queueLayout = (base: Collection<any>, cells: QueueCells, value: Schema.Con
   return {
     ranges: [keysWithin(cells.inFlight), keysWithin(cells.delayed), keysWithin(cells.dead), keysWithin(cells.items)],
     schemaOf: () => schema,
-    read: (tx, { key, value }) => {
+    pathOf: wholeValue,
+    read: ({ key, value }) => {
       const [order, deliveries, failure] = [cells.storedOrderOf(key), deliveriesOf(value), failureOf(value)]
       return {
-        value: base.decode(tx, value, key),
+        value,
         ...(order === 0 ? {} : { order }),
         ...stateOf(key),
         ...(deliveries === 0 ? {} : { deliveries }),
@@ -225,42 +212,36 @@ const queueLayout = (base: Collection<any>, cells: QueueCells, value: Schema.Con
     },
     write: (tx, line, index) => {
       const { deliveries = 0, dueMillis, failure, isDead, order = 0, value } = line
-      const encoded = base.encode(tx, value, base.items)
-      const delivered = deliveries === 0 ? encoded : withDeliveries(encoded, deliveries, failure)
-      return () => {
-        const item = withExpiry(base, tx, delivered, line)
-        cells.restore(tx, stampOf(index), item, isDead === true ? "dead" : dueMillis, order)
-      }
+      const item = withExpiry(base, tx, deliveries === 0 ? value : withDeliveries(value, deliveries, failure), line)
+      cells.restore(tx, stampOf(index), item, isDead === true ? "dead" : dueMillis, order)
     }
   }
 }
 
-/** The layout of a collection. `value`: the Schema of the values in the file. */
-export const layoutOf = ({ base, fields, key, kind, queueCells }: Description, value?: Schema.Constraint): Layout => {
-  // Each kind has the Schemas that its `make` requires.
+/** The layout of a collection. */
+export const layoutOf = ({ base, kind, queueCells }: Description): Layout => {
   switch (kind) {
     case "DBytes":
       return bytesLayout(base)
     case "DCounter":
       return counterLayout(base)
     case "DDoc":
-      return docLayout(base, value!)
+    case "DStruct":
+      return partsLayout(base, kind)
     case "DJobs":
-      return jobLayout(base, value!)
+      return jobLayout(base)
     case "DList":
-      return listLayout(base, value!)
+      return listLayout(base)
     case "DMap":
-      return mapLayout(base, key!, value!)
+      return mapLayout(base)
     case "DPriorityQueue":
     case "DQueue":
-      return queueLayout(base, queueCells!, value!)
+      return queueLayout(base, queueCells!)
     case "DRef":
-      return refLayout(base, value!)
+      return refLayout(base)
     case "DSet":
-      return setLayout(base, key!)
-    case "DStruct":
-      return structLayout(base, fields!)
+      return setLayout(base)
     case "DTopic":
-      return topicLayout(base, value!)
+      return topicLayout(base)
   }
 }

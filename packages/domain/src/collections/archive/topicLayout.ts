@@ -9,7 +9,18 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import type { Collection } from "../Collection.ts"
 import { type Cursor, cursorOf, cursorValue } from "../topic/Cursor.ts"
-import { expiryField, withExpiry, expiryOf, type Layout, type Line, onlyKey, stampOf, keysWithin } from "./Layout.ts"
+import {
+  expiryField,
+  withExpiry,
+  expiryOf,
+  type Layout,
+  type Line,
+  onlyKey,
+  stampOf,
+  keysWithin,
+  storedValue as value,
+  wholeValue
+} from "./Layout.ts"
 
 /** A line with its position in the topic, by which `arrange` orders the lines. */
 interface PositionedLine {
@@ -54,7 +65,7 @@ const makeArrange = (): NonNullable<Layout["arrange"]> => {
   }
 }
 
-export const topicLayout = (base: Collection<any>, value: Schema.Constraint): Layout => {
+export const topicLayout = (base: Collection<any>): Layout => {
   const subscriptions: Key = base.index + encodePart("subscription")
   const expired: Key = base.meta + encodePart("expired")
   const message = Schema.Struct({ value, ...expiryField })
@@ -66,28 +77,23 @@ export const topicLayout = (base: Collection<any>, value: Schema.Constraint): La
   return {
     ranges: [onlyKey(expired), keysWithin(subscriptions), keysWithin(base.items)],
     schemaOf: (line) => ("subscription" in line ? subscription : message),
-    read: (tx, { key, value }): PositionedLine => {
+    pathOf: wholeValue,
+    read: ({ key, value }): PositionedLine => {
       if (key === expired) return { kind: "expired", cursor: cursorOf(value), line: {} }
       if (key.startsWith(subscriptions)) {
         const line = { subscription: decodePart(key, subscriptions.length).part }
         return { kind: "subscription", cursor: cursorOf(value), line }
       }
-      const line = { value: base.decode(tx, value, key), ...expiryOf(value) }
+      const line = { value, ...expiryOf(value) }
       return { kind: "message", cursor: key.slice(base.items.length), line }
     },
     readExpired: (key): PositionedLine => ({ kind: "expired", cursor: key.slice(base.items.length), line: {} }),
     write: (tx, line, index) => {
       const cursor: Cursor = encodePart(stampOf(index))
-      if ("subscription" in line) {
-        const { hasMissed, subscription: name } = line
-        base.registerSchema(tx)
-        return () => {
-          tx.set(subscriptions + encodePart(name), cursorValue(hasMissed === true ? "" : cursor))
-          if (hasMissed === true) tx.set(expired, cursorValue(encodePart(stampOf(0))))
-        }
-      }
-      const encoded = base.encode(tx, line["value"], base.items)
-      return () => tx.set(base.items + cursor, withExpiry(base, tx, encoded, line))
+      if (!("subscription" in line)) return tx.set(base.items + cursor, withExpiry(base, tx, line["value"], line))
+      const { hasMissed, subscription: name } = line
+      tx.set(subscriptions + encodePart(name), cursorValue(hasMissed === true ? "" : cursor))
+      if (hasMissed === true) tx.set(expired, cursorValue(encodePart(stampOf(0))))
     },
     arrange: makeArrange()
   }

@@ -13,7 +13,7 @@ import * as SystemKeys from "../../core/SystemKeys.ts"
 import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import * as Bytes from "../../core/values/ValueCodec.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
 
 /** What a schema's cell contains. */
 export interface Description {
@@ -64,9 +64,11 @@ export const recordKey = (name: string, number: number): Key => schemasPrefix + 
 export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
 
 /** Reads the cells below a key, by collection. Leaves out those whose keys no program of ours can have written. */
-const readByName = (tx: TxView, prefix: Key): ReadonlyMap<string, StoredSchemas> => {
+const readByName = (tx: TxView, prefix: Key) => byNameOf(tx.range(keysBelow(prefix)))
+
+const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
   const byName = new Map<string, { records: Array<SchemaRecord>; history: History }>()
-  for (const { key, value } of tx.range(keysBelow(prefix))) {
+  for (const { key, value } of cells) {
     const [, , name, number] = partsOf(key)
     if (typeof name !== "string") continue
     const stored = byName.get(name) ?? { records: [], history: noHistory }
@@ -87,7 +89,11 @@ const readByName = (tx: TxView, prefix: Key): ReadonlyMap<string, StoredSchemas>
 
 /** Reads the schemas of one collection. The text of a damaged schema throws `Corrupt` when it is used. */
 export const readStored = (tx: TxView, name: string): StoredSchemas =>
-  readByName(tx, schemasPrefix + encodePart(name)).get(name) ?? { records: [], history: noHistory }
+  storedOf(tx.range(keysBelow(schemasPrefix + encodePart(name))), name)
+
+/** Like `readStored`, for cells that were read already. */
+export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
+  byNameOf(cells).get(name) ?? { records: [], history: noHistory }
 
 /**
  * Reads the schemas below a key, without those that were dropped. The last one of a collection is its current one:

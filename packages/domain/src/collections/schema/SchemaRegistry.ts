@@ -74,8 +74,9 @@ export class Registration {
   readonly migrations: ReadonlyArray<PreparedMigration>
   readonly #options: RegistrationOptions
   readonly #historyKey: Key
-  /** Readers of schemas that were adopted. */
-  #adopted: ReadonlyMap<number, ValueReader | undefined> = new Map()
+  /** Whether the collection was made from a stored schema, without its program. */
+  isAdopted = false
+  #readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
   readonly #schemasByStore = new WeakMap<object, KnownSchemas>()
   #lastStore: object | undefined = undefined
   #lastSchemas: KnownSchemas | undefined = undefined
@@ -115,13 +116,14 @@ export class Registration {
   }
 
   /**
-   * Takes a stored schema as the collection's own, for a collection that was made from it (`Catalog.ts`). `readers` are
-   * for the schemas that were stored before it.
+   * Takes a stored schema as the collection's own, for a collection that was made from it (`Catalog.ts`). `readerOf`
+   * reads the values of its other schemas. Without it they are compared as usual.
    */
-  adopt(description: Records.Description, readers: ReadonlyMap<number, ValueReader | undefined>): void {
+  adopt(description: Records.Description, readerOf: ((stored: Records.Description) => ValueReader) | undefined): void {
     this.description = description
     this.text = JSON.stringify(description)
-    this.#adopted = readers
+    this.isAdopted = true
+    this.#readerOf = readerOf
   }
 
   /** Returns the schemas found in `store`. About 2 ns for the store that was used last. */
@@ -132,12 +134,6 @@ export class Registration {
     this.#lastStore = store
     this.#lastSchemas = opened
     return opened
-  }
-
-  /** The migration that must convert values of a shape that come from elsewhere, such as an export. */
-  migrationFrom(shape: Shape): PreparedMigration | undefined {
-    const comparison = new Comparison(this, { records: [], history: Records.noHistory })
-    return comparison.migrationsFrom({ shape, number: 0 })[0]
   }
 
   /** The Schemas that migrations convert from. The store remembers those that have left the program. */
@@ -170,9 +166,9 @@ export class Registration {
 
   #verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
     const { number } = record
-    if (!this.#adopted.has(number)) return comparison.verdictOn(record)
-    const read = this.#adopted.get(number)
-    return { number, reading: read && { how: "adopted", read } }
+    const isOther = record !== comparison.own && !comparison.stored.history.dropped.includes(number)
+    if (this.#readerOf === undefined || !isOther) return comparison.verdictOn(record)
+    return { number, reading: { how: "adopted", read: this.#readerOf(JSON.parse(record.text) as Records.Description) } }
   }
 
   #refuseMigrated({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>): ReadonlyArray<Verdict> {

@@ -26,7 +26,7 @@ export interface RestoredSchema {
   readonly isExact: boolean
 }
 
-/** Throws `TypeError` if the Schema has a type of the user's own, such as `Schema.declare` makes. */
+/** Throws `TypeError` if the Schema has a type of the user's own (`Schema.declare`) without an encoded form. */
 export const restoreSchema = (shape: Shape): RestoredSchema => {
   const builder = new Builder()
   const representation = builder.build(shape, [])
@@ -76,7 +76,7 @@ class Builder {
         // A class without checks accepts what its fields accept. Any other transformation may refuse something.
         const isClass = shape.type.t === "declared" && shape.type.id === "class" && shape.type.checks === undefined
         if (!isClass) this.isExact = false
-        return this.build(shape.encoded, path)
+        return asOneCell(this.build(shape.encoded, path))
       }
       case "literal":
         if (shape.value.startsWith(symbolPrefix)) {
@@ -85,8 +85,8 @@ class Builder {
         return { _tag: "Literal", literal: literalOf(shape.value), checks: [] }
       case "leaf":
         return this.#leaf(shape.kind, this.#checks(shape.checks))
-      case "struct":
-        return {
+      case "struct": {
+        const struct: Representation = {
           _tag: "Objects",
           propertySignatures: Object.entries(shape.fields).map(([name, field]) => ({
             name,
@@ -99,17 +99,23 @@ class Builder {
           })),
           checks: this.#checks(shape.checks)
         }
+        return shape.checks === undefined ? struct : asOneCell(struct)
+      }
       case "array":
         return { _tag: "Arrays", ...this.#elements(shape, path), checks: this.#checks(shape.checks) }
       case "union":
         return {
           _tag: "Union",
-          types: shape.of.map((type) => this.build(type, path)),
+          types: withoutRepeats(shape.of, new Set()).map((type) => this.build(type, path)),
           checks: this.#checks(shape.checks)
         }
       case "declared": {
         const representation = representationOf(shape.id)
-        if (!knownIds.has(representation.id)) throw new TypeError(`the type ${shape.id} is not one of Effect's own`)
+        if (!knownIds.has(representation.id)) {
+          if (shape.encoded === undefined) throw new TypeError(`the type ${shape.id} is not one of Effect's own`)
+          this.isExact = false
+          return asOneCell(this.build(shape.encoded, path))
+        }
         return {
           _tag: "Declaration",
           representation,
@@ -154,6 +160,22 @@ class Builder {
     const annotations = width === undefined ? undefined : { [fixedWidthKey]: width.slice(widthPrefix.length) }
     return known.map((representation) => ({ _tag: "Filter", representation, annotations, aborted: false }))
   }
+}
+
+/** The codec accepts a member twice only if it is one Schema object, which a shape does not say. */
+const withoutRepeats = (members: ReadonlyArray<Shape>, seen: Set<string>): ReadonlyArray<Shape> =>
+  members.flatMap((member) => {
+    const text = JSON.stringify(member)
+    if (seen.has(text)) return []
+    seen.add(text)
+    return [member.t === "union" ? { ...member, of: withoutRepeats(member.of, seen) } : member]
+  })
+
+/** A `DDoc` stores a class, or a struct with checks, in one cell. A check that always passes keeps it so. */
+const asOneCell = (restored: Representation): Representation => {
+  if (restored._tag !== "Objects" || restored.checks.length > 0) return restored
+  const representation = { id: "effect/schema/isMinProperties", payload: { minProperties: 0 } }
+  return { ...restored, checks: [{ _tag: "Filter", representation, aborted: false }] }
 }
 
 type Leaf = Extract<Shape, { t: "leaf" }>

@@ -1,0 +1,106 @@
+/** The command line shows, writes and exports values as they are. An export that fails can't be taken for a complete one. */
+import { spawn } from "node:child_process"
+import { once } from "node:events"
+import * as fs from "node:fs"
+import * as os from "node:os"
+import * as path from "node:path"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { afterAll, expect, it } from "vitest"
+import { DMap, Store } from "@weft/domain"
+import { Collection } from "@weft/domain/extension"
+import * as FileBackend from "@weft/backends/FileBackend"
+import { runWeft } from "../support/runWeft.ts"
+
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-export-"))
+afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
+
+const storeAt = (name: string) => {
+  const file = path.join(directory, name)
+  const run = <A, E>(self: Effect.Effect<A, E, Store>) =>
+    Effect.runPromise(Effect.provide(self, Store.layer(FileBackend.layer({ path: file }))))
+  return { file, run, weft: runWeft({ WEFT_STORE: `file:${file}` }) }
+}
+
+const key = Schema.String
+const names = DMap.make("names", { key, value: Schema.String })
+
+it("old values are shown, exported and imported with all their fields", async () => {
+  const Old = Schema.Struct({ name: Schema.String, phone: Schema.String })
+  const users = DMap.make("users", {
+    key,
+    value: Schema.Struct({ name: Schema.String, phones: Schema.optionalKey(Schema.Array(Schema.String)) }),
+    migrations: [DMap.migration(Old, ({ name, phone }) => ({ name, phones: [phone] }))]
+  })
+  const [source, copy] = [storeAt("old.weft"), storeAt("old-copy.weft")]
+  await source.run(DMap.make("users", { key, value: Old }).set("a", { name: "A", phone: "123" }))
+  await source.run(users.set("b", { name: "B" }))
+  expect((await source.weft("get", "users", "a", "--json")).printed).toBe('{"name":"A","phone":"123"}')
+  const file = path.join(directory, "old.ndjson")
+  expect(await source.weft("export", "--output", file)).toEqual({ printed: "", errors: "", exitCode: 0 })
+  expect((await copy.weft("import", file)).exitCode).toBe(0)
+  expect(await copy.run(users.values())).toEqual([{ name: "A", phones: ["123"] }, { name: "B" }])
+})
+
+it("what `get` prints, `set` stores as the same member of a union", async () => {
+  const cells = DMap.make("cells", { key, value: Schema.Union([Schema.Date, Schema.String, Schema.BigInt]) })
+  const { run, weft } = storeAt("union.weft")
+  for (const value of ["007", 7n, "Room 12", new Date(5)]) {
+    await run(cells.set("a", value))
+    await weft("set", "cells", "b", (await weft("get", "cells", "a", "--json")).printed)
+    expect(await run(cells.get("b"))).toEqual(Option.some(value))
+  }
+})
+
+it("a collection whose type only its program knows is exported, too", async () => {
+  const own = DMap.make("own", { key, value: Schema.declare(Schema.is(Schema.Int), { toCodecJson: () => undefined }) })
+  const [source, copy] = [storeAt("own.weft"), storeAt("own-copy.weft")]
+  await source.run(own.set("a", 7))
+  const file = path.join(directory, "own.ndjson")
+  await source.weft("export", "--output", file)
+  await copy.weft("import", file)
+  expect(await copy.run(own.entries())).toEqual([["a", 7]])
+})
+
+it("a collection of an unknown kind fails the export, and the earlier file stays", async () => {
+  const { file: store, run, weft } = storeAt("unknown.weft")
+  await run(names.set("a", "Ada"))
+  const file = path.join(directory, "unknown.ndjson")
+  await weft("export", "--output", file)
+  const earlier = fs.readFileSync(file, "utf8")
+  const graph = new Collection({ name: "graph", kind: "DGraph" })
+  await run(graph.operation("write", (tx) => graph.registerSchema(tx)) as Effect.Effect<number, unknown, Store>)
+  const errors = expect.stringContaining('"graph" can\'t be exported')
+  expect(await weft("export")).toEqual({ printed: "", errors, exitCode: 1 })
+  expect(await weft("export", "--output", file)).toEqual({ printed: "", errors, exitCode: 1 })
+  expect(fs.readFileSync(file, "utf8")).toBe(earlier)
+  expect((await weft("export", "names", "--output", store)).errors).toContain("is not an export")
+  expect((await weft("export", "names", "--output", path.join(directory, "no", "file"))).errors).toContain(
+    "not complete"
+  )
+})
+
+it("--replace changes nothing if a line is wrong", async () => {
+  const { run, weft } = storeAt("replace.weft")
+  await run(names.set("a", "Ada"))
+  const file = path.join(directory, "replace.ndjson")
+  fs.writeFileSync(file, (await weft("export")).printed.replace('"Ada"', "5"))
+  for (const flags of [["--replace"], ["--replace", "--dry-run"]]) {
+    expect(await weft("import", file, ...flags)).toMatchObject({
+      exitCode: 1,
+      errors: expect.stringMatching(/Line 3.*Nothing was imported/s)
+    })
+  }
+  expect(await run(names.values())).toEqual(["Ada"])
+})
+
+it("an export into a closed pipe fails", { timeout: 120_000 }, async () => {
+  const { file, run } = storeAt("pipe.weft")
+  await run(names.set("a", "Ada"))
+  const program = path.join(import.meta.dirname, "../../src/weft.ts")
+  const child = spawn(process.execPath, ["--no-warnings", program, "export", "--store", `file:${file}`])
+  child.stdout.destroy()
+  const [errors, [exitCode]] = await Promise.all([child.stderr.toArray(), once(child, "exit")])
+  expect([exitCode, errors.join("")]).toEqual([1, expect.stringMatching(/not complete.*EPIPE/)])
+})
