@@ -15,7 +15,7 @@ import type { Measure, Subject, Workload } from "./lib.ts"
 import { collect, passes, table, type Repetition, type Result } from "./report.ts"
 
 /** Time limit for one subject in seconds, including warm-up and preparation. */
-const SUBJECT_SECONDS_MAX = 180
+const MAX_SUBJECT_SECONDS = 180
 
 const { positionals, values: options } = parseArgs({
   options: {
@@ -73,7 +73,7 @@ const measureApart = (id: string, workload: number, role: Role): Measure => {
   const { signal, status, stderr, stdout } = spawnSync(
     process.execPath,
     ["--expose-gc", import.meta.filename, "--subject", address, "--seconds", options.seconds],
-    { encoding: "utf8", timeout: SUBJECT_SECONDS_MAX * 1000, maxBuffer: 1 << 26 }
+    { encoding: "utf8", timeout: MAX_SUBJECT_SECONDS * 1000, maxBuffer: 1 << 26 }
   )
   if (status !== 0)
     throw new Error(`subject ${address} ended with ${signal ?? `exit code ${status}`}:\n${stderr.slice(-4000)}`)

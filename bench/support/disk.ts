@@ -28,9 +28,9 @@ export const onFile = <A, E>(file: string, program: Effect.Effect<A, E, Store>):
     Effect.provide(program, Store.layer(FileBackend.layer({ path: file }))) as Effect.Effect<A, E | StoreError>
   )
 
-/** Minimum operations before a measurement, if they take at most `WARM_UP_SECONDS_MAX`. V8 counts calls, not time. */
+/** Minimum operations before a measurement, if they take at most `MAX_WARM_UP_SECONDS`. V8 counts calls, not time. */
 const WARM_UP_OPERATIONS = 10_000
-const WARM_UP_SECONDS_MAX = 10
+const MAX_WARM_UP_SECONDS = 10
 
 /** Returns whether to continue after a number of operations. */
 type GoesOn = (count: number) => boolean
@@ -40,7 +40,7 @@ const warming = (seconds: number): GoesOn => {
   const from = performance.now()
   return (count) => {
     const past = (performance.now() - from) / 1000
-    return past < warmUp(seconds) || (count < WARM_UP_OPERATIONS && past < WARM_UP_SECONDS_MAX)
+    return past < warmUp(seconds) || (count < WARM_UP_OPERATIONS && past < MAX_WARM_UP_SECONDS)
   }
 }
 

@@ -28,7 +28,7 @@ const cluster = Effect.gen(function* () {
 
 const names = Array.from({ length: 8 }, (_, i) => `account ${i}`)
 
-/** Sends a request for each number, and returns the answers. */
+/** Sends a request for each number, and returns the responses. */
 const sendAll = (numbers: ReadonlyArray<number>) =>
   Effect.flatMap(Account.client, (accountOf) =>
     Effect.forEach(
@@ -44,7 +44,7 @@ const sendAll = (numbers: ReadonlyArray<number>) =>
 
 describe("a cluster on a file", () => {
   it.live(
-    "has one owner of each entity, and runs no request that has an answer, while runners are killed",
+    "has one owner of each entity, and runs no request that has a response, while runners are killed",
     () =>
       Effect.gen(function* () {
         const { file, signal, start } = yield* cluster
@@ -77,7 +77,7 @@ describe("a cluster on a file", () => {
               name
             )
           }
-          // The same requests again, to other runners: the same answers, and nothing runs.
+          // The same requests again, to other runners: the same responses, and nothing runs.
           assert.deepStrictEqual(yield* sendAll(numbers), answers)
           assert.deepStrictEqual(yield* runs.entries(), times)
           assert.deepStrictEqual(yield* violations.values(), [])

@@ -27,7 +27,7 @@ import { Registered } from "../../packages/domain/src/effect/internal/ShardLocks
 const Request = { key: Schema.String, cents: Schema.Int }
 const primaryKey = ({ key }: { readonly key: string }) => key
 
-/** `Pay` does something outside of the store. `Deposit` changes the store in the transaction that has its answer. */
+/** `Pay` does something outside of the store. `Deposit` changes the store in the transaction that has its response. */
 export const Account = Entity.make("Account", [
   Rpc.make("Pay", { payload: Request, success: Schema.Int, primaryKey }),
   Rpc.make("Deposit", { payload: Request, success: Schema.Int, primaryKey }).annotate(
@@ -112,7 +112,7 @@ const accounts = (me: string) =>
           Effect.gen(function* () {
             const replies = yield* storage.repliesForUnfiltered([requestId])
             const isAnswered = replies.length > 0 && Option.isSome(yield* holding(me, shard))
-            if (isAnswered) yield* violations.add(`${key} runs although it has an answer`)
+            if (isAnswered) yield* violations.add(`${key} runs although it has a response`)
             yield* runs.modifyAt(key, (times) => Option.some(Option.getOrElse(times, () => 0) + 1))
             yield* Effect.sleep("5 millis")
             return cents

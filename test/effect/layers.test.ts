@@ -269,7 +269,7 @@ const oneRunner = handlers.pipe(
 )
 
 layer(oneRunner, { excludeTestServices: true })("a cluster of one process", (it) => {
-  it.effect("the answer of a transaction is that of the attempt that was committed", () =>
+  it.effect("the response of a transaction is that of the attempt that was committed", () =>
     Effect.gen(function* () {
       const client = yield* Total.client
       assert.strictEqual(yield* client("a").Add(1), 101)

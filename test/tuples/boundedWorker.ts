@@ -32,7 +32,7 @@ const main = (random: Prng, steps: number) =>
       } else if (draw < 9) {
         if (Option.isSome(yield* space.takeIfPresent(["job", any]))) counts.taken++
       } else if ((yield* space.count(["job", any])) > maxTuples / 2) {
-        // Given back at the end of the scope, perhaps into a space that is full again.
+        // Requeued at the end of the scope, perhaps into a space that is full again.
         yield* Effect.scoped(Effect.andThen(space.takeLeased(["job", any]), Effect.yieldNow))
         counts.dropped++
       }

@@ -24,7 +24,7 @@ import * as Lock from "@weft/domain/Lock"
 import { Store } from "@weft/domain/Store"
 
 /** Lines that a client may send in advance. Then it has to wait. */
-const LINES_AHEAD_MAX = 64
+const MAX_LINES_AHEAD = 64
 
 const tree = Lock.make("service")
 
@@ -32,12 +32,12 @@ const client = Effect.fn("client")(function* (socket: Socket.Socket, owner: stri
   const { write } = yield* socket.writer
   const say = (text: string) => write(`${text}\n`)
   let held: Scope.Closeable | undefined
-  const giveBack = Effect.suspend(() => {
+  const release = Effect.suspend(() => {
     const scope = held
     held = undefined
     return scope === undefined ? Effect.void : Scope.close(scope, Exit.void)
   })
-  yield* Effect.addFinalizer(() => giveBack)
+  yield* Effect.addFinalizer(() => release)
 
   const take = Effect.fnUntraced(function* (claims: Lock.Claims) {
     if (held !== undefined) return yield* say("error: release first")
@@ -57,7 +57,7 @@ const client = Effect.fn("client")(function* (socket: Socket.Socket, owner: stri
       case "write":
         return take({ write: paths })
       case "release":
-        return Effect.andThen(giveBack, say("released"))
+        return Effect.andThen(release, say("released"))
       case "who":
         return Effect.flatMap(tree.status, (all) => say(`${Lock.render(all)}\n`))
       default:
@@ -66,7 +66,7 @@ const client = Effect.fn("client")(function* (socket: Socket.Socket, owner: stri
   }
 
   // Keep reading while a line is processed, to notice when a waiting client disconnects.
-  const lines = yield* Queue.bounded<string>(LINES_AHEAD_MAX)
+  const lines = yield* Queue.bounded<string>(MAX_LINES_AHEAD)
   const reading = Socket.toStream(socket).pipe(
     Stream.decodeText(),
     Stream.splitLines,
@@ -75,8 +75,8 @@ const client = Effect.fn("client")(function* (socket: Socket.Socket, owner: stri
   const answering = Effect.forever(
     Effect.flatMap(Queue.take(lines), answer).pipe(
       Effect.catchTags({
-        LockError: (error) => Effect.andThen(giveBack, say(`error: ${error.message}`)),
-        StoreError: (error) => Effect.andThen(giveBack, say(`error: ${error.message}`))
+        LockError: (error) => Effect.andThen(release, say(`error: ${error.message}`)),
+        StoreError: (error) => Effect.andThen(release, say(`error: ${error.message}`))
       })
     )
   )

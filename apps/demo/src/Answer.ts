@@ -18,15 +18,15 @@ export interface Answer {
 }
 
 /** Longest part of a line that is shown, in characters. */
-export const SHOWN_LENGTH_MAX = 110
+export const MAX_SHOWN_LENGTH = 110
 
 /** Shortens a long line to the part around the word, with dots where it is cut. */
 export const excerpt = (text: string, word: string): string => {
   const trimmed = text.trim().replaceAll(/\s+/g, " ")
-  if (trimmed.length <= SHOWN_LENGTH_MAX) return trimmed
+  if (trimmed.length <= MAX_SHOWN_LENGTH) return trimmed
   const at = Math.max(0, fold(trimmed).indexOf(word))
-  const start = Math.max(0, Math.min(at - (SHOWN_LENGTH_MAX >> 1), trimmed.length - SHOWN_LENGTH_MAX))
-  const end = Math.min(trimmed.length, start + SHOWN_LENGTH_MAX)
+  const start = Math.max(0, Math.min(at - (MAX_SHOWN_LENGTH >> 1), trimmed.length - MAX_SHOWN_LENGTH))
+  const end = Math.min(trimmed.length, start + MAX_SHOWN_LENGTH)
   return `${start > 0 ? "…" : ""}${trimmed.slice(start, end)}${end < trimmed.length ? "…" : ""}`
 }
 

@@ -9,13 +9,13 @@ import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import type { Listed } from "./Corpus.ts"
 
 /** How often a batch may return from dead workers before its files are reported as the cause. */
-export const RETURNS_MAX = 20
+export const MAX_RETURNS = 20
 
 /** Maximum files per batch. Each batch costs one take and one lock. */
-export const BATCH_FILES_MAX = 8
+export const MAX_BATCH_FILES = 8
 
 /** Maximum bytes per batch, except for a single larger file. */
-const BATCH_BYTES_MAX = 256 * 1024
+const MAX_BATCH_BYTES = 256 * 1024
 
 /** How long a session lives after the last heartbeat of its process. Must be the same in all processes of a store. */
 export const LEASE = "10 seconds"
@@ -27,7 +27,7 @@ const Done = Schema.Tuple([Schema.Literal("done"), Schema.String, Schema.Int, Sc
  * Contains `["hand", run, paths]` for each batch, and `["done", run, files, words, returns]` for each result. These names
  * are stored, so they must not change.
  */
-export const space = StoreTupleSpace.make("hands", { tuple: Schema.Union([Batch, Done]), maxReturns: RETURNS_MAX })
+export const space = StoreTupleSpace.make("hands", { tuple: Schema.Union([Batch, Done]), maxReturns: MAX_RETURNS })
 
 /** Locks on the paths of the texts. */
 export const tree = Lock.make("texts")
@@ -36,11 +36,11 @@ export const tree = Lock.make("texts")
 export const runLock = Lock.make("office")
 
 /** Groups neighbouring files into batches. The largest batches come first, so that no large one is left at the end. */
-export const cut = (files: ReadonlyArray<Pick<Listed, "path" | "bytes">>, filesMax = BATCH_FILES_MAX) => {
+export const cut = (files: ReadonlyArray<Pick<Listed, "path" | "bytes">>, maxFiles = MAX_BATCH_FILES) => {
   const batches: Array<{ readonly paths: Array<string>; bytes: number }> = []
   let open: (typeof batches)[number] | undefined
   for (const { bytes, path } of files) {
-    if (open === undefined || open.paths.length >= filesMax || open.bytes + bytes > BATCH_BYTES_MAX) {
+    if (open === undefined || open.paths.length >= maxFiles || open.bytes + bytes > MAX_BATCH_BYTES) {
       open = { paths: [], bytes: 0 }
       batches.push(open)
     }

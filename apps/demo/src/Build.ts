@@ -18,7 +18,7 @@ import { any } from "@weft/tuplespace/TupleSpace"
 import * as Concordance from "./Concordance.ts"
 import * as Corpus from "./Corpus.ts"
 import type { FleetError } from "./Fleet.ts"
-import { BATCH_FILES_MAX, cut, runLock, space } from "./Batches.ts"
+import { MAX_BATCH_FILES, cut, runLock, space } from "./Batches.ts"
 import type { NothingToMove } from "./Renamer.ts"
 
 /** Batches that are put into the tuple space in one transaction. */
@@ -28,7 +28,7 @@ const BATCHES_PER_COMMIT = 500
 const WAIT_NOTICE_MILLIS = 1_000
 
 /** How often a run restarts after it has lost its lock because its disk or machine paused for longer than the lease. */
-const RESTARTS_MAX = 20
+const MAX_RESTARTS = 20
 
 /** Increase this if the same texts could give a different index. A store with another number is refused. */
 const RULES = 1
@@ -116,7 +116,7 @@ export class Build {
   /** Runs once. If the run loses its lock, it starts again with the remaining work. */
   get run(): Effect.Effect<void, Failure, Services> {
     return Effect.retry(Effect.scoped(this.once()), {
-      times: RESTARTS_MAX,
+      times: MAX_RESTARTS,
       while: (error) => error._tag === "LockError" && error.reason._tag === "LockLost"
     })
   }
@@ -226,4 +226,4 @@ export class Build {
 
 /** Files per batch. Small enough that there is at least one batch between two events. */
 const batchSize = (files: number, events: number): number =>
-  Math.max(1, Math.min(BATCH_FILES_MAX, Math.floor(files / (events + 1))))
+  Math.max(1, Math.min(MAX_BATCH_FILES, Math.floor(files / (events + 1))))

@@ -37,7 +37,7 @@ export interface Environment {
 const PROGRESS_MILLIS = 100
 
 /** Skipped files that are listed one by one in the text output. */
-const SKIPPED_SHOWN_MAX = 20
+const MAX_SKIPPED_SHOWN = 20
 
 /** Shows the progress of a run until it ends. */
 const withProgress = (run: Run, { progress }: Environment) => {
@@ -73,8 +73,8 @@ const prompt = (limit: number) =>
 const nameSkipped = Effect.fnUntraced(function* (
   all: ReadonlyArray<{ readonly path: string; readonly reason: string }>
 ) {
-  for (const { path, reason } of all.slice(0, SKIPPED_SHOWN_MAX)) yield* Console.error(`skipped ${path}: ${reason}`)
-  const rest = all.length - SKIPPED_SHOWN_MAX
+  for (const { path, reason } of all.slice(0, MAX_SKIPPED_SHOWN)) yield* Console.error(`skipped ${path}: ${reason}`)
+  const rest = all.length - MAX_SKIPPED_SHOWN
   if (rest > 0) yield* Console.error(`skipped ${integer(rest)} more (--json names all)`)
 })
 

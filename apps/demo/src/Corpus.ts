@@ -10,13 +10,13 @@ import * as Path from "effect/Path"
 import type { PlatformError } from "effect/PlatformError"
 
 /** Largest file in bytes. Larger ones are skipped, because people do not write texts of this size. */
-export const FILE_BYTES_MAX = 4 * 1024 * 1024
+export const MAX_FILE_BYTES = 4 * 1024 * 1024
 
 /** Maximum number of files. */
-export const FILES_MAX = 100_000
+export const MAX_FILES = 100_000
 
 /** Maximum depth of directories. Also ends the search if a file system contains itself. */
-export const DEPTH_MAX = 64
+export const MAX_DEPTH = 64
 
 /** Files whose status is read concurrently. */
 const LOOKS_AT_ONCE = 16
@@ -98,14 +98,14 @@ const walk = Effect.fn("Corpus.walk")(function* (
   const paths: Array<string> = []
   const into = (at: string, depth: number): Effect.Effect<void> =>
     Effect.gen(function* () {
-      if (depth > DEPTH_MAX) return skip(at, "too deep")
+      if (depth > MAX_DEPTH) return skip(at, "too deep")
       const entries = yield* fs.readDirectoryEntries(path.join(root, at))
       for (const { name, type } of entries.toSorted((a, b) => inOrder(a.name, b.name))) {
         const below = at === "" ? name : `${at}/${name}`
         if (type === "Directory") {
           if (!skippedFolders.has(name)) yield* into(below, depth + 1)
         } else if (type !== "File") skip(below, "no regular file")
-        else if (paths.length >= FILES_MAX) skip(below, "too many files")
+        else if (paths.length >= MAX_FILES) skip(below, "too many files")
         else paths.push(below)
       }
     }).pipe(Effect.catch((error) => Effect.sync(() => skip(at, reasonOf(error)))))
@@ -160,7 +160,7 @@ export const read = Effect.fn("Corpus.read")(
     const skipped = (reason: Reason, stamp: Stamp): Read => ({ reason, stamp })
     const stamp = stampOf(before)
     if (before.type !== "File") return skipped("no regular file", "")
-    if (Number(before.size) > FILE_BYTES_MAX) return skipped("too large", stamp)
+    if (Number(before.size) > MAX_FILE_BYTES) return skipped("too large", stamp)
     const bytes = yield* fs.readFile(path)
     const after = yield* fs.stat(path)
     if (stamp !== stampOf(after) || bytes.length !== Number(after.size)) return skipped("changed while it was read", "")

@@ -11,10 +11,10 @@ import type { Draw } from "./draw.ts"
 import { nothingYet, type Tally } from "./Worker.ts"
 
 /** Maximum number of worker processes. */
-export const PROCESSES_MAX = 64
+export const MAX_PROCESSES = 64
 
 /** Limit for processes killed from outside. Then the run fails. */
-export const DEATHS_MAX = 100
+export const MAX_DEATHS = 100
 
 /** Default time for a process to stop, in milliseconds. */
 const STOP_MILLIS = 10_000
@@ -23,7 +23,7 @@ const STOP_MILLIS = 10_000
 const KILL_DELAY_MILLIS = 400
 
 /** Characters of a process's error output that are kept. */
-const ERROR_OUTPUT_MAX = 2_000
+const MAX_ERROR_OUTPUT = 2_000
 
 /** The options of a worker process. */
 export const Order = Schema.Struct({
@@ -154,7 +154,7 @@ export class Fleet {
     Object.assign(mine, { child, ...fresh })
     if (slot === undefined) this.slots.push(mine)
     let errorOutput = ""
-    child.stderr?.on("data", (data) => (errorOutput = (errorOutput + String(data)).slice(-ERROR_OUTPUT_MAX)))
+    child.stderr?.on("data", (data) => (errorOutput = (errorOutput + String(data)).slice(-MAX_ERROR_OUTPUT)))
     child.on("error", (error) => this.fail(`a worker process could not be started: ${error.message}`))
     child.on("message", (tally: Tally) => {
       mine.isReady = true
@@ -167,8 +167,8 @@ export class Fleet {
       if (signal === null)
         return this.fail(`worker process ${child.pid} ended with exit code ${code}: ${errorOutput.trim()}`)
       mine.deaths += 1
-      if (!mine.isKilled && ++this.deaths > DEATHS_MAX) {
-        return this.fail(`${this.deaths} worker processes were killed from outside (DEATHS_MAX), the last by ${signal}`)
+      if (!mine.isKilled && ++this.deaths > MAX_DEATHS) {
+        return this.fail(`${this.deaths} worker processes were killed from outside (MAX_DEATHS), the last by ${signal}`)
       }
       this.start(store, mine)
     })

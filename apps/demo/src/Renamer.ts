@@ -12,7 +12,7 @@ import type { Draw } from "./draw.ts"
 import { tree } from "./Batches.ts"
 
 /** Largest directory that is moved, in files. All their index entries must be rewritten. */
-export const MOVED_FILES_MAX = 64
+export const MAX_MOVED_FILES = 64
 
 /** Maximum delay of a move after the last batches were distributed, in milliseconds. */
 const DELAY_MILLIS = 60
@@ -73,11 +73,11 @@ export class Renamer {
   private readonly choose = Effect.fnUntraced({ self: this }, function* (this: Renamer) {
     const counts = directories((yield* Corpus.list(this.root, this.starts)).files.map(({ path }) => path))
     const isMovable = ([at, files]: readonly [string, number]) =>
-      files <= MOVED_FILES_MAX && !this.starts.includes(at) && !this.starts.some((start) => isWithin(start, at))
+      files <= MAX_MOVED_FILES && !this.starts.includes(at) && !this.starts.some((start) => isWithin(start, at))
     const movable = [...counts].filter(isMovable).map(([at]) => at)
     const from = movable[this.draw(movable.length)]
     if (from === undefined) {
-      const message = `there is no directory of 1 to ${MOVED_FILES_MAX} files to move: give texts with folders in them`
+      const message = `there is no directory of 1 to ${MAX_MOVED_FILES} files to move: give texts with folders in them`
       return yield* new NothingToMove({ message })
     }
     const parents = [parentOf(from), ...counts.keys()].filter((at) => !isWithin(at, from))

@@ -7,7 +7,7 @@
  */
 
 /** Longest word that is indexed, in characters. Longer ones are usually embedded data. */
-export const WORD_LENGTH_MAX = 64
+export const MAX_WORD_LENGTH = 64
 
 const run = /[\p{L}\p{M}\p{N}_]+/gu
 const letter = /\p{L}/u
@@ -31,7 +31,7 @@ export const wordsOf = (text: string): Words => {
   let count = 0
   for (const [index, line] of linesOf(text.normalize("NFC")).entries()) {
     for (const [word] of line.matchAll(run)) {
-      if (word.length > WORD_LENGTH_MAX || !letter.test(word)) continue
+      if (word.length > MAX_WORD_LENGTH || !letter.test(word)) continue
       count += 1
       const folded = fold(word)
       const found = lines.get(folded)
@@ -45,7 +45,7 @@ export const wordsOf = (text: string): Words => {
 /** The folded word to search for, or `undefined` if the input is not a single word. */
 export const searched = (input: string): string | undefined => {
   const folded = fold(input.trim())
-  return folded.length <= WORD_LENGTH_MAX && /^[\p{L}\p{M}\p{N}_]+$/u.test(folded) && letter.test(folded)
+  return folded.length <= MAX_WORD_LENGTH && /^[\p{L}\p{M}\p{N}_]+$/u.test(folded) && letter.test(folded)
     ? folded
     : undefined
 }

@@ -3,13 +3,13 @@ import type * as Config from "effect/Config"
 import type * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Flag from "effect/cli/Flag"
-import { PROCESSES_MAX } from "./Fleet.ts"
+import { MAX_PROCESSES } from "./Fleet.ts"
 
 /** Maximum fibers per process. More would only wait for each other. */
-export const WORKERS_MAX = 256
+export const MAX_WORKERS = 256
 
 /** Maximum kills and renames of one run. */
-export const EVENTS_MAX = 10_000
+export const MAX_EVENTS = 10_000
 
 export interface Flags {
   readonly directory: Option.Option<string>
@@ -47,19 +47,19 @@ export const flags = (store: Config.Config<string>) => ({
     Argument.withDescription("A directory of text, or one file. Default: the sources and guides of effect"),
     Argument.optional
   ),
-  workers: count("workers", `Fibers that index, in each process, 1 to ${WORKERS_MAX}`, 1, WORKERS_MAX, 4).pipe(
+  workers: count("workers", `Fibers that index, in each process, 1 to ${MAX_WORKERS}`, 1, MAX_WORKERS, 4).pipe(
     Flag.withAlias("w")
   ),
-  processes: count("processes", `Processes that index, 1 to ${PROCESSES_MAX}`, 1, PROCESSES_MAX, 1).pipe(
+  processes: count("processes", `Processes that index, 1 to ${MAX_PROCESSES}`, 1, MAX_PROCESSES, 1).pipe(
     Flag.withAlias("p")
   ),
   kill: yes(
     "kill",
     "Kills processes at random; compares with an undisturbed run. Uses a new store unless one is given"
   ),
-  kills: count("kills", "How many, with --kill", 1, EVENTS_MAX, 20),
+  kills: count("kills", "How many, with --kill", 1, MAX_EVENTS, 20),
   rename: yes("rename", "Moves directories of a copy of the texts meanwhile; compares with an undisturbed run"),
-  renames: count("renames", "How many, with --rename", 1, EVENTS_MAX, 20),
+  renames: count("renames", "How many, with --rename", 1, MAX_EVENTS, 20),
   seed: Flag.Int("seed").pipe(
     Flag.withDescription("Seed for --kill and --rename. It is printed at the start"),
     Flag.optional

@@ -18,7 +18,7 @@ beforeAll(() => {
   Fs.writeFileSync(join(root, "sub", "node_modules", "d.ts"), "not mine")
   Fs.writeFileSync(join(root, "image.png"), Uint8Array.of(0x89, 0x50, 0x00, 0x01))
   Fs.writeFileSync(join(root, "latin1.txt"), Uint8Array.of(0x63, 0x61, 0x66, 0xe9))
-  Fs.writeFileSync(join(root, "huge.txt"), "x".repeat(Corpus.FILE_BYTES_MAX + 1))
+  Fs.writeFileSync(join(root, "huge.txt"), "x".repeat(Corpus.MAX_FILE_BYTES + 1))
   Fs.symlinkSync(root, join(root, "loop"))
 })
 afterAll(() => Fs.rmSync(root, { recursive: true, force: true }))

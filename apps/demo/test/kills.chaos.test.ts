@@ -17,7 +17,7 @@ const FILES = isFull ? 600 : 60
 const KILLS = isFull ? 60 : 3
 const ROUNDS = isFull ? 20 : 1
 /** Rounds in which the program ended before the signal are repeated, up to this limit. */
-const ROUNDS_MAX = 50
+const MAX_ROUNDS = 50
 const TIMEOUT = 600_000
 
 let root = ""
@@ -117,7 +117,7 @@ describe("processes on one file", () => {
         const store = join(stores, `${signal}.weft`)
         const draw = drawing(seed)
         let hit = 0
-        for (let round = 0; hit < ROUNDS && round < ROUNDS_MAX; round++) {
+        for (let round = 0; hit < ROUNDS && round < MAX_ROUNDS; round++) {
           const args = ["--store", `file:${store}`, "--processes", String(2 - (round % 2))]
           const after = draw(isFull ? 3000 : 800)
           const { code, signal: by, stderr } = await start(args, interrupting(store, signal, after))

@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { excerpt, render, SHOWN_LENGTH_MAX } from "../src/Answer.ts"
+import { excerpt, render, MAX_SHOWN_LENGTH } from "../src/Answer.ts"
 import { bar, line, view, type Progress } from "../src/Progress.ts"
 import { Lines } from "../src/terminal.ts"
 import { nothingYet } from "../src/Worker.ts"
@@ -92,7 +92,7 @@ describe("answer", () => {
   it("a long line is cut around the word", () => {
     const shown = excerpt(`${"x ".repeat(500)}Needle${" y".repeat(500)}`, "needle")
     assert.include(shown, "Needle")
-    assert.isAtMost(shown.length, SHOWN_LENGTH_MAX + 2)
+    assert.isAtMost(shown.length, MAX_SHOWN_LENGTH + 2)
     assert.match(shown, /^….*…$/)
   })
 })

@@ -1,5 +1,5 @@
 import { assert, describe, it } from "@effect/vitest"
-import { fold, linesOf, searched, WORD_LENGTH_MAX, wordsOf } from "../src/Words.ts"
+import { fold, linesOf, searched, MAX_WORD_LENGTH, wordsOf } from "../src/Words.ts"
 
 const table = (text: string): Readonly<Record<string, ReadonlyArray<number>>> => Object.fromEntries(wordsOf(text).lines)
 
@@ -14,7 +14,7 @@ describe("words", () => {
     ["composed and decomposed characters are equal", "\u00e9t\u00e9\ne\u0301te\u0301", { "\u00e9t\u00e9": [1, 2] }],
     ["all kinds of line endings", "a\r\nb\rc\nd", { a: [1], b: [2], c: [3], d: [4] }],
     ["names of object properties are words", "constructor __proto__", { constructor: [1], ["__proto__"]: [1] }],
-    ["too long for a word", "x".repeat(WORD_LENGTH_MAX + 1), {}]
+    ["too long for a word", "x".repeat(MAX_WORD_LENGTH + 1), {}]
   ]
   for (const [name, text, want] of rows) it(name, () => assert.deepStrictEqual(table(text), want))
 
@@ -22,7 +22,7 @@ describe("words", () => {
 
   it("a search is one folded word", () => {
     assert.strictEqual(searched(" Schedule "), "schedule")
-    for (const none of ["", "two words", "a-b", "42", "x".repeat(WORD_LENGTH_MAX + 1)]) {
+    for (const none of ["", "two words", "a-b", "42", "x".repeat(MAX_WORD_LENGTH + 1)]) {
       assert.isUndefined(searched(none), none)
     }
   })

@@ -20,12 +20,14 @@ import { ownAddress, resolveSeeds } from "./internal/raft/discovery.ts"
 
 /** A store that can be opened by name. */
 export interface Plugin<in out Settings> {
-  /** Lower case. In a text such as `file:desk.weft` it is the part before the first colon. */
+  /** Lower case. In a string such as `file:desk.weft` it is the part before the first colon. */
   readonly name: string
   /** One line that helps people choose a store. */
   readonly summary: string
   readonly settings: Schema.Codec<Settings, unknown>
-  /** Turns the text after `name:` into settings, which `settings` then checks. Without it, such a text is an error. */
+  /**
+   * Turns the text after `name:` into settings, which `settings` then checks. Without it, such a string is an error.
+   */
   readonly fromText?: ((text: string) => unknown) | undefined
   /** Imports the packages that the store needs, and opens it. If an import fails, the error contains `install`. */
   readonly open: (settings: Settings) => Promise<Layer.Layer<Backend, StoreError.StoreError>>
@@ -58,7 +60,8 @@ export class BackendRegistry {
   }
 
   /**
-   * Opens a store by its settings, or by a text such as `memory` or `file:desk.weft`. Each call makes a separate store.
+   * Opens a store by its settings, or by a string such as `memory` or `file:desk.weft`. Each call makes a separate
+   * store.
    */
   layer(store: Named | string): Layer.Layer<Backend, StoreError.StoreError> {
     return Layer.unwrap(
@@ -73,7 +76,7 @@ export class BackendRegistry {
     if (plugin === undefined) return Effect.fail(this.unknown(name))
     if (colon < 0) return this.open(name, {})
     // A misspelled setting must not be ignored: without `path`, the data of a Raft node would be in memory only, and
-    // without `namespace`, two programs would share one store.
+    // without `namespace`, two applications would share one store.
     if (plugin.fromText !== undefined) return this.open(name, plugin.fromText(text.slice(colon + 1)), "error")
     return Effect.fail(
       invalid(`The store "${name}" takes no settings after its name, but got "${text}". Use "${name}".`)
@@ -215,7 +218,7 @@ export const RaftSettings = Schema.Struct({
   password: Schema.optionalKey(Schema.NonEmptyString)
 })
 
-/** Decodes `%40` and the like, as in every URL. Other texts with a `%` mean what they say. */
+/** Decodes `%40` and the like, as in every URL. Other strings with a `%` mean what they say. */
 const decodeText = (text: string): string =>
   Result.getOrElse(
     Result.try(() => decodeURIComponent(text)),

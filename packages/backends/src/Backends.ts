@@ -1,6 +1,6 @@
 /**
- * Opens the store that the configuration names, for example a file or a Redis server. With `Backends.layerConfig()` a
- * program does not depend on any particular store.
+ * Opens the store that the configuration names, for example a file or a Redis server. With `Backends.layerConfig()` an
+ * application does not depend on any particular store.
  */
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
@@ -32,15 +32,15 @@ const fromEnvironment = Effect.gen(function* () {
   const store = yield* Config.option(Config.String("WEFT_STORE"))
   if (Option.isSome(store)) return store.value
   yield* Effect.logWarning(
-    "WEFT_STORE is not set, so the data of this program is in its memory, and gone when it ends. Name a store, or " +
+    "WEFT_STORE is not set, so the data of this process is in its memory, and gone when it ends. Name a store, or " +
       "set WEFT_STORE=memory if that is what you want"
   )
   return "memory"
 })
 
 /**
- * Opens a store by its settings, or by a text as in `WEFT_STORE`. Stores that you added to the registry work, too. Each
- * call makes a separate store, so keep the Layer in a constant to share it.
+ * Opens a store by its settings, or by a string as in `WEFT_STORE`. Stores that you added to the registry work, too.
+ * Each call makes a separate store, so keep the Layer in a constant to share it.
  */
 export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(Registry, (registry) => registry.layer(store)))

@@ -98,7 +98,7 @@ export class Faults {
   /** Number of calls, by kind. */
   readonly calls: Record<Call, number> = { read: 0, commit: 0, outcome: 0, change: 0 }
   /** Requests that the caller has given up and that will still arrive. */
-  underWay = 0
+  inFlight = 0
   readonly #plan: Plan
   readonly #prng: Prng
   readonly #script = new Map<string, Fault>()
@@ -215,11 +215,11 @@ export class Faults {
   #commitWithFault(inner: BackendService, scope: Scope.Scope, requests: ReadonlyArray<CommitRequest>) {
     const send = inner.commit(requests)
     const sendLater = Effect.suspend(() => {
-      this.underWay++
+      this.inFlight++
       const lateMillis = this.#prng.between(1, this.#plan.maxLateMillis ?? this.#maxDelayMillis)
       const arrive = Effect.andThen(Effect.sleep(lateMillis), Effect.exit(send))
       const done = Effect.sync(() => {
-        this.underWay--
+        this.inFlight--
       })
       return Effect.forkIn(Effect.ensuring(arrive, done), scope)
     })

@@ -1,7 +1,7 @@
 /**
- * Tests your program on simulated nodes that share a store. Nodes are killed and started again, cut off from the store,
- * and lose messages. One seed determines all of it, and the order of the fibers, so a failure can be replayed. Time is
- * simulated, so hours pass in seconds.
+ * Tests your application on simulated nodes that share a store. Nodes are killed and started again, partitioned from
+ * the store, and lose messages. One seed determines all of it, and the order of the fibers, so a failure can be
+ * replayed. Time is simulated, so hours pass in seconds.
  *
  * ```ts
  * await SimCluster.search({
@@ -79,7 +79,7 @@ export class SimFailure extends Error {
 
 /** Kills and cuts begin within this time, in milliseconds. */
 const maxFaultStartMillis = 20_000
-/** Longest time that a node is cut off, in milliseconds. Longer than a lease, so that others take its work over. */
+/** Longest time that a node is partitioned, in milliseconds. Longer than a lease, so that others take its work over. */
 const maxCutMillis = 30_000
 
 /** Runs the nodes once. Rejects with `SimFailure`. */
@@ -216,7 +216,7 @@ class Node {
 /** The connection of a node to the store. It can be interrupted for a time, or ended. */
 class Connection {
   isDead = false
-  /** Closed while the node is cut off, and for ever once it is dead. */
+  /** Closed while the node is partitioned, and for ever once it is dead. */
   readonly #openLatch = Latch.makeUnsafe(true)
   readonly #death = Deferred.makeUnsafe<undefined>()
 

@@ -1,6 +1,6 @@
 /**
  * Runs one Raft node. The protocol core (`Raft`) only decides what to do, and this driver does it: it sends messages,
- * writes to the disk, applies commands and answers requests. `RaftNode` wraps it for programs.
+ * writes to the disk, applies commands and answers requests. `RaftNode` wraps it for applications.
  *
  * It gets its sockets, disk, clock and timers from outside (`driver/Ports.ts`), so a simulation can run the same code.
  * It works in turns. Each turn processes everything that has arrived, sends the messages, makes one disk write, applies
@@ -55,7 +55,7 @@ export interface DriverOptions {
    */
   readonly soon?: DeferPort
   readonly probe?: Probe
-  /** Stored answers to commands of this node whose log position is not known yet. Default 4,096. */
+  /** Stored responses to commands of this node whose log position is not known yet. Default 4,096. */
   readonly maxResults?: number
   /** The same limit in bytes. Default 16 MiB. */
   readonly maxResultBytes?: number
@@ -193,7 +193,7 @@ export class Driver {
     return this.submit({ _tag: "Admin", done }, (requestId) => ({ _tag: "ChangeMembership", requestId, ...change }))
   }
 
-  /** Passes an input that needs no answer: `Campaign`, `Compact`, `CorruptionFound`, `Unreachable`. */
+  /** Passes an input that needs no response: `Campaign`, `Compact`, `CorruptionFound`, `Unreachable`. */
   hint(input: Extract<Input, { readonly _tag: "Campaign" | "Compact" | "CorruptionFound" | "Unreachable" }>): void {
     this.enqueue(input)
   }
@@ -380,7 +380,7 @@ export class Driver {
       case "Committed": {
         const { index, term } = reply
         const applied = this.results.get(index, term)
-        // The answer is no longer stored, after a snapshot or too many later ones. A session returns it again.
+        // The response is no longer stored, after a snapshot or too many later ones. A session returns it again.
         return applied === undefined ? outcomeUnknown : { _tag: "Applied", index, term, applied }
       }
       case "Superseded":

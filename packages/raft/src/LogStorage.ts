@@ -40,13 +40,13 @@ import type {
 } from "./core/Types.ts"
 import { type FailureReason, isFinalReason } from "./storage/FailureReason.ts"
 
-/** The file has a newer format than this program can read. Nothing was changed. */
+/** The file has a newer format than this version of Weft can read. Nothing was changed. */
 export class FormatNewer extends Schema.TaggedError<FormatNewer>()("FormatNewer", {
   found: Schema.Number,
   supported: Schema.Number
 }) {
   override get message(): string {
-    return `the log has format ${this.found}, but this program reads only up to ${this.supported}. Start a newer program`
+    return `the log has format ${this.found}, but this version of Weft reads only up to ${this.supported}. Start a newer version of Weft`
   }
 }
 

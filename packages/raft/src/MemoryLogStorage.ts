@@ -103,7 +103,7 @@ export class MemoryDisk {
     return this.#jobs.reduce((sum, job) => sum + job.bytes, 0)
   }
 
-  /** Makes the oldest `count` calls durable and answers them, in order. Calls added by the answers wait. */
+  /** Makes the oldest `count` calls durable and answers them, in order. Calls added by the responses wait. */
   sync(count = this.#jobs.length): void {
     for (let done = 0; done < count && this.#jobs.length > 0; done++) this.#run(this.#jobs.shift()!)
   }
@@ -113,7 +113,7 @@ export class MemoryDisk {
     this.#failNext = new IoFailed({ kind, detail })
   }
 
-  setBytesMax(maxBytes: number): void {
+  setMaxBytes(maxBytes: number): void {
     this.#maxBytes = maxBytes
   }
 
@@ -324,7 +324,7 @@ class Handle implements LogStorage {
         done(Result.fail(error))
       }
     }
-    // A handle from before a crash reaches nothing and gets no answers.
+    // A handle from before a crash reaches nothing and gets no responses.
     if (this.#disk.owns(this) || this.#ended !== undefined) this.#disk.submit(job)
   }
 }

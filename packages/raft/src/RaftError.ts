@@ -1,5 +1,6 @@
 /**
- * The errors that a Raft node returns to the program that uses it. Each says whether the request may have taken effect.
+ * The errors that a Raft node returns to the application that uses it. Each says whether the request may have taken
+ * effect.
  */
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
@@ -24,8 +25,8 @@ const refusalTexts: Record<Because, string> = {
   Malformed: "the request has a number that is not a safe integer, or the wrong data for its kind. Correct it",
   Removed: "this node was removed from the cluster. Start a new one, with its own name and log",
   SessionUnknown: "the session has ended. An earlier copy of this command may have been applied. Open a new session",
-  Forgotten: "the session has already confirmed the answer to this command, so it is no longer stored",
-  TooManyOutstanding: "the session has too many answers that it has not confirmed. Confirm them with `resolved`"
+  Forgotten: "the session has already confirmed the response to this command, so it is no longer stored",
+  TooManyOutstanding: "the session has too many responses that it has not confirmed. Confirm them with `resolved`"
 }
 
 /** The request was refused. It had no effect and will have none. */
@@ -54,10 +55,10 @@ export class CommandFailed extends Schema.TaggedError<CommandFailed>()("CommandF
   }
 }
 
-/** The request may have taken effect, or may still do so. A command of a session can be repeated safely. */
+/** The request may have taken effect, or may still do so. A command of a session can be retried safely. */
 export class OutcomeUnknown extends Schema.TaggedError<OutcomeUnknown>()("OutcomeUnknown", {}) {
   override get message(): string {
-    return "the outcome is unknown: it may have taken effect, or may still do so. Read the state before you repeat it"
+    return "the outcome is unknown: it may have taken effect, or may still do so. Read the state before you retry it"
   }
 }
 
@@ -67,7 +68,7 @@ export class NotApplied extends Schema.TaggedError<NotApplied>()("NotApplied", {
 }) {
   override get message(): string {
     const names = this.nodes.join(", ")
-    return `it took effect, but ${names} has not applied it yet. It will when it runs again. If it is gone for good, remove it from the cluster`
+    return `it took effect, but ${names} has not applied it yet. It will when it runs again. If it is gone permanently, remove it from the cluster`
   }
 }
 
@@ -77,7 +78,7 @@ export class Unreachable extends Schema.TaggedError<Unreachable>()("Unreachable"
   detail: Schema.String
 }) {
   override get message(): string {
-    return `no answer from ${this.address}: ${this.detail}`
+    return `no response from ${this.address}: ${this.detail}`
   }
 }
 

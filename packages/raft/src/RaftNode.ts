@@ -82,7 +82,9 @@ export interface Options extends Pick<
   readonly leaderWaitMillis?: number
 }
 
-/** The session of a client, and the number of the command in it. They make it safe to repeat a command. See `Proposal`. */
+/**
+ * The session of a client, and the number of the command in it. They make it safe to retry a command. See `Proposal`.
+ */
 export type InSession = Pick<Proposal, "session" | "sequence" | "resolved">
 
 /** All functions work on every node, and wait for a leader if there is none. */
@@ -91,13 +93,13 @@ export interface RaftNode {
   /** The node's interface for frequent calls: callbacks instead of effects. */
   readonly driver: Driver
   /**
-   * Replicates a command, applies it, and returns the answer of the state machine. The log keeps the bytes themselves,
-   * so never change them afterwards.
+   * Replicates a command, applies it, and returns the response of the state machine. The log keeps the bytes
+   * themselves, so never change them afterwards.
    */
   readonly propose: (command: Uint8Array, session?: InSession) => Effect.Effect<Uint8Array, RaftError>
   /**
    * Returns as soon as the leader has the command in its log. The command is lost if the leader fails before a majority
-   * has it. Its answer is not reported.
+   * has it. Its response is not reported.
    */
   readonly append: (command: Uint8Array, session?: InSession) => Effect.Effect<void, RaftError>
   /**
@@ -148,7 +150,7 @@ const maxFieldBytes = 64 * 1024
 /** Length of the longest message: a forwarded command, entries, or a chunk of a snapshot. */
 const maxMessageBytes = (limits: Partial<Limits>): number => {
   const { maxAppendBytes, maxCommandBytes, maxEntryBytes, snapshotChunkBytes } = { ...defaultLimits, ...limits }
-  // An answer to a corrupted node has at least two entries.
+  // A response to a corrupted node has at least two entries.
   return Math.max(maxCommandBytes, maxAppendBytes, 2 * maxEntryBytes, snapshotChunkBytes) + maxFieldBytes
 }
 
@@ -305,7 +307,7 @@ const open = Effect.fnUntraced(function* (
     event: (event) => {
       if (event._tag === "ConfigurationChanged")
         connections.connect(addressesToTry(event.configuration.addresses, members))
-      if (event._tag === "RoleChanged" && event.leader !== undefined) running.requests?.endPauses()
+      if (event._tag === "RoleChanged" && event.leader !== undefined) running.requests?.endBackoffs()
       const warning = warningFor(event)
       if (warning !== undefined) warn(warning)
       events.publish(event)

@@ -14,9 +14,9 @@
  * const total = yield* objects.visits.add(5)
  * ```
  *
- * A command is a synchronous function that every node runs at the same place of the log. It must depend on its arguments
- * only: the draft has the time and random numbers. If it fails or throws, its caller gets the error, and the state stays
- * as it was.
+ * A command is a synchronous function that every node runs at the same position of the log. It must depend on its
+ * arguments only: the draft has the time and random numbers. If it fails or throws, its caller gets the error, and the
+ * state stays as it was.
  *
  * States are immutable, so a failed command costs nothing, and a state that you have read never changes. The price is a
  * copy of what a command changes. For large states use `HashMap`, or the structures of `Objects.ts`.
@@ -57,8 +57,8 @@ export const define = <State, const C extends Commands>(options: Options<State, 
 })
 
 /**
- * Marks an object that a new version of a program adds to its cluster. Its commands are refused until all members support
- * that code version.
+ * Marks an object that a new version of an application adds to its cluster. Its commands are refused until all members
+ * support that code version.
  */
 export const since = <State, C extends Commands>(
   version: number,
@@ -67,7 +67,7 @@ export const since = <State, C extends Commands>(
 
 /**
  * How recent a state is that you read.
- * - `linearizable`: contains every command that had an answer before the call. Takes a round trip to the other nodes.
+ * - `linearizable`: contains every command that had a response before the call. Takes a round trip to the other nodes.
  * - `leased`: the same, but the leader needs no round trip. Set `leaseDriftBound`.
  * - `local`: the state of this node, which may lack the last commands. Always works, even without a leader.
  */
@@ -82,7 +82,7 @@ export interface Read<out State> {
 /** A payload that may be undefined can be left out. */
 type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
 
-/** An object of the cluster, as the programs on one node use it: a function for each command, and `read`. */
+/** An object of the cluster, as the processes on one node use it: a function for each command, and `read`. */
 export type Handle<D> =
   D extends Definition<infer State, infer C>
     ? {
@@ -112,7 +112,7 @@ export type Definitions = Readonly<Record<string, Definition<unknown, Commands>>
 export interface MakeOptions<Objects extends Definitions> extends Omit<RaftNode.Options, "machine"> {
   /** The objects of the cluster by name. All nodes must have the same. */
   readonly objects: Objects
-  /** Commands of this node without an answer, then `Busy`. Default 100,000. */
+  /** Commands of this node without a response, then `Busy`. Default 100,000. */
   readonly maxOpenCommands?: number
 }
 

@@ -70,7 +70,7 @@ export const openWorker = async (options: SqliteLogOptions): Promise<LogStorage>
 
 /**
  * Closes a log, but does not wait longer than `maxCloseMillis` for a disk that hangs. Its thread goes on, and the file
- * stays locked until then, so no other program can use it too early.
+ * stays locked until then, so no other process can use it too early.
  */
 const closeInTime = (storage: LogStorage, { maxCloseMillis = 10_000 }: SqliteLogOptions): Effect.Effect<void> =>
   Effect.callback<void>((resume) => storage.close(() => resume(Effect.void))).pipe(

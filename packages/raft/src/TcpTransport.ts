@@ -44,7 +44,7 @@ export interface Options {
   readonly maxFrameBytes?: number
   /** Bytes that may wait for each connection, then messages are dropped and requests refused. Default 64 MiB. */
   readonly maxQueueBytes?: number
-  /** Connections that other programs may open to this node. Default 1,024. */
+  /** Connections that other processes may open to this node. Default 1,024. */
   readonly maxConnections?: number
 }
 
@@ -59,7 +59,7 @@ const defaultFrameBytes = 65 * 1024 * 1024
 const defaultQueueBytes = 64 * 1024 * 1024
 
 /** Time between two warnings about refused connections, because outsiders can cause any number of them. */
-const warningPauseMillis = 10_000
+const warningIntervalMillis = 10_000
 
 /** Returns why the options cannot be used. */
 const problemOf = (options: Options, { host }: HostPort, security: Security): string | undefined => {
@@ -77,7 +77,7 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
 }
 
 const describeListenError = ({ code, message }: NodeJS.ErrnoException): string =>
-  code === "EADDRINUSE" ? "another program uses this port. Stop it, or choose another port" : message
+  code === "EADDRINUSE" ? "another process uses this port. Stop it, or choose another port" : message
 
 /** Warns of refused connections, but not of each. */
 const warnOfRefusals = (warn: (message: string) => void): ((why: string) => void) => {
@@ -87,7 +87,7 @@ const warnOfRefusals = (warn: (message: string) => void): ((why: string) => void
     count++
     const now = performance.now()
     if (now < quietUntil) return
-    quietUntil = now + warningPauseMillis
+    quietUntil = now + warningIntervalMillis
     warn(`refused ${count === 1 ? "a connection" : `${count} connections`}. The last one: ${why}`)
     count = 0
   }
@@ -121,7 +121,7 @@ const listen = (server: Server, { host, port }: HostPort): Effect.Effect<string,
 
 /**
  * Begins to accept connections, until the scope ends. For one node. Fails if the address cannot be used. To wait until
- * another program has left the port, add `Effect.retry`.
+ * another process has left the port, add `Effect.retry`.
  */
 export const make = Effect.fnUntraced(function* (
   options: Options

@@ -37,7 +37,7 @@ export interface Connections extends NetPort {
   readonly connect: (addresses: Addresses) => void
   /** True if messages can reach that node at the moment. */
   readonly isConnected: (peer: NodeId) => boolean
-  /** Sends a request about the members to the node at an address, and returns its answer. */
+  /** Sends a request about the members to the node at an address, and returns its response. */
   readonly ask: (address: string, request: AdminRequest) => Effect.Effect<AdminReply, Unreachable>
 }
 

@@ -1,7 +1,8 @@
 /**
- * Checks whether the answers that clients got from a shared object are linearizable (Herlihy & Wing 1990): is there an
- * order of all operations, each at an instant between its call and its return, in which an object with a single client
- * would have given the same answers? A test records the operations as a history, and describes the object as a model.
+ * Checks whether the responses that clients got from a shared object are linearizable (Herlihy & Wing 1990): is there
+ * an order of all operations, each at an instant between its call and its return, in which an object with a single
+ * client would have given the same responses? A test records the operations as a history, and describes the object as a
+ * model.
  *
  * Tested in test/linearizability*.test.ts: the checker agrees with an exhaustive search on small histories. Every
  * `NotLinearizable` contains operations that are not linearizable by themselves. `Undecided` names the limit that was

@@ -29,7 +29,7 @@ import { ScenarioNode } from "./scenario/Node.ts"
 const encoder = new TextEncoder()
 
 /** Maximum deliveries of one `settle`. More means that messages trigger each other endlessly. */
-const SETTLE_MESSAGES_MAX = 20_000
+const MAX_SETTLE_MESSAGES = 20_000
 
 class ScenarioCluster {
   readonly nodes = new Map<string, ScenarioNode>()
@@ -140,7 +140,7 @@ class ScenarioCluster {
 
   private deliverAll(): void {
     for (let count = 0; this.queue.length > 0; count++) {
-      if (count > SETTLE_MESSAGES_MAX) throw new Error("the nodes never stop sending messages")
+      if (count > MAX_SETTLE_MESSAGES) throw new Error("the nodes never stop sending messages")
       this.deliver(this.queue.shift() as Message)
     }
   }

@@ -103,7 +103,7 @@ const Rows = ({ collection, part }: { readonly collection: string; readonly part
   )
   if (rows === undefined) return <p class="empty">{problem ?? "Loading…"}</p>
   const change = (id: string, action: "retry" | "remove") => {
-    if (action === "remove" && !confirm("Remove this row for good?")) return
+    if (action === "remove" && !confirm("Remove this row permanently?")) return
     void call((admin) => admin["Admin.change"]({ ...at, id, action })).then((problem) => {
       setFailed(problem)
       refresh()

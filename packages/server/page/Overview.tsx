@@ -41,7 +41,7 @@ export const Overview = ({ history }: { readonly history: History }) => {
           times={times}
           lines={[
             { label: "median", color: "--line-1", values: latency("p50") },
-            { label: "slowest of 100", color: "--line-3", values: latency("p99") }
+            { label: "p99", color: "--line-3", values: latency("p99") }
           ]}
         />
       </div>
@@ -114,7 +114,7 @@ const Members = ({ cluster }: { readonly cluster: Cluster }) => {
   )
 }
 
-/** Transactions of this process and its clients. Programs that open the store themselves do not report theirs. */
+/** Transactions of this process and its clients. Processes that open the store themselves do not report theirs. */
 const SlowTransactions = ({ contended }: Pick<State, "contended">) => (
   <section class="card">
     <h2>Slow transactions</h2>

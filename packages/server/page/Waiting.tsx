@@ -1,6 +1,6 @@
 /**
  * The views "Locks" and "Tuples" of the web page. They show who holds and who waits for locks, and which tuples
- * programs wait for.
+ * processes wait for.
  */
 import type { LockRequest } from "../src/protocol/AdminRpcs.ts"
 import { usePoll } from "./client.ts"

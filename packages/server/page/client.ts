@@ -33,7 +33,7 @@ const runtime = ManagedRuntime.make(
   )
 )
 
-/** An answer, or why there is none. A failure keeps the last answer. */
+/** A response, or why there is none. A failure keeps the last response. */
 export interface Answer<A> {
   readonly value?: A | undefined
   readonly problem?: string | undefined
@@ -62,7 +62,7 @@ export const useStream = <A, E>(
     return () => void runtime.runFork(Fiber.interrupt(fiber))
   }, [])
 
-/** Asks now and every two seconds. `key` names the question: a new one replaces the answer. */
+/** Asks now and every two seconds. `key` names the question: a new one replaces the response. */
 export const usePoll = <A, E>(
   key: string,
   ask: (admin: Admin["Service"]) => Effect.Effect<A, E>

@@ -1,7 +1,7 @@
 /**
- * Makes collections of a store available to other programs over RPC. Pass a record of the collections that your program
- * has: `rpcs` makes a typed group, `layerHandlers` serves it from their stores, and `remote` makes the same handles for
- * a client without a store.
+ * Makes collections of a store available to other clients over RPC. Pass a record of the collections that your
+ * application has: `rpcs` makes a typed group, `layerHandlers` serves it from their stores, and `remote` makes the same
+ * handles for a client without a store.
  *
  * ```ts
  * const collections = { users, inbox }
@@ -29,7 +29,7 @@ import type { Check, Client, Rpcs, Services } from "./collections/Calls.ts"
 import type { Mode } from "./protocol/Mode.ts"
 import type { OperationTable, Permit, RemoteOperation } from "./collections/call.ts"
 import { type CallId, fromHeaders } from "./protocol/callId.ts"
-import * as callMemory from "./serve/idempotency.ts"
+import * as idempotency from "./serve/idempotency.ts"
 import { defaultMaxCalls } from "./protocol/callLimits.ts"
 import { type Call, guards } from "./serve/middleware.ts"
 import { handleOf } from "./collections/handles.ts"
@@ -110,11 +110,11 @@ const handlerOf = ({ description, handle, tag }: NamedCollection, name: string, 
   if (writes.has(mode)) {
     const once =
       description &&
-      callMemory.remembering({ label, store, success: wire<any>(success), takes: mode === "take", transact })
+      idempotency.deduplicate({ label, store, success: wire<any>(success), takes: mode === "take", transact })
     return (payload: unknown, { headers }: Call, permit: Permit) => {
       const id = fromHeaders(headers)
       if (id instanceof StoreError) return Effect.fail(id)
-      // A tuple space remembers its calls by itself, and checks the right only for new ones.
+      // A tuple space deduplicates its calls by itself, and checks the right only for new ones.
       return once === undefined ? run(handle, payload, id, permit) : once(id, start(payload, permit, id))
     }
   }
@@ -126,7 +126,10 @@ const handlerOf = ({ description, handle, tag }: NamedCollection, name: string, 
 
 /** Options of a server of collections. */
 export interface ServerOptions {
-  /** Calls, waits and streams that each connection may have under way. The next one fails with `LimitExceeded`. Default 10,000. */
+  /**
+   * Calls, waits and streams that each connection may have in flight. The next one fails with `LimitExceeded`. Default
+   * 10,000.
+   */
   readonly maxCalls?: number | undefined
 }
 

@@ -5,14 +5,14 @@
  * const monitoring = Monitoring.layer({ port: 7412 }) // needs the `Backend` that is served
  * ```
  *
- * | path | answer |
+ * | path | response |
  * | --- | --- |
  * | `/readyz` | 200 if the store answers, else 503 |
  * | `/healthz` | the same, but also 503 if the store refuses commits, or a node of a Raft cluster has a problem |
- * | `/metrics` | all metrics of this program, for Prometheus |
- * | `/traces` | the latest spans, if the program has `layerTraces` |
+ * | `/metrics` | all metrics of this process, for Prometheus |
+ * | `/traces` | the latest spans, if the application has `layerTraces` |
  *
- * The answers have no stored values, but names of nodes, and keys with conflicts.
+ * The responses have no stored values, but names of nodes, and keys with conflicts.
  */
 import { createServer } from "node:http"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
@@ -35,7 +35,7 @@ import { RecentSpans } from "./monitoring/recentSpans.ts"
 export const defaultPort = 7412
 
 export interface Options {
-  /** Address to listen on. Default `127.0.0.1`. Whoever reaches it gets the answers. */
+  /** Address to listen on. Default `127.0.0.1`. Whoever reaches it gets the responses. */
   readonly host?: string | undefined
   /** Default {@link defaultPort}. 0: any free port. */
   readonly port?: number | undefined
@@ -54,7 +54,7 @@ export const layer = (
       checkPort(port),
       HttpRouter.serve(Layer.merge(routes, more), { disableLogger: true, disableListenLog: true }).pipe(
         Layer.provideMerge(NodeHttpServer.layer(createServer, { host, port, gracefulShutdownTimeout: "1 second" })),
-        // These requests are no part of the program's work.
+        // These requests are no part of the application's work.
         Layer.provide(Layer.succeed(HttpMiddleware.TracerDisabledWhen, () => true)),
         Layer.catchTag("ServeError", ({ cause }) =>
           Layer.effect(HttpServer, Effect.fail(StoreError.make(cannotListen(host, port, cause))))
@@ -74,7 +74,9 @@ const Spans = Context.Reference<RecentSpans | undefined>("@weft/server/Monitorin
   defaultValue: () => undefined
 })
 
-/** Records the latest 2,000 spans of a program for `/traces`. They also go to the tracer that the program has. */
+/**
+ * Records the latest 2,000 spans of an application for `/traces`. They also go to the tracer that the application has.
+ */
 export const layerTraces: Layer.Layer<never> = Layer.effectContext(
   Effect.map(Tracer.Tracer, (tracer) => {
     const spans = new RecentSpans()

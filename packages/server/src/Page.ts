@@ -147,6 +147,6 @@ const isFromThisPage = (
   return origin === undefined || origin === `http://${host}` || origin === `https://${host}`
 }
 
-/** Takes the same time for all texts of a length. */
+/** Takes the same time for all strings of a length. */
 const isEqualText = (a: string, b: string): boolean => timingSafeEqual(digest(a), digest(b))
 const digest = (text: string) => createHash("sha256").update(text).digest()

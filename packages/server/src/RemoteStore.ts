@@ -1,5 +1,5 @@
 /**
- * Uses a store that another program serves, by the address of that server. The command `weft serve` starts such a
+ * Uses a store that another process serves, by the address of that server. The command `weft serve` starts such a
  * server.
  *
  * ```ts
@@ -32,7 +32,7 @@ export interface Options extends RemoteBackend.Options {
   /** The token of the server. It can also be in the address: `weft://token@host`. */
   readonly token?: Redacted.Redacted | undefined
   /**
-   * PEM texts. Set `ca` if Node does not trust the issuer of the server's certificate, and `cert` and `key` if the
+   * PEM strings. Set `ca` if Node does not trust the issuer of the server's certificate, and `cert` and `key` if the
    * server asks for a certificate.
    */
   readonly tls?: Certificates | undefined
@@ -109,8 +109,8 @@ const plugin = (name: "weft" | "wefts", summary: string): Plugin<{ readonly url:
   open: (settings) => Promise.resolve(layer(settings))
 })
 
-/** For a `BackendRegistry`, so that a text such as `weft://host:7411` opens the store. */
+/** For a `BackendRegistry`, so that a string such as `weft://host:7411` opens the store. */
 export const plugins = [
-  plugin("weft", "a Weft server; for many programs"),
+  plugin("weft", "a Weft server; for many clients"),
   plugin("wefts", "the same over TLS")
 ] as const

@@ -1,5 +1,5 @@
 /**
- * Serves a store over TCP, for programs on other machines. They connect with `RemoteStore`.
+ * Serves a store over TCP, for clients on other machines. They connect with `RemoteStore`.
  *
  * ```ts
  * const server = StoreServer.layer({ port: 7411 }).pipe(Layer.provide(FileBackend.layer({ path: "desk.weft" })))
@@ -20,7 +20,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { defaultMaxCalls, limited } from "./protocol/callLimits.ts"
 import type { Identity } from "./auth/identify.ts"
 import { checkSafety, listen, type ListenOptions } from "./serve/listen.ts"
-import { whenCutOff } from "./serve/quorumLoss.ts"
+import { whenPartitioned } from "./serve/quorumLoss.ts"
 import { withAuditLog, openAudit } from "./auth/withAuditLog.ts"
 import { withMetrics } from "./monitoring/withMetrics.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
@@ -38,7 +38,7 @@ export interface Options extends ListenOptions {
   readonly port?: number | undefined
   /** Records each change in `Rights.audit`, in the same commit. */
   readonly audit?: boolean | undefined
-  /** Calls that each connection may have under way. The next one fails with `LimitExceeded`. Default 10,000. */
+  /** Calls that each connection may have in flight. The next one fails with `LimitExceeded`. Default 10,000. */
   readonly maxCalls?: number | undefined
   /** Streams of changes that each connection may have open. Default 1,024. */
   readonly maxSubscriptions?: number | undefined
@@ -67,7 +67,7 @@ const accept = Effect.fnUntraced(function* (options: Options) {
     Context.make(ConnectionStore, limited(storeOf(identity), { maxCalls, maxSubscriptions })).pipe(
       Context.add(IsAdministrator, identity === undefined)
     )
-  return yield* listen({ ...options, port }, contextOf, yield* whenCutOff)
+  return yield* listen({ ...options, port }, contextOf, yield* whenPartitioned)
 })
 
 /** Returns the store that each client sees. */

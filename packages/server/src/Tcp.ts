@@ -30,8 +30,8 @@ export interface ServerOptions extends ListenOptions {
 }
 
 /**
- * Serves the RPC groups of the program. Fails with `Denied` if anyone on a network could use them, and with `Unavailable`
- * if the port is taken.
+ * Serves the RPC groups of the application. Fails with `Denied` if anyone on a network could use them, and with
+ * `Unavailable` if the port is taken.
  */
 export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> =>
   RpcServer.layerProtocolSocketServer.pipe(
@@ -53,7 +53,7 @@ export interface ClientOptions {
   readonly port: number
   /** The token that the server knows. */
   readonly token?: Redacted.Redacted | undefined
-  /** PEM texts, for a server with `tls`. `{}` if Node trusts the issuer of its certificate. */
+  /** PEM strings, for a server with `tls`. `{}` if Node trusts the issuer of its certificate. */
   readonly tls?: Certificates | undefined
 }
 

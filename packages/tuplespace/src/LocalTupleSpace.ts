@@ -1,5 +1,5 @@
 /**
- * A tuple space within one process, without a store. Programs add tuples to a space, and take or read those that match
+ * A tuple space within one process, without a store. Processes add tuples to a space, and take or read those that match
  * a template. It is fast, since nothing is encoded or stored. Callers share the tuples by reference, so never change
  * one.
  */
@@ -170,7 +170,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     )
   }
 
-  /** Takes for a caller in another program, who may put the tuples back. See `ShareableSpace`. */
+  /** Takes for a caller in another process, who may requeue the tuples. See `ShareableSpace`. */
   readonly takeFor = <A>(
     template: unknown,
     max: number | undefined,
@@ -186,7 +186,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       : this.matchAll(template, true, max, toResult)
   }
 
-  /** Puts back a tuple that its taker never saw. This doesn't count as a return. */
+  /** Requeues a tuple that its taker never saw. This doesn't count as a return. */
   private putBack(entry: Entry<T>): void {
     this.table.giveBack({ ...entry, returns: entry.returns - 1 })
     this.resumeWaiters()
@@ -267,7 +267,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return found
   }
 
-  /** Waits in the queue. If the wait is interrupted after a delivery, the tuple goes back to its old place. */
+  /** Waits in the queue. If the wait is interrupted after a delivery, the tuple goes back to its old position. */
   private waitInQueue(
     template: Compiled,
     givenTemplate: ReadonlyArray<unknown>,
@@ -283,7 +283,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     const waiter = this.table.wait({
       template,
       takes: isTake,
-      templateText: givenTemplate.map(Template.placeToText),
+      templateText: givenTemplate.map(Template.fieldToText),
       deliver: (entry) => settle(Effect.succeed((delivered = entry))),
       fail: (error) => settle(Effect.fail(this.predicateFailed(error)))
     })

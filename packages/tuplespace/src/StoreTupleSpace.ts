@@ -1,5 +1,5 @@
 /**
- * A tuple space in a store, shared by all processes that use the store. Programs add tuples to a space, and take or
+ * A tuple space in a store, shared by all processes that use the store. Processes add tuples to a space, and take or
  * read those that match a template.
  *
  * Each operation is a transaction. Within a transaction, `out`, `takeIfPresent`, `readIfPresent`, `takeAll`, `readAll`,
@@ -53,7 +53,7 @@ export interface StoreDefinition<TS extends Schema.Constraint, Ps extends Predic
   readonly store?: StoreKey<Id> | undefined
   /**
    * Convert the tuples of an old Schema. Indexes find a tuple by its stored fields, so only `Migrations.migrate` runs
-   * them. Until it has, operations fail with `SchemaMismatch`. Takes skip the tuples that an old program adds later,
+   * them. Until it has, operations fail with `SchemaMismatch`. Takes skip the tuples that an old process adds later,
    * until it runs again. It can't rewrite a leased tuple whose indexed fields would change: call it again when the
    * lease has ended.
    */
@@ -269,7 +269,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       return Changes.items<Stamp, T>(this.base, stampOf, decode, undefined).pipe(
         Stream.mapEffect((change): Effect.Effect<ReadonlyArray<Notice<T>>> => {
           if (change._tag === "Gap") return Effect.succeed([{ _tag: "Missed", count: change.to - change.from }])
-          // A tuple that was put back keeps its old stamp. Listeners got it when it was added.
+          // A tuple that was requeued keeps its old stamp. Listeners got it when it was added.
           if (change._tag !== "Added" || change.key.version !== change.version) return Effect.succeed([])
           return Effect.succeed(
             Template.matchesSafely(compiled, change.value) ? [{ _tag: "Out", tuple: change.value }] : []

@@ -1,5 +1,5 @@
 /**
- * The interface of tuple spaces (Linda), through which programs exchange data. `out` adds a tuple. `take` and `read`
+ * The interface of tuple spaces (Linda), through which processes exchange data. `out` adds a tuple. `take` and `read`
  * wait for a tuple that matches a template, and `take` also removes it. `LocalTupleSpace` implements it within one
  * process, and `StoreTupleSpace` in a store.
  */
@@ -16,12 +16,12 @@ import type { Match, Predicates, Template } from "./core/Template.ts"
 export { any, is, where } from "./core/Template.ts"
 export type { Any, Is, Match, Template, Where } from "./core/Template.ts"
 
-/** A leased tuple. If the scope closes before `done`, the tuple goes back to its old place. */
+/** A leased tuple. If the scope closes before `done`, the tuple goes back to its old position. */
 export interface Leased<A> {
   readonly tuple: A
   /** How often the tuple was leased and returned before. */
   readonly returns: number
-  /** Removes the tuple for good. Call it when the work is done. */
+  /** Removes the tuple permanently. Call it when the work is done. */
   readonly done: Effect.Effect<void, StoreError>
 }
 
@@ -127,15 +127,15 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   readonly listenerBuffer?: number | undefined
 }
 
-/** A space in this process. `@weft/server` can share it with other programs. */
+/** A space in this process. `@weft/server` can share it with other processes. */
 export type LocalTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates> = TupleSpace<T, Ps> &
   ShareableSpace<T, Ps>
 
 interface ShareableSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates> {
   readonly definition: Definition<Schema.Constraint, Ps>
   /**
-   * Takes for a caller in another program: one tuple, or with `max` only what is there. Calls `taken` in the step that
-   * removes the tuples, with a function that puts them back.
+   * Takes for a caller in another process: one tuple, or with `max` only what is there. Calls `taken` in the step that
+   * removes the tuples, with a function that requeues them.
    */
   readonly takeFor: <A>(
     template: unknown,

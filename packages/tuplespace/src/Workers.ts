@@ -58,8 +58,8 @@ export const make = <T extends ReadonlyArray<unknown>, R, const W extends Worker
   // The caller provides the services of the workers.
   makeIn({ run: runJob } as WorkerRuntime<Exclude<Worker.ServicesOf<W>, Worker.Evaluator>>, space, options)
 
-/** Pauses between attempts to add the tuple of a failure, if the store doesn't answer. */
-const retryPauses = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")])
+/** Backoff between attempts to add the tuple of a failure, if the store doesn't answer. */
+const retryBackoffs = Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced("2 seconds")])
 
 /** Makes a supervisor that runs its workers elsewhere, such as in threads. */
 export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Worker.Any, RP>(
@@ -78,7 +78,7 @@ export const makeIn = <T extends ReadonlyArray<unknown>, R, const W extends Work
 
     const report = (failure: Worker.Failure<any>): Effect.Effect<void, never, R> =>
       space.out(options.failed(failure)).pipe(
-        Effect.retry({ schedule: retryPauses, while: (error: StoreError) => error.isRetryable }),
+        Effect.retry({ schedule: retryBackoffs, while: (error: StoreError) => error.isRetryable }),
         Effect.catch((error) =>
           Effect.logError("The failure of a worker could not be added to the tuple space", error, failure)
         )

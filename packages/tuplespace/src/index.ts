@@ -1,5 +1,5 @@
 /**
- * The modules of `@weft/tuplespace`. Programs exchange data through a tuple space: they add typed tuples, and take or
+ * The modules of `@weft/tuplespace`. Processes exchange data through a tuple space: they add typed tuples, and take or
  * read those that match a template.
  */
 export * as LocalTupleSpace from "./LocalTupleSpace.ts"

@@ -51,7 +51,7 @@ it.live("a take can wait for a value that JSON can't represent", () =>
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-/** Stores 20 of the `large` texts in a commit, and returns 40 in an answer. */
+/** Stores 20 of the `large` texts in a commit, and returns 40 in a response. */
 const smallStore = () =>
   Store.layer(Layer.sync(Backend, () => withShortAnswers(MemoryBackend.make({ limits: { requestBytes: 20_000 } }))))
 const large = "x".repeat(900)

@@ -47,7 +47,7 @@ it("a lease whose request arrives late is held by nobody", () => {
     const error = yield* Effect.flip(Effect.scoped(space.takeLeased(["a", any])))
     assert.match(error.message, /CommitUnknown/)
     faults.heal()
-    while (faults.underWay > 0) yield* Effect.sleep(5)
+    while (faults.inFlight > 0) yield* Effect.sleep(5)
     yield* waitForCount(1)
   }).pipe(Effect.provide(Store.layer(faults.layer(MemoryBackend.layer()), { commitGraceMillis: 20 })), (program) =>
     new Sim().run(program)
@@ -56,7 +56,7 @@ it("a lease whose request arrives late is held by nobody", () => {
 
 it("a tuple that was handed to a take which then fails goes back", () => {
   const { sync: _, ...memory } = MemoryBackend.make()
-  let isCutOff = true
+  let isPartitioned = true
   const backend = Backend.of({
     ...memory,
     commit: (requests) => {
@@ -66,8 +66,8 @@ it("a tuple that was handed to a take which then fails goes back", () => {
           writes.every((write) => write._tag === "Delete") &&
           writes.some((write) => write._tag === "Delete" && write.key.includes("flight"))
       )
-      return isCutOff && receives
-        ? Effect.fail(storeError(new Unavailable({ message: "cut off" })))
+      return isPartitioned && receives
+        ? Effect.fail(storeError(new Unavailable({ message: "partitioned" })))
         : memory.commit(requests)
     }
   })
@@ -76,7 +76,7 @@ it("a tuple that was handed to a take which then fails goes back", () => {
     while ((yield* space.interests).length === 0) yield* Effect.sleep(5)
     yield* space.out(["a", "1"])
     yield* Fiber.join(waiting)
-    isCutOff = false
+    isPartitioned = false
     yield* waitForCount(1)
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 20 })), (program) =>
     new Sim().run(program)

@@ -55,7 +55,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "what fails gives its tuple back; what succeeds is one step with the map",
+      "what fails requeues its tuple; what succeeds is one step with the map",
       Effect.gen(function* () {
         yield* jobs.out(["job", 1])
         const work = (fails: boolean) =>
@@ -77,7 +77,7 @@ for (const [name, backend] of [
     )
 
     test(
-      "a tuple of a newer program holds up no others, and stays for a program that can read it",
+      "a tuple of a newer version of the application holds up no others, and stays for a program that can read it",
       Effect.gen(function* () {
         const Id = { id: Schema.Int, note: Schema.optional(Schema.String.check(Schema.isMaxLength(0))) }
         const older = StoreTupleSpace.make("mixed", { tuple: Schema.Tuple([Schema.String, Schema.Struct(Id)]) })

@@ -179,7 +179,7 @@ const matchInProcess = (events: ReadonlyArray<Event>): Outcome => {
     }
     const { takes } = event
     const matchesRest = ([kind]: ReadonlyArray<unknown>): boolean => takes.includes(kind as string)
-    const template = { arity: 2, places: [], mask: 0, literals: undefined, matchesRest }
+    const template = { arity: 2, fields: [], mask: 0, literals: undefined, matchesRest }
     const found = table.find(template, 0)
     if (found !== undefined) {
       table.remove(found)

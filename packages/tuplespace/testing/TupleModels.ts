@@ -3,7 +3,7 @@
  * They cover takers, readers, leases, time to live, indexes and private templates, with cancelled requests, crashes and
  * removed sessions.
  *
- * A *mask* says at which places a template has plain values. Each mask has an index. A *passer-by* takes a tuple only
+ * A *mask* says in which fields a template has plain values. Each mask has an index. A *passer-by* takes a tuple only
  * if one is there, and does not wait.
  */
 import * as Schema from "effect/Schema"
@@ -74,10 +74,10 @@ export const readers = (faults: Faults): ReadonlyArray<Model<State>> => [
   scenario("a reader beside a passer-by", inOwnProcesses([out(1)], [read()], [takeIfPresent()]), faults)
 ]
 
-/** Leases that are completed, given back or lost. */
+/** Leases that are completed, released or lost. */
 export const leases = (faults: Faults): ReadonlyArray<Model<State>> => [
   scenario("a lease, done", inOwnProcesses([out(1)], [lease(true)]), faults),
-  scenario("a lease given back, a taker", inOwnProcesses([out(1)], [lease(false)], [take()]), faults),
+  scenario("a lease released, a taker", inOwnProcesses([out(1)], [lease(false)], [take()]), faults),
   scenario("two leases, one tuple", inOwnProcesses([out(1)], [lease(true)], [lease(true)]), faults),
   scenario("a tuple that comes back too often", inOwnProcesses([out(1)], [lease(false)], [lease(false)]), faults, {
     maxReturns: 0

@@ -3,7 +3,7 @@
  * template: who was served was first in line, and what was given was the oldest there; whoever took at once passed nobody.
  *
  * One thing is left open on purpose: a tuple that comes *back* may find its place while a hand-over of a younger one is on
- * its way. So against tuples that were never put back the order is exact, and against the others takes at once are.
+ * its way. So against tuples that were never requeued the order is exact, and against the others takes at once are.
  */
 import { Collection } from "@weft/domain/extension"
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"

@@ -46,15 +46,15 @@ export interface Report {
 }
 
 /** Tuples kept before the producer waits in times of plenty, when takers find what they want. */
-const backlogMax = 24
-const batchMax = 16
+const maxBacklog = 24
+const maxBatch = 16
 
 /** Tuples of one time, lean or of plenty; most are lean: takers stand in line and are handed what comes. */
 const seasonTuples = 100
 const leanSeasons = 0.8
 
 /** Looks at the line, a millisecond apart, before a lean producer no longer waits for it to be as long as it likes. */
-const lineLooksMax = 30
+const maxLineLooks = 30
 
 class Crew {
   readonly workers: Array<ChildProcess> = []
@@ -169,14 +169,14 @@ const run = (options: Options, file: string) =>
     for (let out = 0; out < tuples && !isBroken();) {
       const backlog = audit.present.tuples + out - audit.counts.out
       const isTooEarly = isLean
-        ? backlog > 0 || (audit.present.tickets < line && looks < lineLooksMax)
-        : backlog > backlogMax
+        ? backlog > 0 || (audit.present.tickets < line && looks < maxLineLooks)
+        : backlog > maxBacklog
       if (isTooEarly) {
         looks++
         yield* Effect.sleep(1)
         continue
       }
-      const size = Math.min(1 + random.below(isLean ? line + 2 : batchMax), tuples - out)
+      const size = Math.min(1 + random.below(isLean ? line + 2 : maxBatch), tuples - out)
       const from = out
       yield* Tx.transact(
         Effect.forEach(

@@ -109,7 +109,7 @@ onCeph("a connection to Ceph", ({ cluster, fresh }) => {
       cluster().resume("osd.0")
     }
     await until("a new connection", async () => (isLost ? true : undefined))
-    await until("an answer", async () => ((await write()) === 0 ? true : undefined))
+    await until("a response", async () => ((await write()) === 0 ? true : undefined))
     await objects.close()
   })
 

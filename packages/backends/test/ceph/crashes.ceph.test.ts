@@ -1,4 +1,4 @@
-/** Daemons of a Ceph cluster that die or stand still, under load. */
+/** Daemons of a Ceph cluster that die or hang, under load. */
 import { setTimeout as sleep } from "node:timers/promises"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"

@@ -24,7 +24,7 @@ const seconds = isFull ? 900 : 120
 
 const keyAt = (i: number): string => `k${String(i).padStart(6, "0")}`
 
-/** The first question whether an object is empty gets no answer, so the flush must ask again. */
+/** The first question whether an object is empty gets no response, so the flush must ask again. */
 const leaveFirstUnanswered = (cluster: Cluster): void => {
   const asked = new Set<string>()
   const read = cluster.read.bind(cluster)

@@ -13,7 +13,7 @@ const sum = DRef.make("sum", { value: Schema.Int, initial: 0 })
 
 /** The long body waits five times this long, in milliseconds. That is more than a time slice. */
 const restMillis = 10
-const attemptsMax = 8
+const maxAttempts = 8
 
 const increment = (i: number) => {
   const cell = cells[i % cells.length]!
@@ -24,7 +24,7 @@ const long = Tx.transact(
   Effect.gen(function* () {
     const { number } = yield* Tx.attempt
     // It starves. Fail instead of running forever.
-    if (number > 4 * attemptsMax) return number
+    if (number > 4 * maxAttempts) return number
     let total = 0
     for (const cell of cells) {
       total += yield* cell.get
@@ -53,7 +53,7 @@ describe("transactions of two stores on one file", () => {
           Effect.suspend(() => second(increment(commits))).pipe(Effect.tap(() => Effect.sync(() => commits++)))
         )
         const attempts = yield* Effect.raceFirst(first(long), crowd)
-        assert.isAtMost(attempts, attemptsMax, `${commits} commits meanwhile`)
+        assert.isAtMost(attempts, maxAttempts, `${commits} commits meanwhile`)
         // Without other commits this would prove nothing.
         assert.isAbove(commits, 10)
       })

@@ -105,7 +105,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("a time limit for sockets closes the client for good when it is idle: the store stays open", () =>
+  it.live("a time limit for sockets closes the client permanently when it is idle: the store stays open", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const raw = createClient({ url: shared().url, socket: { socketTimeout: 100 } }).on("error", () => {})

@@ -1,4 +1,4 @@
-/** A Redis server that dies, stands still, or comes back without its last commits, under load. */
+/** A Redis server that dies, hangs, or comes back without its last commits, under load. */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
@@ -61,7 +61,7 @@ const register = (): void => {
         })
         const redis = { url: server.url, replyMillis: 300, patienceMillis: 600, failoverMillis: 1000 }
         const { refused, unknown } = yield* underTrouble({ redis, store: { commitGraceMillis: 500 } }, stop)
-        assert.isAbove(refused + unknown, 0, "no worker was left without an answer")
+        assert.isAbove(refused + unknown, 0, "no worker was left without a response")
       }).pipe(Effect.scoped),
     600_000
   )

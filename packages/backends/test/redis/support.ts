@@ -102,7 +102,7 @@ export const serverOf = (settings: Parameters<typeof startRedis>[0] = {}, inMemo
       })
   )
 
-/** The address of a proxy that leads each new connection to the present target, and can change its answers. */
+/** The address of a proxy that leads each new connection to the present target, and can change its responses. */
 export const addressOf = (
   target: () => RedisServer,
   change = (answer: Buffer): Buffer => answer

@@ -83,7 +83,7 @@ if (process.argv[1] === import.meta.filename) {
           Effect.provide(context)
         )
         started()
-        // The load is there to be under way, not to fill the machine.
+        // The load is there to keep commits in flight, not to fill the machine.
         yield* Effect.sleep(15)
       }
     }).pipe(Effect.scoped)

@@ -88,7 +88,7 @@ export class CephCluster {
     this.daemons.get(name)?.resume()
   }
 
-  /** Sends a command to the monitor. Returns its answer. */
+  /** Sends a command to the monitor. Returns its response. */
   async ask(command: Readonly<Record<string, unknown>>): Promise<string> {
     const lib = await load()
     const out = Buffer.alloc(8)

@@ -52,7 +52,7 @@ export class RedisServer {
     this.running?.resume()
   }
 
-  /** Sends one command and returns the answer as text, without the client that is tested. */
+  /** Sends one command and returns the response as text, without the client that is tested. */
   ask(...command: ReadonlyArray<string | number>): Promise<string> {
     return ask(this.port, command)
   }
@@ -74,7 +74,7 @@ const ask = (port: number, command: ReadonlyArray<string | number>): Promise<str
   new Promise((resolve, reject) => {
     const socket = net.connect(port, "127.0.0.1")
     let text = ""
-    socket.setTimeout(30_000, () => socket.destroy(new Error(`no answer to ${command.join(" ")}`)))
+    socket.setTimeout(30_000, () => socket.destroy(new Error(`no response to ${command.join(" ")}`)))
     socket.once("error", reject)
     socket.on("data", (data) => {
       text += data.toString("latin1")
@@ -88,7 +88,7 @@ const ask = (port: number, command: ReadonlyArray<string | number>): Promise<str
     socket.write(`*${command.length}\r\n${parts.join("")}`)
   })
 
-/** The answer when all of it is there. Arrays come as they are on the wire, as far as the first part reached. */
+/** The response when all of it is there. Arrays come as they are on the wire, as far as the first part reached. */
 const whole = (text: string): string | Error | undefined => {
   const line = text.indexOf("\r\n")
   if (line < 0) return undefined

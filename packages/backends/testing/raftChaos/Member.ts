@@ -104,7 +104,7 @@ export class Member {
     return answer?._tag === "Status" ? answer.status : undefined
   }
 
-  /** Kills the process for good. */
+  /** Kills the process permanently. */
   async end(): Promise<void> {
     await this.kill()
     this.spare?.kill("SIGKILL")

@@ -3,7 +3,7 @@
 /** What the clients got in one second. */
 export interface Second {
   readonly operations: number
-  /** Refused, or without an answer. */
+  /** Refused, or without a response. */
   readonly failures: number
   readonly medianMillis: number
   /** 99 of 100 operations took at most this time. */

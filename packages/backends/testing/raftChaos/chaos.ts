@@ -92,7 +92,7 @@ export const chaos = async (options: Options): Promise<Report> => {
     await cluster.ready()
     let areDone = false
     void Promise.all(clients).then(() => (areDone = true))
-    await cluster.until("each client got its last answer", () => areDone)
+    await cluster.until("each client got its last response", () => areDone)
     await load.readAll(prng.pick(cluster.members))
   } finally {
     isOver = true

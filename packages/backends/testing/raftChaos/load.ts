@@ -26,7 +26,7 @@ interface Subject {
   readonly verdict: () => Linearizability.Verdict<unknown, unknown>
 }
 
-/** Records the operations on one object. `output` converts the answer for the model. */
+/** Records the operations on one object. `output` converts the response for the model. */
 const recorded = <S, I, O>(
   model: Linearizability.Model<S, I, O>,
   request: (input: I) => Operation,
@@ -110,7 +110,7 @@ export interface Counts {
   readonly acknowledged: Record<Kind, number>
   /** Operations without an effect, because the node was down or found no leader. */
   refused: number
-  /** Operations whose answer was lost. */
+  /** Operations whose response was lost. */
   unknown: number
 }
 
@@ -177,7 +177,7 @@ export class Load {
   }
 
   private async runSteps(member: Member, steps: ReadonlyArray<ListStep>): Promise<Answer> {
-    // A new name each time: a client whose answer was lost goes on before its transaction has ended.
+    // A new name each time: a client whose response was lost goes on before its transaction has ended.
     const { end, ops } = this.transactions.begin(`t${this.transactions.value()}`)
     const answer = await member.ask({ kind: "transaction", steps })
     const lists = answer._tag === "Lists" ? answer.lists.values() : undefined

@@ -13,7 +13,7 @@ export type ListStep =
   | { readonly f: "list"; readonly key: string }
   | { readonly f: "append"; readonly key: string; readonly value: number }
 
-/** The answers to inputs are those of the checker's models. */
+/** The responses to inputs are those of the checker's models. */
 export type Operation =
   | { readonly kind: "register"; readonly name: string; readonly input: RegisterInput }
   | { readonly kind: "counter"; readonly name: string; readonly input: CounterInput }

@@ -26,8 +26,8 @@ export interface ReadWriteLock<out R = never> {
 export interface Semaphore<out R = never> {
   readonly name: string
   /**
-   * All permits, held or not. If another program declares another number, as during a rolling deploy, each request is
-   * granted by the number of its own program.
+   * All permits, held or not. If another process declares another number, as during a rolling deploy, each request is
+   * granted by the number of its own process.
    */
   readonly permits: number
   /**

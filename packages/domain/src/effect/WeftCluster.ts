@@ -10,9 +10,9 @@
  *
  * - **Each shard has one runner at a time.** If a runner dies, others get its shards after its `shardLockExpiration`. If it
  *   was only paused, it gets no more messages of shards that it has lost, and the store rejects its replies.
- * - **Each request has one answer.** Once that is stored, no runner runs the request again.
+ * - **Each request has one response.** Once that is stored, no runner runs the request again.
  * - **Handlers with the annotation `ClusterSchema.WithTransaction` are transactions of this store.** What they change in it
- *   takes effect together with the answer, exactly once. If another transaction changes what a handler has read, the
+ *   takes effect together with the response, exactly once. If another transaction changes what a handler has read, the
  *   handler runs again. Give such an entity `disableFatalDefects`, or each conflict restarts it.
  */
 import * as Context from "effect/Context"
@@ -60,7 +60,7 @@ const AfterCommit = Context.Reference<Array<Effect.Effect<void, unknown>> | unde
 
 /**
  * Does what that of `MessageStorage.make` does, with a list and a scope for each attempt. Otherwise a caller could get
- * the answer of an attempt that was not committed.
+ * the response of an attempt that was not committed.
  */
 const withTransaction =
   (store: Store.Shape) =>

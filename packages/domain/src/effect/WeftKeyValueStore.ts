@@ -8,8 +8,8 @@
  * `modify` is atomic, also across processes. Inside `Tx.transact` each method joins the transaction, so several of them
  * take effect together.
  *
- * A text that is read as bytes gives its UTF-8 bytes. Bytes that are read as a text give base64, as in Effect's stores
- * in memory and in SQL.
+ * A string that is read as bytes gives its UTF-8 bytes. Bytes that are read as a string give base64, as in Effect's
+ * stores in memory and in SQL.
  */
 import * as Effect from "effect/Effect"
 import * as Base64 from "effect/encoding/Base64"
@@ -33,8 +33,8 @@ const textOf = (value: Stored): string => (typeof value === "string" ? value : B
 const bytesOf = (value: Stored): Uint8Array => (typeof value === "string" ? new TextEncoder().encode(value) : value)
 
 /**
- * Provides a `KeyValueStore`. Layers with the same name share their entries. Keys and texts must be valid Unicode, and
- * a key has at most about 4,000 bytes.
+ * Provides a `KeyValueStore`. Layers with the same name share their entries. Keys and strings must be valid Unicode,
+ * and a key has at most about 4,000 bytes.
  */
 export const layer = (options: Options = {}): Layer.Layer<KeyValueStore.KeyValueStore, never, Store> =>
   Layer.effect(

@@ -45,21 +45,21 @@ const maxRemoved = 256
 /** An attempt that has failed, and when to try again. */
 class Failed extends Error {
   /** `undefined`: never. */
-  readonly pause: Duration.Duration | undefined
+  readonly backoff: Duration.Duration | undefined
 
-  constructor(error: unknown, pause?: Duration.Duration) {
+  constructor(error: unknown, backoff?: Duration.Duration) {
     super(error instanceof Error ? error.message : Inspectable.toStringUnknown(error))
     if (error instanceof Error) this.name = error.name
-    this.pause = pause
+    this.backoff = backoff
   }
 }
 
-/** Each `take` has a schedule of its own. So the pause comes with the error. */
+/** Each `take` has a schedule of its own. So the backoff comes with the error. */
 const retry: Schedule.Schedule<unknown> = Schedule.forever.pipe(
   Schedule.setInputType<unknown>(),
-  Schedule.while(({ input }) => !(input instanceof Failed) || input.pause !== undefined),
+  Schedule.while(({ input }) => !(input instanceof Failed) || input.backoff !== undefined),
   Schedule.modifyDelay(({ input }) =>
-    Effect.succeed(input instanceof Failed && input.pause !== undefined ? input.pause : Duration.seconds(1))
+    Effect.succeed(input instanceof Failed && input.backoff !== undefined ? input.backoff : Duration.seconds(1))
   )
 )
 
@@ -114,7 +114,7 @@ const offer = (queue: Queue, { deduplicate, delay, element, id, isCustomId }: Pa
   })
 
 /**
- * Takes an element until the scope closes, which acknowledges it or gives it back. A job queue runs handlers instead.
+ * Takes an element until the scope closes, which acknowledges it or requeues it. A job queue runs handlers instead.
  * So its handler hands over the element, and waits for the end of the scope.
  */
 const take = (
@@ -160,8 +160,8 @@ const take = (
           else if (PersistedQueue.isDeadLetterCause(exit.cause)) {
             yield* Deferred.fail(ended, new Failed("it does not fit the Schema of the queue"))
           } else {
-            const pause = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined
-            yield* Deferred.fail(ended, new Failed(Cause.squash(exit.cause), pause))
+            const backoff = found.attempts < maxAttempts ? yield* retryDelay(found.attempts) : undefined
+            yield* Deferred.fail(ended, new Failed(Cause.squash(exit.cause), backoff))
           }
           yield* Fiber.await(running)
         })

@@ -40,8 +40,8 @@ export const remove = (tx: TxView, sid: string, seenHeartbeat: number): boolean 
 }
 
 /**
- * Runs at most `max` cleanup actions of an ended session. Returns how many, or `max` if more is left. Safe to repeat.
- * Leaves actions that only a newer program knows to such a program.
+ * Runs at most `max` cleanup actions of an ended session. Returns how many, or `max` if more is left. Idempotent.
+ * Leaves actions that only a newer version of Weft knows to that version.
  */
 export const runCleanup = (tx: TxView, sid: string, max: number): number => {
   if (exists(tx, sid)) return 0
@@ -77,7 +77,7 @@ const knownKinds: Readonly<Record<Cells.CleanupAction["kind"], true>> = {
 const sessionEnded = "the process that handled it ended, or sent no heartbeat for its lease"
 
 /**
- * Makes the pause of an item random, at most twice as long. Items that lost their process together then go on at
+ * Makes the backoff of an item random, at most twice as long. Items that lost their process together then go on at
  * different times. Otherwise one that kills its processes would make all of them dead letters.
  */
 const withRandomPause = (cleanup: Cells.GiveBack, seed: Key): Cells.GiveBack => {

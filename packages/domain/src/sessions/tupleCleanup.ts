@@ -1,5 +1,5 @@
 /**
- * Puts a tuple back into its tuple space after the process that took it has died. This is not in the package of tuple
+ * Requeues a tuple after the process that took it has died. This is not in the package of tuple
  * spaces, because any process may have to clean up after another one.
  *
  * A tuple space has an index for each set of fields that takers have searched by. That set of fields is called a mask.
@@ -20,7 +20,7 @@ export const buildingValue = new Value(encodeString("building", 0))
 export const readyValue = new Value(encodeString("ready", 0))
 
 /**
- * Puts a tuple in flight back in its old place. Does nothing if it is no longer in flight. With `counts` this is a
+ * Requeues a tuple in flight at its old position. Does nothing if it is no longer in flight. With `counts` this is a
  * return by its taker: after `returnsMax` returns the tuple becomes a dead letter.
  */
 export const putBack = (tx: TxView, cleanup: Restore, counts: boolean): void => {

@@ -74,7 +74,7 @@ export interface StoreStatics<Id> {
    */
   readonly layerMemory: Layer.Layer<Id>
   /**
-   * Returns the outcome of a commit that failed with `CommitUnknown`. The answer is final: an id that the store has
+   * Returns the outcome of a commit that failed with `CommitUnknown`. The result is final: an id that the store has
    * never seen is rejected from then on.
    */
   readonly outcome: (id: CommitId) => Effect.Effect<Outcome, StoreError, Id>

@@ -107,7 +107,7 @@ it("a clock that is set back does not let a worker sleep that waits for the rate
     })
   ))
 
-it("a session that nobody has removed goes on after its process has stood still for longer than a lease", () =>
+it("a session that nobody has removed goes on after its process was blocked for longer than a lease", () =>
   Effect.gen(function* () {
     const { sync: _, ...memory } = MemoryBackend.make()
     const clock = yield* Clock.Clock

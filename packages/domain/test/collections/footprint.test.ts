@@ -181,7 +181,7 @@ const attempts = (mine: Op, theirs: Op, wrap: boolean): Promise<number> =>
   )
 
 for (const wrap of [false, true]) {
-  describe(`footprints ${wrap ? "without" : "with"} the synchronous methods`, () => {
+  describe(`read sets ${wrap ? "without" : "with"} the synchronous methods`, () => {
     for (const [name, mine, theirs] of apart) {
       it(`apart: ${name}`, async () => expect(await attempts(mine, theirs, wrap)).toBe(1))
     }
@@ -191,7 +191,7 @@ for (const wrap of [false, true]) {
   })
 }
 
-describe("footprint of taking a job", () => {
+describe("read set of taking a job", () => {
   /** Whether a request writes something that another one has read. */
   const touches = ({ writes }: CommitRequest, { ranges, reads }: CommitRequest): boolean =>
     writes.some(

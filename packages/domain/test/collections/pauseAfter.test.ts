@@ -28,7 +28,7 @@ it("a schedule that throws is logged, and the job is retried by the default one"
   }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
 })
 
-/** Pauses of a job whose runs take `runMillis`. */
+/** Backoffs of a job whose runs take `runMillis`. */
 const pausesUntilDead = (runMillis: number) =>
   Effect.gen(function* () {
     const pauses: Array<number> = []
@@ -40,7 +40,7 @@ const pausesUntilDead = (runMillis: number) =>
     }
   })
 
-it("the default pauses double from a second to an hour, and take a day, also if no worker runs for days", () =>
+it("the default backoff doubles from a second to an hour, and take a day, also if no worker runs for days", () =>
   Effect.gen(function* () {
     const pauses = yield* pausesUntilDead(0)
     expect(pauses.slice(0, 4)).toEqual([1_000, 2_000, 4_000, 8_000])

@@ -175,13 +175,13 @@ describe("schemas of a collection", () => {
     await program(one.setField("a", 5))
     expect(await program(two.get)).toEqual({ a: 5, b: "-" })
     await program(two.patch({ a: 6, b: "x" }))
-    // The older program reads the fields it knows, whoever set them.
+    // The older version reads the fields it knows, whoever set them.
     expect(await program(one.get)).toEqual({ a: 6 })
     const none = DStruct.make("s", { fields: { b: Schema.String }, initial: { b: "" } })
     expect((await program(reasonOf(none.get))).message).toContain("value.a: the field is gone")
   })
 
-  it("registered by a newer program while an older one runs: the older reads what is compatible and rejects the rest", async () => {
+  it("registered by a newer version of the application while an older one runs: the older reads what is compatible and rejects the rest", async () => {
     const { program } = world()
     const older = DMap.make("m", { key, value: V2 })
     const seen = await program(
@@ -198,7 +198,7 @@ describe("schemas of a collection", () => {
     expect(seen[2]).toEqual(seen[0])
   })
 
-  it("migrated by a newer program while an older one runs: the older fails for single values", async () => {
+  it("migrated by a newer version of the application while an older one runs: the older fails for single values", async () => {
     const { program } = world()
     const old = DMap.make("m", { key, value: V1 })
     const migrations = [DMap.migration(V1, ({ name }) => ({ first: name, last: "" }))]

@@ -31,7 +31,7 @@ const queue = DQueue.make("jobs", { value: Schema.String, maxDeliveries: 3, rede
 /** Done at the end of each test, so that frozen processes can be closed. */
 let thaw: Deferred.Deferred<void> = Deferred.makeUnsafe()
 
-/** A store that can be cut off and frozen per process. */
+/** A store that can be partitioned and frozen per process. */
 const world = () => {
   const backend = MemoryBackend.make()
   const count = (prefix: string) => backend.sync!.range({ start: prefix, end: prefixEnd(prefix) }).length
@@ -40,7 +40,7 @@ const world = () => {
     const guarded = <A, E>(effect: Effect.Effect<A, E>) =>
       Effect.suspend(() => {
         if (state.frozen) return Effect.andThen(Deferred.await(thaw), effect)
-        return state.down ? Effect.fail(storeError(new Unavailable({ message: "cut off" })) as E) : effect
+        return state.down ? Effect.fail(storeError(new Unavailable({ message: "partitioned" })) as E) : effect
       })
     const layer = Layer.sync(Backend, () =>
       Backend.of({
@@ -215,7 +215,7 @@ describe("sessions", () => {
 })
 
 describe("acknowledged takes", () => {
-  it("acknowledge on success, and return the item to its old place on failure or interruption", () =>
+  it("acknowledge on success, and return the item to its old position on failure or interruption", () =>
     virtual(
       Effect.gen(function* () {
         const w = world()
@@ -331,13 +331,13 @@ describe("acknowledged takes", () => {
         const w = world()
         const { layer, state } = w.process()
         const p = yield* start(layer)
-        const cutOff = Effect.sync(() => (state.down = true))
-        for (const takeAndCutOff of [
-          queue.process(() => cutOff),
-          Effect.scoped(Effect.andThen(queue.takeAcknowledged, cutOff))
+        const partition = Effect.sync(() => (state.down = true))
+        for (const takeAndPartition of [
+          queue.process(() => partition),
+          Effect.scoped(Effect.andThen(queue.takeAcknowledged, partition))
         ]) {
           yield* p.run(queue.offer("x"))
-          yield* p.run(takeAndCutOff)
+          yield* p.run(takeAndPartition)
           expect(w.cleanups()).toBe(1)
           state.down = false
           yield* pass(2_000)

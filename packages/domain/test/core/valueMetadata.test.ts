@@ -1,4 +1,4 @@
-/** Data that is stored beside a value: its deadline and the number of deliveries. */
+/** Data that is stored beside a value: its expiry time and the number of deliveries. */
 import { assert, it } from "@effect/vitest"
 import * as Envelope from "../../src/core/values/ValueMetadata.ts"
 import { Value } from "../../src/core/values/Value.ts"
@@ -6,7 +6,7 @@ import { encodeString } from "../../src/core/values/ValueCodec.ts"
 
 const plain = new Value(encodeString("work", 1))
 
-it("a deadline and a number of deliveries are added, replaced and removed", () => {
+it("an expiry time and a number of deliveries are added, replaced and removed", () => {
   const timed = Envelope.withDeadline(plain, 17)
   const both = Envelope.withDeliveries(timed, 2)
   assert.deepStrictEqual([Envelope.deadlineOf(both), Envelope.deliveriesOf(both)], [17, 2])

@@ -37,7 +37,7 @@ for (const [what, request, free] of requests) {
       const error = yield* Effect.flip(request as Effect.Effect<unknown, Error, Store>)
       expect(error.message).toMatch(/CommitUnknown/)
       faults.heal()
-      while (faults.underWay > 0) yield* Effect.sleep(5)
+      while (faults.inFlight > 0) yield* Effect.sleep(5)
       // The request may be taken back in the background.
       for (let i = 0; i < 1_000 && (yield* free) !== before; i++) yield* Effect.sleep(5)
       expect(yield* free).toBe(before)
@@ -47,7 +47,7 @@ for (const [what, request, free] of requests) {
   })
 }
 
-it("an upgrade that got no answer leaves nothing after the next one, although it is taken back late", () =>
+it("an upgrade that got no response leaves nothing after the next one, although it is taken back late", () =>
   Effect.gen(function* () {
     const inner = later(MemoryBackend.make())
     let hasFailed = false
@@ -60,7 +60,7 @@ it("an upgrade that got no answer leaves nothing after the next one, although it
       }
       return isDown ? unanswered : inner.commit(requests)
     }
-    const unanswered = Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "no answer" })))
+    const unanswered = Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "no response" })))
     const program = Effect.gen(function* () {
       const tree = Lock.make("late")
       const held = yield* tree.read("/a", "/b").scoped

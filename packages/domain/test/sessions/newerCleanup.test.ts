@@ -17,7 +17,7 @@ const pass = (millis: number) =>
     times: millis / 500 - 1
   })
 
-it.effect("what only a newer program can clean up stays, and holds up nothing else", () =>
+it.effect("what only a newer version of the application can clean up stays, and holds up nothing else", () =>
   Effect.gen(function* () {
     const operation = <A>(run: Parameters<typeof Operation.make<Store, A>>[2]) => Operation.make(Store, "test", run)
     const held = encode([null, "test", "held"])

@@ -115,7 +115,7 @@ it("a commit that is sent again, alone, keeps its id, because its interrupted ca
 
 for (const [what, isApplied] of [
   ["lost", false],
-  ["applied without an answer", true]
+  ["applied without a response", true]
 ] as const) {
   it(`commits of a batch that was ${what}, and refused when it was sent again, take effect once`, () =>
     new Sim().run(

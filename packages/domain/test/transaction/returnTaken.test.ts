@@ -1,4 +1,4 @@
-/** Puts back what a commit has taken if its caller was interrupted before the result arrived. */
+/** Requeues what a commit has taken if its caller was interrupted before the result arrived. */
 import { assert, describe, it } from "vitest"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -54,7 +54,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       const value = { key: Schema.Int, of: (number: number) => [number], unique: true }
       const map = DMap.indexed("unique", { ...options, indexes: { value } })
       yield* map.set(1, 7)
-      // Not unique, because this program does not know the index.
+      // Not unique, because this process does not know the index.
       yield* DMap.make("unique", options).set(2, 7)
       yield* map.by.value.get(7)
       for (const [between, left] of [

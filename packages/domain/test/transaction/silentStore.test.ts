@@ -54,7 +54,7 @@ it("a program that holds a lock and an item ends soon after its store has gone s
     }).pipe(Effect.provideService(Sessions.Lease, "1 hour"), Effect.provideService(References.MinimumLogLevel, "None"))
   ))
 
-it("a worker ends with an error when its store has stopped for good", () =>
+it("a worker ends with an error when its store has stopped permanently", () =>
   new Sim().run(
     Effect.gen(function* () {
       const backend = later(MemoryBackend.make())

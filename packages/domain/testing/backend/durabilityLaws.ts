@@ -111,7 +111,7 @@ export const durabilityLaws: ReadonlyArray<Law> = [
         const unsent = client.request(base, { writes: [set("x", "1")] })
         const empty = client.request(base, { writes: [deleteKey("absent")] })
         const replies = yield* store.commit([old, done, conflicting, empty])
-        // Asking for the outcome of a request that has not arrived rejects it for good.
+        // Asking for the outcome of a request that has not arrived rejects it permanently.
         yield* store.outcome(unsent.id!)
         const again = yield* reopen!
         assert.equal(expectCommitted((yield* again.commit([done]))[0]), expectCommitted(replies[1]))

@@ -90,7 +90,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an item or a free place in a queue wakes few, however many wait for one",
+    name: "an item or a free position in a queue wakes few, however many wait for one",
     run: Effect.gen(function* () {
       const { waiters } = (yield* Store).engine
       const queue = DQueue.make("law-crowd", { value: Schema.Number, capacity: 1 })
@@ -246,7 +246,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a transaction that fails puts back the item that it took and removes what it offered",
+    name: "a transaction that fails requeues the item that it took and removes what it offered",
     run: Effect.gen(function* () {
       const [from, to] = [
         DQueue.make("law-from", { value: Schema.Number }),

@@ -151,7 +151,7 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "index change: an older program removes no cell that comes from a field that it does not know",
+    name: "index change: an older version removes no cell that comes from a field that it does not know",
     run: Effect.gen(function* () {
       const of = (user: User & { readonly phone?: string }) => [user.phone ?? "none"]
       const options = { key: Schema.Int, indexes: { phone: { key: Schema.String, of } } }

@@ -295,7 +295,7 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an index has the entries that only a newer program can read",
+    name: "an index has the entries that only a newer version of the application can read",
     run: Effect.gen(function* () {
       const Older = Schema.Struct({ email: Schema.String, role: Schema.Literals(["guest", "user"]) })
       const Newer = Schema.Struct({ email: Schema.String, role: Schema.Literals(["guest", "user", "admin"]) })
@@ -317,7 +317,7 @@ const laws: ReadonlyArray<Law> = [
           [1, "Failure"]
         ]
       )
-      // The older program comes first to what one without the index has written.
+      // The older version comes first to what one without the index has written.
       yield* withoutIndexes.set(3, bob)
       assert.equal((yield* Effect.flip(users.by.email.get("bob"))).reason._tag, "Undecodable")
       assert.deepEqual(yield* newer.by.email.entries({ from: "a" }), [
@@ -327,7 +327,7 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an entry with a key that only a newer program knows stops no program with an index",
+    name: "an entry with a key that only a newer version of the application knows stops no process with an index",
     run: Effect.gen(function* () {
       const value = { key: Schema.Int, of: (number: number) => [number], unique: true }
       const older = { key: Schema.Literals(["ada", "bob"]), value: Schema.Int }

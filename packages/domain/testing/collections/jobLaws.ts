@@ -13,7 +13,7 @@ import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
 
-/** Waits until a condition is true. Uses the real clock, because a store may need time for its answers. */
+/** Waits until a condition is true. Uses the real clock, because a store may need time for its responses. */
 export const waitUntil = <E, R>(
   what: string,
   condition: Effect.Effect<boolean, E, R>,

@@ -1,4 +1,4 @@
-/** Tests for an older program that meets values with an optional field that it does not know. */
+/** Tests for an older version that meets values with an optional field that it does not know. */
 import assert from "node:assert/strict"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -23,7 +23,7 @@ class New extends Schema.Class<New>("User")(moreFields) {}
 
 export const newFieldLaws: ReadonlyArray<Law> = [
   {
-    name: "an older program reads a value with a new field, and an update keeps the field or fails",
+    name: "an older version reads a value with a new field, and an update keeps the field or fails",
     run: Effect.gen(function* () {
       const [old, next] = [DMap.make("law-field", { key, ...older }), DMap.make("law-field", { key, ...newer })]
       yield* next.setMany([
@@ -107,7 +107,7 @@ export const newFieldLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a document keeps the parts of a newer program, until the object around them is removed",
+    name: "a document keeps the parts of a newer version of the application, until the object around them is removed",
     run: Effect.gen(function* () {
       const old = DDoc.make("law-field-doc", { value: Schema.Record(key, older.value), initial: {} })
       const next = DDoc.make(old.name, { value: Schema.Record(key, newer.value), initial: {} })
@@ -119,7 +119,7 @@ export const newFieldLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "items and jobs keep a new field when an older program fails, revives or offers them again",
+    name: "items and jobs keep a new field when an older version fails, revives or offers them again",
     run: Effect.gen(function* () {
       const queue = DQueue.make("law-field-queue", { ...older, maxDeliveries: 1 })
       const next = DQueue.make(queue.name, newer)

@@ -109,12 +109,12 @@ export const timeLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an update keeps the deadline of a value, and a write does not return an expired one",
+    name: "an update keeps the expiry time of a value, and a write does not return an expired one",
     run: Effect.gen(function* () {
       const { end } = yield* writeForAnHour(reservations.set("a", 1, { timeToLive: "1 hour" }))
       yield* reservations.modifyAt("a", () => Option.some(2))
       yield* TestClock.setTime(end)
-      ensure(!(yield* reservations.has("a")), "the update has changed the deadline")
+      ensure(!(yield* reservations.has("a")), "the update has changed the expiry time")
       ensure(Option.isNone(yield* reservations.set("a", 3)), "the expired value was returned")
     })
   },

@@ -65,7 +65,7 @@ const requestLaws = (law: Law): void => {
     })
   )
 
-  law("a second request with the same key gets the answer of the first", (a, b) =>
+  law("a second request with the same key gets the response of the first", (a, b) =>
     Effect.gen(function* () {
       const long = "k".repeat(5_000)
       for (const key of ["k", long]) {
@@ -94,7 +94,7 @@ const requestLaws = (law: Law): void => {
     })
   )
 
-  law("the first answer is final, and saving it again changes nothing", (a, b) =>
+  law("the first response is final, and saving it again changes nothing", (a, b) =>
     Effect.gen(function* () {
       const request = Make.plain(1)
       yield* a.saveRequest(request)
@@ -185,7 +185,7 @@ const streamLaws = (law: Law): void => {
     })
   )
 
-  law("an interrupt reaches the owner, but not after the answer", (a, b) =>
+  law("an interrupt reaches the owner, but not after the response", (a, b) =>
     Effect.gen(function* () {
       const [one, two] = [Make.plain(1), Make.plain(2, Make.addressOf("b"))]
       yield* Effect.forEach([one, two], (request) => a.saveRequest(request))
@@ -217,7 +217,7 @@ const restartLaws = (law: Law): void => {
       assert.deepStrictEqual(yield* b.repliesFor([request]), [exit.reply])
       yield* a.clearReplies(idOf(request), { expectedReplyId: exit.reply.id })
       assert.deepStrictEqual(yield* b.repliesFor([request]), [])
-      // The interrupt after the answer is meant for the next run.
+      // The interrupt after the response is meant for the next run.
       assert.deepStrictEqual(yield* read(a), ["Request 1", "Interrupt"])
       yield* a.clearReplies(idOf(request))
       assert.deepStrictEqual(yield* read(a), ["Request 1"])

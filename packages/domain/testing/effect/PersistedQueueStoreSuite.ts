@@ -110,7 +110,7 @@ const retryLaws = (law: Law): void => {
     })
   )
 
-  law("an interrupted handler gives its element back, and that is no attempt", (a, b) =>
+  law("an interrupted handler requeues its element, and that is no attempt", (a, b) =>
     Effect.gen(function* () {
       const [mine, yours] = [yield* open(a, Schema.String), yield* open(b, Schema.String)]
       yield* mine.offer("first")

@@ -121,7 +121,7 @@ const learningLaws = (law: Law): void => {
       assert.deepStrictEqual(yield* take(b), ["inactive", 0, 0])
       yield* refused(a, 0, 20)
       assert.deepStrictEqual(yield* take(b), ["cooldown", 0, 20])
-      // A late answer does not shorten the wait.
+      // A late response does not shorten the wait.
       yield* refused(b, 0, 5)
       yield* TestClock.adjust("20 seconds")
       for (const store of [a, b, a, b]) assert.deepStrictEqual(yield* take(store), ["learning", 1, 0])

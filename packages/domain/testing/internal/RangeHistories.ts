@@ -61,7 +61,7 @@ const drawStep = (prng: Prng, nextValue: () => number): Step => {
   }
 }
 
-/** Takes the first item of a range, or puts one back in its old place, as queues do. */
+/** Takes the first item of a range, or puts one back in its old position, as queues do. */
 const drawTakeStep = (prng: Prng): Step => {
   const reverse = prng.chance(0.2)
   const start = prng.chance(0.5) ? logPrefix : "k"

@@ -68,7 +68,7 @@ export const upgradeTests = ({
         for (const [outer, inner] of nestedPairs) {
           yield* outer.withLock(
             Effect.gen(function* () {
-              // Waits for this lock. The answer must not depend on it.
+              // Waits for this lock. The response must not depend on it.
               const other = yield* requestLock(tree.write("/a"))
               const held = yield* tree.status
               for (const call of [inner.withLock(Effect.void), Effect.scoped(inner.scoped)]) {

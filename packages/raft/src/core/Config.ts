@@ -12,7 +12,7 @@ export interface Limits {
   readonly electionTicks: number
   /** Ticks until a leadership transfer fails with `TransferTimedOut` and proposals are accepted again. Default 10. */
   readonly transferTicks: number
-  /** Ticks until a request without an answer ends: a proposal as `Unknown`, a read as refused. Default 50. */
+  /** Ticks until a request without a response ends: a proposal as `Unknown`, a read as refused. Default 50. */
   readonly requestTicks: number
   /**
    * Ticks without progress of a write that mean a hung disk: a leader steps down, the node casts no votes. Default 20.
@@ -146,7 +146,7 @@ export interface RaftOptions {
   readonly leaseDriftBound?: number
   /**
    * As the leader, tells the others of each commit at once. Otherwise they learn of it with the next message, at the
-   * latest with a heartbeat. Costs a message to each follower and its answer, unless an append is due. Default false.
+   * latest with a heartbeat. Costs a message to each follower and its response, unless an append is due. Default false.
    */
   readonly announceCommits?: boolean
   /** Highest code version of commands that this node can apply. It reports this to the leader. Default 0. */

@@ -4,7 +4,7 @@
  * - `Clock` or `Tick` at the start of every turn. Read the monotonic clock AFTER taking the turn's messages from the
  *   sockets. Leases depend on it: after a pause, a node must not date an old heartbeat back to before the pause.
  * - `Persisted` for every `PersistWork`, in order.
- * - an answer to every snapshot request in an output.
+ * - a response to every snapshot request in an output.
  *
  * Each request (`requestId`) gets exactly one `Reply` or `ReadReady`, unless the node stops first.
  */
@@ -153,8 +153,8 @@ export interface Unreachable {
 }
 
 /**
- * The transport had no room for a message and did not send it. The leader sends that peer no more entries until it has
- * heard from it, and a forwarded request is refused at once.
+ * The transport had no capacity for a message and did not send it. The leader sends that peer no more entries until it
+ * has heard from it, and a forwarded request is refused at once.
  */
 export interface Dropped {
   readonly _tag: "Dropped"

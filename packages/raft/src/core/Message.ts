@@ -80,7 +80,7 @@ export interface AppendReply extends Envelope {
 
 /**
  * Tells the commit index at once, because a client waits for it at the receiver, or with `announceCommits`. It has no
- * answer. If it is lost, the next append or heartbeat tells the same.
+ * response. If it is lost, the next append or heartbeat tells the same.
  */
 export interface Commit extends Envelope {
   readonly _tag: "Commit"
@@ -199,9 +199,9 @@ export interface EntriesWanted extends Envelope {
 }
 
 /**
- * The answer: a contiguous run of the requested entries, ending as near to `toIndex` as possible. Committed entries are
- * always usable. All of them are if the last one matches an entry of the asking node by index and term (Log Matching:
- * then everything before it matches as well).
+ * The response: a contiguous run of the requested entries, ending as near to `toIndex` as possible. Committed entries
+ * are always usable. All of them are if the last one matches an entry of the asking node by index and term (Log
+ * Matching: then everything before it matches as well).
  */
 export interface EntriesFound extends Envelope {
   readonly _tag: "EntriesFound"

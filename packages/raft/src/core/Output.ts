@@ -74,12 +74,12 @@ export interface ChunkReadWanted {
 /**
  * The result of a request.
  * - `Committed`: the entry is committed and was returned in `committed`, in this output or an earlier one. The state
- *   machine has the command's answer.
+ *   machine has the command's response.
  * - `Superseded`: another entry was committed at its index, or one of a later term before it. The request never took
  *   effect and never will.
  * - `Appended`: the leader has the entry in its log. It may still be lost.
  * - `Refused`: the entry was not appended.
- * - `Unknown`: the request may have taken effect, or may still do so. With a session it is safe to repeat it under the
+ * - `Unknown`: the request may have taken effect, or may still do so. With a session it is safe to retry it under the
  *   same sequence number.
  * - `Transferred`: another node leads now. `TransferTimedOut`: that did not happen within `transferTicks`.
  */

@@ -327,7 +327,7 @@ const unreachable = (s: State, id: NodeId): void => {
   else resendChunks(s, peer)
 }
 
-/** The transport had no room for a message. All others are sent again anyway, or their requests time out. */
+/** The transport had no capacity for a message. All others are sent again anyway, or their requests time out. */
 const dropped = (s: State, message: Message): void => {
   if (message._tag === "Append") unreachable(s, message.to)
   else if (message._tag === "Forward") forwardDropped(s, message)

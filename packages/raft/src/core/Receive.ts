@@ -101,7 +101,7 @@ const handleElection = (s: State, message: PreVoteReply | Vote | VoteReply | Tim
   if (message._tag === "PreVoteReply" && message.granted) return receivePreVoteReply(s, message)
   if (message._tag === "Vote") {
     // While it hears from a leader, a node ignores vote requests and does not even adopt their term (thesis 4.2.3). The
-    // same holds if it already has that term from an answer to its own messages. With a hung disk it could not store a
+    // same holds if it already has that term from a response to its own messages. With a hung disk it could not store a
     // vote.
     const isOpen = message.term > s.term || (message.term === s.term && s.vote === undefined)
     if (isOpen && ((hasRecentLeader(s) && !message.transfer) || s.diskHung)) return

@@ -268,7 +268,7 @@ export class State {
   }
 }
 
-/** Number of requests that wait for an answer. */
+/** Number of requests that wait for a response. */
 export const waitingRequests = (s: State): number => s.requests.length + s.forwards.size
 
 /** Leader: true if the peer was heard from within an election timeout. */

@@ -1,4 +1,4 @@
-/** The requests to a Raft node that have no answer yet: their callbacks, deadlines and cancellation. */
+/** The requests to a Raft node that have no response yet: their callbacks, deadlines and cancellation. */
 import { Fifo } from "../core/Fifo.ts"
 import type { Index, Input } from "../core/Types.ts"
 import type { AdminOutcome, Cancel, ProposeOutcome } from "./Ports.ts"

@@ -46,7 +46,7 @@ export type DeferPort = (task: () => void) => void
 
 /**
  * Ends a request without calling its `done`. If the node has not begun with it, it never takes effect. Otherwise it may
- * still do so, like one that ended as `Unknown`. Does nothing after the answer.
+ * still do so, like one that ended as `Unknown`. Does nothing after the response.
  */
 export type Cancel = () => void
 
@@ -60,7 +60,7 @@ export type ProposeOutcome =
   | { readonly _tag: "Superseded" }
   /** It was not appended. */
   | { readonly _tag: "Refused"; readonly reason: RefusedReason; readonly leader: NodeId | undefined }
-  /** It may have taken effect, or may still do so. With a session, repeat the same sequence to get its answer. */
+  /** It may have taken effect, or may still do so. With a session, retry the same sequence to get its response. */
   | { readonly _tag: "Unknown" }
 
 /** The result of an administrative request (membership, transfer). */

@@ -1,6 +1,6 @@
 /**
  * The requests that one Raft node sends to another besides the messages of the protocol. Most are about the members of
- * the cluster, and the leader answers them. Each can be repeated without harm, so a lost answer needs no special care.
+ * the cluster, and the leader answers them. Each is idempotent, so a lost response needs no special care.
  */
 import * as Schema from "effect/Schema"
 import type { Configuration, NodeId } from "../core/Types.ts"

@@ -1,6 +1,6 @@
 /**
  * Changes the members of a running Raft cluster, and transfers leadership. Every node accepts these requests from its
- * program and passes them to the leader.
+ * process and passes them to the leader.
  */
 import * as Effect from "effect/Effect"
 import * as Record from "effect/Record"
@@ -39,7 +39,7 @@ const denialOf = (driver: Driver | undefined, because: Refused["because"]): Deni
 
 const replyTo = (driver: Driver, request: LeaderRequest, outcome: AdminOutcome): AdminReply => {
   if (outcome._tag === "Refused") return denialOf(driver, outcome.reason)
-  // The request is repeated if its outcome is unknown. Then it finds the members as they are.
+  // The request is retried if its outcome is unknown. Then it finds the members as they are.
   if (outcome._tag !== "Done")
     return denialOf(driver, request._tag === "Transfer" ? "Transferring" : "ChangeInProgress")
   const { leader } = outcome
@@ -84,7 +84,7 @@ const askLeader = (
     return leader === undefined ? answerAsLeader(driver, request) : connections.ask(leader, request)
   })
 
-/** Sends a request to the leader once. The caller repeats it if necessary. */
+/** Sends a request to the leader once. The caller retries it if necessary. */
 export const requestFromLeader = (
   driver: Driver,
   connections: Connections,
@@ -95,7 +95,7 @@ export const requestFromLeader = (
   )
 
 /** Time between two questions of a node without a leader, in milliseconds. */
-const removalPauseMillis = 1000
+const removalIntervalMillis = 1000
 
 /**
  * Waits until this node is no member any more. The log may not tell it, because nobody sends it to a node that was
@@ -121,7 +121,7 @@ export const awaitRemoval = (
     return reply._tag === "Done" && !Object.hasOwn(reply.addresses, id)
   })
   return Effect.orElseSucceed(isRemoved, () => false).pipe(
-    Effect.delay(removalPauseMillis),
+    Effect.delay(removalIntervalMillis),
     Effect.repeat({ until: (isRemoved) => isRemoved }),
     Effect.andThen(
       Effect.logWarning(
@@ -135,7 +135,7 @@ export const awaitRemoval = (
 const listMembers = { _tag: "Remove", id: "" } as const
 
 /** Time between two steps of a joining node, in milliseconds. */
-const joinPauseMillis = 200
+const joinIntervalMillis = 200
 
 /** Steps without progress after which the reason is logged, about every 5 s. */
 const stepsToReport = 25
@@ -175,7 +175,7 @@ export const join = (
   })
   return step.pipe(
     Effect.catch((error) => reportWaiting(error.message)),
-    Effect.repeat({ until: (isMember) => isMember, schedule: Schedule.spaced(joinPauseMillis) }),
+    Effect.repeat({ until: (isMember) => isMember, schedule: Schedule.spaced(joinIntervalMillis) }),
     Effect.asVoid
   )
 }

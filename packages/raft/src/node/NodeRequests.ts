@@ -1,6 +1,6 @@
 /**
- * Passes the requests of a program to its Raft node, as effects. They wait for a leader, can be interrupted, and fail
- * with a `RaftError`.
+ * Passes the requests of an application to its Raft node, as effects. They wait for a leader, can be interrupted, and
+ * fail with a `RaftError`.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -26,7 +26,7 @@ export const inRealTime = Effect.provideService(Clock.Clock, Clock.Clock.default
 
 export const withoutSession = { session: 0, sequence: 0, resolved: 0 }
 
-/** Pause between two attempts if no leader is known. It ends early when there is one. */
+/** Backoff between two attempts if no leader is known. It ends early when there is one. */
 const leaderlessTicks = 10
 
 type Outcome<A> = Effect.Effect<A, RaftErrorReason>
@@ -63,7 +63,7 @@ export class NodeRequests {
   private readonly driver: Driver
   private readonly connections: Connections
   private readonly options: RequestOptions
-  /** Ends the pauses of the requests that wait for a leader. */
+  /** Ends the backoffs of the requests that wait for a leader. */
   private readonly waiting = new Set<() => void>()
   private isRemoved = false
 
@@ -105,8 +105,8 @@ export class NodeRequests {
 
   /** Waits until every voter has applied what was committed before. */
   awaitAll(): Effect.Effect<void, RaftError> {
-    const { leaderWaitMillis: waitMillis, tickMillis: pauseMillis } = this.options
-    const others = awaitOthers(this.driver, this.connections, { pauseMillis, waitMillis }).pipe(
+    const { leaderWaitMillis: waitMillis, tickMillis: intervalMillis } = this.options
+    const others = awaitOthers(this.driver, this.connections, { intervalMillis, waitMillis }).pipe(
       Effect.mapError((reason) => new RaftError({ node: this.driver.raft.id, operation: "awaitAll", reason })),
       inRealTime
     )
@@ -135,16 +135,16 @@ export class NodeRequests {
     return this.retryUntilLeader(operation, requestFromLeader(this.driver, this.connections, request))
   }
 
-  /** If there is no leader, repeats the request until `leaderWaitMillis` are over. */
+  /** If there is no leader, retries the request until `leaderWaitMillis` are over. */
   private retryUntilLeader<A>(operation: RaftError["operation"], attempt: Outcome<A>): Effect.Effect<A, RaftError> {
     const fail = (reason: RaftErrorReason): Effect.Effect<never, RaftError> =>
       Effect.fail(new RaftError({ node: this.driver.raft.id, operation, reason }))
     return Effect.catch(attempt, (reason) =>
-      isTemporary(reason) ? Effect.catch(this.repeat(attempt), fail) : fail(reason)
+      isTemporary(reason) ? Effect.catch(this.retry(attempt), fail) : fail(reason)
     )
   }
 
-  private repeat<A>(attempt: Outcome<A>): Outcome<A> {
+  private retry<A>(attempt: Outcome<A>): Outcome<A> {
     const schedule = Schedule.upTo(Schedule.forever, { duration: this.options.leaderWaitMillis })
     const orRemoved = Effect.mapError(attempt, (reason) =>
       // If this node hears from a leader after all, it is a member.
@@ -152,14 +152,14 @@ export class NodeRequests {
         ? new Refused({ because: "Removed" })
         : reason
     )
-    return Effect.andThen(this.pause, orRemoved).pipe(Effect.retry({ while: isTemporary, schedule }), inRealTime)
+    return Effect.andThen(this.backoff, orRemoved).pipe(Effect.retry({ while: isTemporary, schedule }), inRealTime)
   }
 
   /**
    * Lasts a tick. Without a leader, it lasts until there is one: many requests may wait, and if they all asked each
-   * tick, the election itself would be slower. Never lasts longer than the program wants to wait.
+   * tick, the election itself would be slower. Never lasts longer than the application wants to wait.
    */
-  private readonly pause: Effect.Effect<void> = Effect.callback((resume) => {
+  private readonly backoff: Effect.Effect<void> = Effect.callback((resume) => {
     const forget = (): void => {
       clearTimeout(timer)
       this.waiting.delete(end)
@@ -175,7 +175,7 @@ export class NodeRequests {
   })
 
   /** Call it when this node knows a new leader. */
-  endPauses(): void {
+  endBackoffs(): void {
     for (const end of this.waiting) end()
   }
 
@@ -183,7 +183,7 @@ export class NodeRequests {
   awaitRemoval(given: Configuration["addresses"] = {}): Effect.Effect<void> {
     return Effect.map(inRealTime(awaitRemoval(this.driver, this.connections, given)), () => {
       this.isRemoved = true
-      this.endPauses()
+      this.endBackoffs()
     })
   }
 
@@ -199,7 +199,7 @@ export class NodeRequests {
       case "Applied":
         return resultOf(outcome.applied)
       case "Refused":
-        return refused(outcome.reason === "Busy" && this.isCutOff(outcome.leader) ? "NotLeader" : outcome.reason)
+        return refused(outcome.reason === "Busy" && this.isPartitioned(outcome.leader) ? "NotLeader" : outcome.reason)
       case "Appended":
         return Effect.succeed(new Uint8Array(0))
       case "Superseded":
@@ -211,7 +211,7 @@ export class NodeRequests {
   }
 
   /** Returns whether there is no connection to the leader. The transport then refuses requests as if it were busy. */
-  private isCutOff(leader: NodeId | undefined): boolean {
+  private isPartitioned(leader: NodeId | undefined): boolean {
     return leader !== undefined && leader !== this.driver.raft.id && !this.connections.isConnected(leader)
   }
 }

@@ -1,4 +1,4 @@
-/** What a Raft node reports about itself and its cluster when a program reads `RaftNode.status`. */
+/** What a Raft node reports about itself and its cluster when an application reads `RaftNode.status`. */
 import type { NodeId, RaftView } from "../core/Types.ts"
 import type { Driver } from "../Driver.ts"
 import type { Connections } from "../Transport.ts"

@@ -28,7 +28,7 @@ export const answerWhenCaughtUp = (driver: Driver | undefined): Effect.Effect<Ad
 export const awaitOthers = (
   driver: Driver,
   connections: Connections,
-  { pauseMillis, waitMillis }: { readonly pauseMillis: number; readonly waitMillis: number }
+  { intervalMillis, waitMillis }: { readonly intervalMillis: number; readonly waitMillis: number }
 ): Effect.Effect<void, NotApplied> =>
   Effect.suspend(() => {
     const { addresses, outgoing, voters } = driver.raft.configuration.configuration
@@ -37,7 +37,7 @@ export const awaitOthers = (
         .ask(addresses[id] ?? id, { _tag: "CatchUp" })
         .pipe(
           Effect.match({ onFailure: () => false, onSuccess: ({ _tag }) => _tag === "Done" }),
-          Effect.repeat({ until: (isDone) => isDone, schedule: Schedule.spaced(pauseMillis) }),
+          Effect.repeat({ until: (isDone) => isDone, schedule: Schedule.spaced(intervalMillis) }),
           Effect.as(false),
           Effect.timeoutOrElse({ duration: waitMillis, orElse: () => Effect.succeed(true) })
         )

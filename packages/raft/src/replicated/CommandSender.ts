@@ -1,9 +1,9 @@
 /**
- * Sends the commands of one program's replicated objects to the Raft cluster, so that each takes effect once.
+ * Sends the commands of one process's replicated objects to the Raft cluster, so that each takes effect once.
  *
  * Commands that are called at the same time share a log entry. Each entry has a number in a session (thesis 6.3). If
- * its answer is lost, it is sent again under this number, and the cluster returns the stored answer instead of applying
- * it again.
+ * its response is lost, it is sent again under this number, and the cluster returns the stored response instead of
+ * applying it again.
  */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -27,26 +27,26 @@ import {
 /** Bytes of commands in one log entry. A single longer command has an entry of its own. */
 const MAX_ENTRY_BYTES = 64 * 1024
 
-/** Pause before an entry is sent again that the cluster had no room for. */
-const BUSY_PAUSE_MILLIS = 10
+/** Backoff before an entry is sent again that the cluster had no capacity for. */
+const BUSY_BACKOFF_MILLIS = 10
 
-/** How often an entry is sent again after its answer was lost. Each attempt takes up to `requestTicks`. */
-const MAX_REPEATS = 8
+/** How often an entry is sent again after its response was lost. Each attempt takes up to `requestTicks`. */
+const MAX_RETRIES = 8
 
-/** Pause before the first of these attempts. The next ones are longer, because a large entry may only need time. */
-const REPEAT_PAUSE_MILLIS = 100
+/** Backoff before the first of these attempts. The next ones are longer, because a large entry may only need time. */
+const RETRY_BACKOFF_MILLIS = 100
 
 interface OutgoingCommand extends EncodedCommand {
   /** The code version that added the command. */
   readonly since: number
 }
 
-type Answer = Effect.Effect<Uint8Array, RaftError>
+type EntryResponse = Effect.Effect<Uint8Array, RaftError>
 
 interface Session {
   readonly id: number
   nextSequence: number
-  /** Entries without an answer, oldest first. */
+  /** Entries without a response, oldest first. */
   readonly openSequences: Set<number>
 }
 
@@ -56,18 +56,18 @@ const isRefused =
   ({ reason }: RaftError): boolean =>
     reason._tag === "Refused" && reason.because === because
 
-/** Repeats a request that can be repeated without harm, until its outcome is known. */
+/** Retries a request that is idempotent, until its outcome is known. */
 const retryUntilKnown = <A>(request: Effect.Effect<A, RaftError>): Effect.Effect<A, RaftError> =>
   Effect.retry(request, {
     while: isUnknown,
-    times: MAX_REPEATS,
-    schedule: Schedule.exponential(REPEAT_PAUSE_MILLIS)
+    times: MAX_RETRIES,
+    schedule: Schedule.exponential(RETRY_BACKOFF_MILLIS)
   })
 
 export interface SenderOptions {
-  /** Sends an entry, and returns its answer when that is certain enough for the caller. */
+  /** Sends an entry, and returns its response when that is certain enough for the caller. */
   readonly propose: RaftNode["propose"]
-  /** Entries between the oldest without an answer and the newest. At most `maxSessionResults`. */
+  /** Entries between the oldest without a response and the newest. At most `maxSessionResults`. */
   readonly maxOpenEntries: number
   readonly maxOpenCommands: number
   /** Longer entries are refused by the cluster. */
@@ -81,9 +81,9 @@ export class CommandSender {
   private readonly context: Context.Context<never>
   private readonly options: SenderOptions
   private readonly preparing = Semaphore.makeUnsafe(1)
-  /** Commands that no entry contains yet, each with the function that takes its answer. */
-  private readonly waiting = new Map<OutgoingCommand, (answer: Answer) => void>()
-  /** Commands in entries without an answer. */
+  /** Commands that no entry contains yet, each with the function that takes its response. */
+  private readonly waiting = new Map<OutgoingCommand, (response: EntryResponse) => void>()
+  /** Commands in entries without a response. */
   private sentCommands = 0
   private session: Session | undefined
   private scheduled = false
@@ -95,14 +95,16 @@ export class CommandSender {
     this.context = context
   }
 
-  /** Repeats a request while the cluster has no room for it, as long as one waits for a leader. */
+  /** Retries a request while the cluster has no capacity for it, as long as one waits for a leader. */
   private retryWhileBusy<A>(request: Effect.Effect<A, RaftError>): Effect.Effect<A, RaftError> {
-    const schedule = Schedule.spaced(BUSY_PAUSE_MILLIS).pipe(Schedule.upTo({ duration: this.options.leaderWaitMillis }))
+    const schedule = Schedule.spaced(BUSY_BACKOFF_MILLIS).pipe(
+      Schedule.upTo({ duration: this.options.leaderWaitMillis })
+    )
     return Effect.retry(request, { while: isRefused("Busy"), schedule })
   }
 
   /** Returns the encoded outcome of a command. */
-  send(call: OutgoingCommand): Answer {
+  send(call: OutgoingCommand): EntryResponse {
     return Effect.callback((resume) => {
       if (this.waiting.size + this.sentCommands >= this.options.maxOpenCommands) return resume(this.refused("Busy"))
       this.waiting.set(call, resume)
@@ -135,8 +137,8 @@ export class CommandSender {
   }
 
   /** Takes commands for an entry, all of one version. So a version that is refused does no harm to older commands. */
-  private takeCalls(): ReadonlyMap<OutgoingCommand, (answer: Answer) => void> {
-    const taken = new Map<OutgoingCommand, (answer: Answer) => void>()
+  private takeCalls(): ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void> {
+    const taken = new Map<OutgoingCommand, (response: EntryResponse) => void>()
     const [[first] = []] = this.waiting
     const maxBytes = Math.min(MAX_ENTRY_BYTES, this.options.maxCommandBytes)
     let bytes = ENTRY_HEAD_BYTES
@@ -150,14 +152,14 @@ export class CommandSender {
     return taken
   }
 
-  private sendEntry(taken: ReadonlyMap<OutgoingCommand, (answer: Answer) => void>): Effect.Effect<void> {
+  private sendEntry(taken: ReadonlyMap<OutgoingCommand, (response: EntryResponse) => void>): Effect.Effect<void> {
     const calls = [...taken.keys()]
-    const answers = Effect.gen({ self: this }, function* () {
+    const responses = Effect.gen({ self: this }, function* () {
       const now = yield* Clock.currentTimeMillis
       const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
       return decodeOutcomes(yield* inRealTime(this.transmit(encodeCommands(calls, now, seed), calls[0]!.since)))
     })
-    return Effect.map(Effect.exit(answers), (exit) => {
+    return Effect.map(Effect.exit(responses), (exit) => {
       this.sentCommands -= calls.length
       let at = 0
       for (const resume of taken.values()) {
@@ -167,15 +169,15 @@ export class CommandSender {
     })
   }
 
-  /** Proposes an entry until it has an answer. `since`: the code version that its commands need. */
-  private transmit(bytes: Uint8Array, since: number): Answer {
+  /** Proposes an entry until it has a response. `since`: the code version that its commands need. */
+  private transmit(bytes: Uint8Array, since: number): EntryResponse {
     const { session } = this
     if (session === undefined || this.machine.declaredVersion < since) {
       return Effect.flatMap(this.prepare(since), () => this.transmit(bytes, since))
     }
     const sequence = session.nextSequence++
     session.openSequences.add(sequence)
-    // After an answer was lost, only an answer to the same entry is certain.
+    // After a response was lost, only a response to the same entry is certain.
     let isLost = false
     const attempt = Effect.suspend(() => {
       const [resolved = sequence] = session.openSequences
@@ -195,7 +197,7 @@ export class CommandSender {
 
   /**
    * Opens a session, switches the code version if no member is too old for it, and tells the cluster which commands
-   * this program has (`ObjectsMachine.declaration`).
+   * this process has (`ObjectsMachine.declaration`).
    */
   private prepare(since: number): Effect.Effect<void, RaftError> {
     const { machine, node } = this
@@ -203,14 +205,14 @@ export class CommandSender {
       if (this.session === undefined)
         this.session = { id: yield* node.openSession, nextSequence: 1, openSequences: new Set() }
       if (since > node.driver.replica.version) {
-        // Refused if another program has meanwhile switched to a higher version, which is as good.
+        // Refused if another process has meanwhile switched to a higher version, which is as good.
         yield* Effect.catchIf(node.switchVersion(since), isRefused("VersionUnsupported"), (error) =>
           since <= node.driver.replica.version ? Effect.void : Effect.fail(error)
         )
       }
       if (since > machine.declaredVersion) yield* node.propose(machine.declaration(node.driver.replica.version))
     })
-    // All of them can be repeated without harm.
+    // All of them are idempotent.
     return Effect.catchIf(this.preparing.withPermit(retryUntilKnown(this.retryWhileBusy(steps))), isUnknown, () =>
       this.refused("NotLeader")
     )

@@ -1,7 +1,7 @@
 /**
  * The state machine that a Raft node runs for replicated objects. Passes each command in the log to its object.
  *
- * The cluster keeps a list of the commands that it knows, and refuses all others. A program declares its commands when
+ * The cluster keeps a list of the commands that it knows, and refuses all others. A process declares its commands when
  * it first uses a code version. So if only some members have a command, none of them applies it, even if its author
  * forgot to say in which version it was added.
  */
@@ -60,7 +60,7 @@ export const encodeCommands = (commands: ReadonlyArray<EncodedCommand>, now: num
   return writer.done()
 }
 
-/** Decodes the answer to `encodeCommands`: one outcome for each command. */
+/** Decodes the response to `encodeCommands`: one outcome for each command. */
 export const decodeOutcomes = (bytes: Uint8Array): ReadonlyArray<Uint8Array> => {
   const reader = new Reader(bytes)
   const outcomes: Array<Uint8Array> = []
@@ -70,13 +70,13 @@ export const decodeOutcomes = (bytes: Uint8Array): ReadonlyArray<Uint8Array> => 
 
 export class ObjectsMachine implements StateMachine {
   readonly instances: ReadonlyMap<string, Instance>
-  /** The highest code version that this program has commands for. */
+  /** The highest code version that this process has commands for. */
   readonly supports: number
   /** The code version for which commands were last declared, -1 before the first time. */
   declaredVersion = -1
   /** Number of commands applied so far. */
   private commandCount = 0
-  /** All commands of this program. */
+  /** All commands of this process. */
   private readonly programCommands = new Map<string, KnownCommand>()
   /** The commands that the cluster knows. */
   private clusterCommands: ReadonlyMap<string, KnownCommand> = new Map()
@@ -97,7 +97,7 @@ export class ObjectsMachine implements StateMachine {
     this.supports = Math.max(0, ...[...this.programCommands.values()].map(({ since }) => since))
   }
 
-  /** Encodes a log entry that tells the cluster the commands of this program in a code version. */
+  /** Encodes a log entry that tells the cluster the commands of this process in a code version. */
   declaration(version: number): Uint8Array {
     const names = [...this.programCommands].filter(([, { since }]) => since <= version).map(([name]) => name)
     const writer = new Writer()
@@ -147,13 +147,13 @@ export class ObjectsMachine implements StateMachine {
     return new Uint8Array(0)
   }
 
-  /** The commands with these names. Throws if this program lacks one, because the node could not apply it. */
+  /** The commands with these names. Throws if this process lacks one, because the node could not apply it. */
   private commandsNamed(names: ReadonlyArray<string>, version: number): ReadonlyMap<string, KnownCommand> {
     const missing = names.filter((name) => !this.programCommands.has(name))
     if (missing.length > 0) {
       throw new ProgramTooOld(
-        `this program has no command ${missing.join(", ")}, but the cluster uses it in code version ${version}. ` +
-          `The node has stopped, and its data is intact. Start it with the program of the other members`
+        `this process has no command ${missing.join(", ")}, but the cluster uses it in code version ${version}. ` +
+          `The node has stopped, and its data is intact. Start it with the code of the other members`
       )
     }
     return new Map(names.map((name) => [name, this.programCommands.get(name)!]))
@@ -201,7 +201,8 @@ export class ObjectsMachine implements StateMachine {
 
   private readHead(reader: Reader) {
     const format = reader.uint()
-    if (format !== SNAPSHOT_FORMAT) throw new ProgramTooOld(`the snapshot has format ${format}. Start a newer program`)
+    if (format !== SNAPSHOT_FORMAT)
+      throw new ProgramTooOld(`the snapshot has format ${format}. Start a newer version of the application`)
     const count = reader.uint()
     const declaredVersion = reader.uint() - 1
     const names: Array<string> = []

@@ -9,7 +9,7 @@
  * Flag 1: the three session fields are present. Without it they are 0.
  *
  * The header has its own checksum, so one corrupted record does not affect the others. A record's checksum includes its
- * index, so a record in the wrong place counts as corrupted.
+ * index, so a record at the wrong position counts as corrupted.
  */
 import { crc32 } from "node:zlib"
 import type { Entry, EntryKind, Index } from "../core/Types.ts"
@@ -119,6 +119,6 @@ const readRecord = (bytes: Buffer, at: number, size: number, index: Index): Entr
   }
 }
 
-/** Checksum of a chunk of a snapshot. It includes the position, so chunks in the wrong place count as corrupt. */
+/** Checksum of a chunk of a snapshot. It includes the position, so chunks at the wrong position count as corrupt. */
 export const chunkCrc32 = (bytes: Uint8Array, index: number, offset: number): number =>
   crc32(bytes, (Math.imul(index, 0x9e3779b1) ^ offset) >>> 0)

@@ -9,7 +9,7 @@ import { crc32 } from "node:zlib"
 import type { CorruptedRange, HardState, Index, Term } from "../core/Types.ts"
 
 /** Number of truncations in the head. Older ones are merged, which may report too much as lost, never too little. */
-const truncationsMax = 16
+const maxTruncations = 16
 
 export interface Head {
   /** Random id of this log, which shows whether a mark belongs to it. */
@@ -29,7 +29,7 @@ export interface Head {
   readonly truncations: ReadonlyArray<{ readonly seq: number; readonly from: Index }>
 }
 
-/** What the bytes contain. It is part of the checksum, so a page in the wrong place counts as corrupted. */
+/** What the bytes contain. It is part of the checksum, so a page at the wrong position counts as corrupted. */
 export type ContentKind = "head" | "headCopy" | "snapshot" | "snapshotCopy" | "mark"
 
 const seeds: Record<ContentKind, number> = { head: 1, headCopy: 2, snapshot: 3, snapshotCopy: 4, mark: 5 }
@@ -60,7 +60,7 @@ export const decodeHead = (kind: ContentKind, bytes: Uint8Array | undefined): He
 /** Adds a truncation. Beyond the limit, merges the two oldest into one that removes at least as much. */
 export const withTruncation = (truncations: Head["truncations"], seq: number, from: Index): Head["truncations"] => {
   const next = [...truncations, { seq, from }]
-  if (next.length <= truncationsMax) return next
+  if (next.length <= maxTruncations) return next
   const [a, b, ...rest] = next
   return [{ seq: b!.seq, from: Math.min(a!.from, b!.from) }, ...rest]
 }

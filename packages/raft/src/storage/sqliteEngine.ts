@@ -140,7 +140,7 @@ export class SqliteEngine {
     }
   }
 
-  /** Copies the write-ahead log into the file if it has grown. Call it when no command waits for an answer. */
+  /** Copies the write-ahead log into the file if it has grown. Call it when no command waits for a response. */
   checkpoint(): void {
     if (this.#walBytes < checkpointBytes) return
     try {

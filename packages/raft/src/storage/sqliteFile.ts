@@ -60,7 +60,9 @@ export const sqliteCode = (error: unknown): number =>
 /** True if the file's structure is corrupted (SQLITE_CORRUPT or SQLITE_NOTADB). */
 export const isCorrupt = (error: unknown): boolean => [11, 26].includes(sqliteCode(error) & 0xff)
 
-/** True if the tables are defined as this program creates them. Anything else is corruption, not another schema. */
+/**
+ * True if the tables are defined as this version of Weft creates them. Anything else is corruption, not another schema.
+ */
 export const hasSchema = (database: DatabasePort): boolean => {
   const rows = database.prepare("SELECT sql FROM sqlite_schema ORDER BY rowid").all()
   return rows.map(({ sql }) => `${sql};`).join("\n") === schema.trim()

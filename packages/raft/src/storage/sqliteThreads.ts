@@ -58,7 +58,7 @@ export class CommandRunner {
     return this.#engine.run(command)
   }
 
-  /** Call it after sending the answers. If it fails, the next command reports the error. */
+  /** Call it after sending the responses. If it fails, the next command reports the error. */
   runCheckpoint(): void {
     if (this.#failed !== undefined) return
     try {

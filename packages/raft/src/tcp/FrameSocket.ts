@@ -42,7 +42,7 @@ export class FrameSocket {
       if (!this.isClosing) listener.frame(payload)
     })
     this.keepAliveTimer = setInterval(() => {
-      if (++this.silence > maxSilence) this.close(`no answer for ${maxSilence * keepAliveMillis} ms`)
+      if (++this.silence > maxSilence) this.close(`no response for ${maxSilence * keepAliveMillis} ms`)
       else if (this.isTrusted && !this.isClosing) socket.write(keepAliveFrame)
     }, keepAliveMillis)
     socket.setNoDelay(true)

@@ -1,7 +1,7 @@
 /**
- * The two TCP connections from a Raft node to one other node: for short messages, and for those with data. The answers
- * come through the connections that the other node opens. If one is lost, it is opened again after a pause, which grows
- * up to `maxPauseMillis`.
+ * The two TCP connections from a Raft node to one other node: for short messages, and for those with data. The
+ * responses come through the connections that the other node opens. If one is lost, it is opened again after a backoff,
+ * which grows up to `maxBackoffMillis`.
  */
 import type { Message } from "../core/Types.ts"
 import { encodeMessageParts } from "../core/encoding/Codec.ts"
@@ -9,8 +9,8 @@ import { headBytes } from "./frames.ts"
 import type { FrameSocket } from "./FrameSocket.ts"
 import type { Purpose } from "./handshake.ts"
 
-const firstPauseMillis = 50
-const maxPauseMillis = 5000
+const firstBackoffMillis = 50
+const maxBackoffMillis = 5000
 
 /** Attempts after which a warning is logged, about 2 s. The nodes of a cluster do not start at the same moment. */
 const failuresToReport = 5
@@ -29,7 +29,7 @@ class ReconnectingSocket {
   /** `failures`: attempts since there was a connection. Returns false if no more are needed. */
   private readonly onLost: (why: string, failures: number) => boolean
   private socket: FrameSocket | undefined
-  private pause: NodeJS.Timeout | undefined
+  private backoff: NodeJS.Timeout | undefined
   private failures = 0
   private ended = false
   /** Identifies the process at the other end. Undefined without a connection. */
@@ -42,7 +42,7 @@ class ReconnectingSocket {
   }
 
   private open(): void {
-    this.pause = undefined
+    this.backoff = undefined
     this.socket = this.connect(this.failures, {
       ready: (runId) => void (this.runId = runId),
       closed: (why) => {
@@ -50,9 +50,9 @@ class ReconnectingSocket {
         this.runId = undefined
         this.socket = undefined
         if (this.ended || !this.onLost(why, this.failures)) return
-        const longest = Math.min(maxPauseMillis, firstPauseMillis * 2 ** this.failures)
+        const longest = Math.min(maxBackoffMillis, firstBackoffMillis * 2 ** this.failures)
         // A random part, so that the nodes do not all connect at the same moment.
-        this.pause = setTimeout(() => this.open(), longest * (0.5 + Math.random() / 2))
+        this.backoff = setTimeout(() => this.open(), longest * (0.5 + Math.random() / 2))
       }
     })
   }
@@ -69,17 +69,17 @@ class ReconnectingSocket {
     this.socket?.flush()
   }
 
-  /** The other node is running. Ends the pause. */
+  /** The other node is running. Ends the backoff. */
   reconnectNow(): void {
     this.failures = 0
-    if (this.pause === undefined) return
-    clearTimeout(this.pause)
+    if (this.backoff === undefined) return
+    clearTimeout(this.backoff)
     this.open()
   }
 
   end(): void {
     this.ended = true
-    clearTimeout(this.pause)
+    clearTimeout(this.backoff)
     const why = "this node has stopped"
     if (this.isReady) this.socket?.finish(why)
     else this.socket?.close(why)

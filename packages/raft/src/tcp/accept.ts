@@ -19,7 +19,7 @@ export interface Acceptor {
     readonly handleConnected: (from: NodeId) => void
     /** True if another process answers at the address of that member. */
     readonly isImpostor: (from: NodeId, runId: number) => boolean
-    /** The node reads answers from this connection, which it has opened for its messages with data. */
+    /** The node reads responses from this connection, which it has opened for its messages with data. */
     readonly replyThrough: (connection: FrameSocket, hello: Hello) => void
   }
   readonly reportRefusal: (why: string) => void

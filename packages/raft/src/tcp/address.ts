@@ -18,7 +18,7 @@ export const parseAddress = (address: string): HostPort | undefined => {
 
 export const formatAddress = ({ host, port }: HostPort): string => `${isIPv6(host) ? `[${host}]` : host}:${port}`
 
-/** True if only programs on this machine can connect to the host. */
+/** True if only processes on this machine can connect to the host. */
 export const isLoopback = (host: string): boolean =>
   host === "localhost" ||
   Result.match(NetAddress.ipFromString(host), { onFailure: () => false, onSuccess: NetAddress.isLoopback })

@@ -1,6 +1,6 @@
 /**
  * How two Raft nodes begin a TCP connection. The node that connects says who it is and whom it expects. The other one
- * accepts, or says why not. So a wrong address, another cluster or an incompatible program is noticed before any
+ * accepts, or says why not. So a wrong address, another cluster or an incompatible version is noticed before any
  * message.
  */
 import { Reader, Writer } from "../core/encoding/Bytes.ts"
@@ -8,16 +8,16 @@ import type { NodeId } from "../core/Types.ts"
 
 /**
  * What a connection carries. Messages with data have their own connection, so that heartbeats do not wait for them.
- * `request` carries one request about the members, and its answer.
+ * `request` carries one request about the members, and its response.
  */
 export type Purpose = "control" | "data" | "request"
 
 const purposes: ReadonlyArray<Purpose> = ["control", "data", "request"]
 
-/** From this version on, a node reads the answers to its appends from the connection of the appends. */
+/** From this version on, a node reads the responses to its appends from the connection of the appends. */
 export const answersSince = 2
 
-/** Versions of the protocol that this program speaks. Both nodes use the highest common one. */
+/** Versions of the protocol that this node speaks. Both nodes use the highest common one. */
 const protocols = { min: 1, max: 2 }
 
 /** No valid handshake is longer: two names of nodes, and one of a cluster. */
@@ -66,7 +66,7 @@ export const refusalOf = (
   const { cluster, from, max, min, to } = hello
   if (min > protocols.max || max < protocols.min) {
     const ours = `${protocols.min} to ${protocols.max}`
-    return `node "${self.id}" speaks protocol ${ours}, node "${from}" ${min} to ${max}. Update the older program`
+    return `node "${self.id}" speaks protocol ${ours}, node "${from}" ${min} to ${max}. Update the older node`
   }
   if (cluster !== self.cluster) return `node "${self.id}" belongs to cluster "${self.cluster}", not to "${cluster}"`
   if (to !== undefined && to !== self.id) return `this is the address of node "${self.id}", not of "${to}"`
@@ -74,7 +74,7 @@ export const refusalOf = (
   return undefined
 }
 
-/** The answer to a `Hello`. */
+/** The response to a `Hello`. */
 export interface Welcome {
   readonly runId: number
   /** Why the connection was refused. */

@@ -48,7 +48,7 @@ const unprotected: Security = {
 
 const keyBytes = 32
 
-/** Strangers must not hold connections open without a handshake. */
+/** Unauthenticated clients must not hold connections open without a handshake. */
 const handshakeTimeout = 4000
 
 /** Takes about 50 ms and 16 MiB, once per start. */

@@ -138,7 +138,7 @@ describe("a callback that throws", () => {
     assert.deepStrictEqual(cluster.thrown, [bug, bug, bug])
   })
 
-  it("at the end of the node does not keep the others from their answers", () => {
+  it("at the end of the node does not keep the others from their responses", () => {
     const cluster = new Cluster(() => new Words())
     const leader = cluster.leader!
     const answers: Array<unknown> = []

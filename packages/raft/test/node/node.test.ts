@@ -37,7 +37,7 @@ describe("nodes", () => {
     })
   )
 
-  it.live("elect a new leader when the old one is cut off, and lose nothing", () =>
+  it.live("elect a new leader when the old one is partitioned, and lose nothing", () =>
     Effect.gen(function* () {
       const network = new LocalNetwork()
       const nodes = yield* startThree(network)
@@ -308,7 +308,8 @@ describe("members", () => {
       const [seed] = yield* startThree(transport)
       const joining = yield* startNode({ id: "d", transport, join: ["a"] })
       yield* awaitEvent(joining, "ConfigurationChanged", ({ configuration }) => configuration.voters.includes("d"))
-      // Its log says that it is a member for good when it gets an entry after the commit of that, as surely the second one.
+      // Its log says that it is a member permanently when it gets an entry after the commit of that, as surely the
+      // second one.
       yield* Effect.andThen(joining.add(1), joining.add(1))
       yield* joining.stop
       yield* seed!.remove("d")
@@ -357,7 +358,7 @@ describe("members", () => {
 
 describe("failing disks", () => {
   for (const [kind, harm] of [
-    ["full", ({ disk }: TestNode) => disk.setBytesMax(0)],
+    ["full", ({ disk }: TestNode) => disk.setMaxBytes(0)],
     ["broken", ({ disk }: TestNode) => disk.failNext("sync")],
     ["hanging", ({ disk }: TestNode) => disk.setManual(true)]
   ] as const) {

@@ -1,5 +1,5 @@
 /**
- * Programs on three nodes use one replicated map while the leader is cut off again and again. Their history must be
+ * Programs on three nodes use one replicated map while the leader is partitioned again and again. Their history must be
  * linearizable. With local reads it must not be, which shows that the test notices stale reads.
  */
 import { assert, describe, it } from "@effect/vitest"
@@ -43,7 +43,7 @@ const record = Effect.fnUntraced(function* (consistencies: ReadonlyArray<Consist
           })
     yield* answer.pipe(
       Effect.map((output) => recorder.ok(id, output)),
-      // If a command was refused, it is treated like one without an answer, which is a weaker claim.
+      // If a command was refused, it is treated like one without a response, which is a weaker claim.
       Effect.catch(() => Effect.sync(() => (value === undefined ? recorder.failed(id) : recorder.unknown(id))))
     )
     yield* Effect.sleep(5)
@@ -65,7 +65,7 @@ const record = Effect.fnUntraced(function* (consistencies: ReadonlyArray<Consist
       const leader = nodes.find(({ node }) => node.driver.raft.role === "leader")
       if (leader !== undefined) transport.isolated.add(leader.node.id)
       yield* someWrites
-      // The node that was cut off misses the last writes. Let its clients read.
+      // The node that was partitioned misses the last writes. Let its clients read.
       yield* Effect.sleep(200)
       transport.isolated.clear()
     }

@@ -13,11 +13,11 @@ const start = Effect.fnUntraced(function* (lease: "1 hour" | "1 second") {
   const tables = nodes.map(({ objects }) => objects.locks)
   // Time passes only as fast as the nodes answer, so neither a busy machine nor an election uses up a lease.
   const answerOf = (id: string, at: number) => {
-    const isCutOff = Effect.repeat(
+    const isPartitioned = Effect.repeat(
       Effect.sync(() => transport.isolated.has(id)),
       { until: (is) => is, schedule: Schedule.spaced(5) }
     )
-    return Effect.raceFirst(Effect.ignore(tables[at]!.read()), TestClock.withLive(isCutOff))
+    return Effect.raceFirst(Effect.ignore(tables[at]!.read()), TestClock.withLive(isPartitioned))
   }
   yield* Effect.forkScoped(Effect.forever(Effect.andThen(Effect.forEach(ids, answerOf), TestClock.adjust(20))))
   const holders = yield* Effect.forEach(tables, (table) => Locks.make(table, { lease }))
@@ -66,7 +66,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("are released when their holder is cut off, but not while it renews them", () =>
+  it.effect("are released when their holder is partitioned, but not while it renews them", () =>
     Effect.gen(function* () {
       const { holders, transport } = yield* start("1 second")
       const [a, b, c] = holders
@@ -97,7 +97,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a program goes on renewing its locks while another command has no answer", () =>
+  it.effect("a program goes on renewing its locks while another command has no response", () =>
     Effect.gen(function* () {
       const { tables } = yield* start("1 hour")
       const [table] = tables
@@ -210,7 +210,7 @@ describe("locks", () => {
     })
   )
 
-  it.effect("a lock that was lost, and acquired again without an answer, is released", () =>
+  it.effect("a lock that was lost, and acquired again without a response, is released", () =>
     Effect.gen(function* () {
       const { holders, tables } = yield* start("1 hour")
       const [table] = tables

@@ -1,4 +1,6 @@
-/** What the answer to a command promises: that a majority has it, that all voters have applied it, or only the leader. */
+/**
+ * What the response to a command promises: that a majority has it, that all voters have applied it, or only the leader.
+ */
 import { assert, describe, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { LocalNetwork } from "../../src/LocalNetwork.ts"
@@ -29,7 +31,7 @@ describe("commands that wait for all voters", () => {
     })
   )
 
-  it.live("take effect, but fail while a voter is cut off", () =>
+  it.live("take effect, but fail while a voter is partitioned", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const [leader, , follower] = yield* startLed(transport, 500)

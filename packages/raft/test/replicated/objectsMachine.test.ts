@@ -1,6 +1,6 @@
 /**
  * Random commands of all ready-made objects on two replicas, without a cluster. One of them is restored from a snapshot
- * again and again. Both must give the same answers, byte by byte, and have the same state.
+ * again and again. Both must give the same responses, byte by byte, and have the same state.
  */
 import { assert, describe, it } from "@effect/vitest"
 import { Arbitrary, Effect, Schema } from "effect"

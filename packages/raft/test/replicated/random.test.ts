@@ -20,7 +20,7 @@ const objects = {
 }
 
 const start = (transport: LocalNetwork) =>
-  // Few entries per snapshot, so that nodes that were cut off need one.
+  // Few entries per snapshot, so that nodes that were partitioned need one.
   startThree(objects, { transport, limits: { snapshotEntries: 20, keepEntries: 5, requestTicks: 10 } })
 
 type Handles = Effect.Success<ReturnType<typeof start>>[number]["objects"]
@@ -130,7 +130,7 @@ describe("random commands", () => {
       const model = new Model()
       for (let at = 0; at < 300 * scale; at++) {
         if (pick(30) === 0) {
-          // The leader is cut off. It returns when another one is cut off, or at the end.
+          // The leader is partitioned. It returns when another one is partitioned, or at the end.
           transport.isolated.clear()
           const leader = nodes[0]!.node.driver.raft.leader
           if (leader !== undefined) transport.isolated.add(leader)

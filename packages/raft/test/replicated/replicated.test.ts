@@ -190,7 +190,7 @@ describe("maxOpenCommands", () => {
 })
 
 describe("reads", () => {
-  it.live("a node that is cut off knows only its local state", () =>
+  it.live("a node that is partitioned knows only its local state", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       const nodes = yield* startThree({ counter: Objects.counter }, { transport, leaderWaitMillis: 1000 })
@@ -206,13 +206,13 @@ describe("reads", () => {
   )
 })
 
-describe("lost answers", () => {
+describe("lost responses", () => {
   it.live("a command is sent again under its number, and takes effect once", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()
       let lost = 0
       const { open } = transport
-      // The leader's answers to forwarded commands are lost, so followers do not know what became of them.
+      // The leader's responses to forwarded commands are lost, so followers do not know what became of them.
       transport.open = (endpoint) =>
         Effect.map(open.call(transport, endpoint), (connections) => ({
           ...connections,
@@ -278,7 +278,7 @@ const Careless = Replicated.define({
   apply: { add: (self, by) => (self.state += by), double: (self) => (self.state *= 2) }
 })
 
-describe("new versions of a program", () => {
+describe("new versions of an application", () => {
   it.live("a new command is refused until all members have it, and then switches the version", () =>
     Effect.gen(function* () {
       const transport = new LocalNetwork()

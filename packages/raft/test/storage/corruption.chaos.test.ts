@@ -92,7 +92,7 @@ const validate = (found: Restored, truth: Restored): void => {
   assert.ok(found.corrupted.every(({ from, to }) => from <= to && from > 0 && to <= last))
 }
 
-/** Stores corrupted entries again, as a leader's answers would. Then the log must be as before. */
+/** Stores corrupted entries again, as a leader's responses would. Then the log must be as before. */
 const repair = (file: string, found: Restored): void => {
   const log = openInline({ path: file })
   sameRestored(log.restored, found)

@@ -63,7 +63,7 @@ describe("manual sync", () => {
 
   it("a full disk fails the write that does not fit, and ends the handle", () => {
     const { answers, disk, write } = manual()
-    disk.setBytesMax(40)
+    disk.setMaxBytes(40)
     write(1, 2)
     write(3, 4)
     write(5, 5)

@@ -138,7 +138,7 @@ export class Cluster<Machine extends StateMachine = Words> {
     return [...this.drivers.values()].find((driver) => !driver.ended && driver !== this.leader)!
   }
 
-  /** Proposes at a node and returns the answer, or `undefined` if there is none yet. */
+  /** Proposes at a node and returns the response, or `undefined` if there is none yet. */
   propose(driver: Driver, proposal: Proposal): ProposeOutcome | undefined {
     let answer: ProposeOutcome | undefined
     driver.propose(proposal, (outcome) => (answer = outcome))

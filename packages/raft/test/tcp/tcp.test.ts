@@ -89,7 +89,7 @@ describe("handshake", () => {
     assert.include(refusalOf({ ...hello, cluster: "live" }, self), 'cluster "test", not to "live"')
     assert.include(refusalOf({ ...hello, to: "c" }, self), 'address of node "a", not of "c"')
     assert.include(refusalOf({ ...hello, from: "a" }, self), "two nodes")
-    assert.include(refusalOf({ ...hello, min: 3, max: 4 }, self), "Update the older program")
+    assert.include(refusalOf({ ...hello, min: 3, max: 4 }, self), "Update the older node")
   })
 })
 
@@ -124,13 +124,13 @@ describe("nodes on TCP", () => {
 
   it.live("a node with a wrong password stays outside", () =>
     Effect.gen(function* () {
-      const [a, b, stranger] = yield* Effect.forEach([password, password, Redacted.make("guess")], (password) =>
+      const [a, b, unauthenticated] = yield* Effect.forEach([password, password, Redacted.make("guess")], (password) =>
         TcpTransport.make({ listen: "127.0.0.1:0", password })
       )
-      const members = { a: a!.address, b: b!.address, c: stranger!.address }
+      const members = { a: a!.address, b: b!.address, c: unauthenticated!.address }
       const node = yield* startNode({ id: "a", transport: a!, members })
       yield* startNode({ id: "b", transport: b!, members })
-      const outside = yield* startNode({ id: "c", transport: stranger!, members, leaderWaitMillis: 300 })
+      const outside = yield* startNode({ id: "c", transport: unauthenticated!, members, leaderWaitMillis: 300 })
       assert.strictEqual(yield* node.add(1), 1)
       assert.deepInclude((yield* Effect.flip(outside.add(1))).reason, { because: "NotLeader" })
       assert.deepStrictEqual((yield* node.status).connected, ["b"])
@@ -149,7 +149,7 @@ describe("nodes on TCP", () => {
     })
   )
 
-  it.live("a stranger needs a certificate, too", () =>
+  it.live("an unauthenticated client needs a certificate, too", () =>
     Effect.gen(function* () {
       const [node] = yield* startOnTcp(["a"], { certificates })
       const { addresses } = (yield* node!.status).configuration.configuration

@@ -28,8 +28,8 @@ export interface Counterexample<I, O> {
 }
 
 /** Limits for shrinking, in steps: for each search, and in total. */
-const shrinkStepsMax = 50_000
-const shrinkStepsAllMax = 5_000_000
+const maxShrinkSteps = 50_000
+const maxShrinkStepsAll = 5_000_000
 
 type Operations<I, O> = ReadonlyArray<Operation<I, O>>
 
@@ -57,8 +57,8 @@ class Shrinker<S, I, O> {
   }
 
   /** True only if there is certainly no valid order. */
-  #hasNoOrder(operations: Operations<I, O>, maxSteps = shrinkStepsMax): boolean {
-    if (this.#spent.steps > shrinkStepsAllMax) {
+  #hasNoOrder(operations: Operations<I, O>, maxSteps = maxShrinkSteps): boolean {
+    if (this.#spent.steps > maxShrinkStepsAll) {
       this.minimal = false
       return false
     }
@@ -77,11 +77,11 @@ class Shrinker<S, I, O> {
     let high = returns.length - 1
     while (low < high) {
       const middle = (low + high) >>> 1
-      if (this.#hasNoOrder(cut(operations, returns[middle]!), 10 * shrinkStepsMax)) high = middle
+      if (this.#hasNoOrder(cut(operations, returns[middle]!), 10 * maxShrinkSteps)) high = middle
       else low = middle + 1
     }
     const prefix = cut(operations, returns[high] ?? Infinity)
-    return this.#hasNoOrder(prefix, 10 * shrinkStepsMax) ? prefix : operations
+    return this.#hasNoOrder(prefix, 10 * maxShrinkSteps) ? prefix : operations
   }
 
   /** Weakens halves, quarters, and finally single operations (Zeller's delta debugging). The result is still broken. */
@@ -108,7 +108,7 @@ class Shrinker<S, I, O> {
 }
 
 const explain = <S, I, O>(model: Model<S, I, O>, core: Operations<I, O>, powerless: Operations<I, O>) => {
-  const limits: Limits = { maxSteps: 10 * shrinkStepsMax, maxConfigurations: shrinkStepsMax }
+  const limits: Limits = { maxSteps: 10 * maxShrinkSteps, maxConfigurations: maxShrinkSteps }
   const found = search(model, [...core, ...powerless], limits, { steps: 0, startedAt: 0 })
   const deepest = found._tag === "NoOrder" ? found.deepest : []
   let state = model.initial

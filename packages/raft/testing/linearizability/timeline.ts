@@ -11,7 +11,7 @@ const escape = (text: string): string =>
   text.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll(">", "&gt;").replaceAll('"', "&quot;")
 
 /** Maximum number of irrelevant operations that are drawn next to the proof. */
-const powerlessShownMax = 30
+const maxPowerlessShown = 30
 
 const style = `
 :root { color-scheme: light dark; --line: #8884; --placed: #2f7d4f; --stuck: #b3261e; --weak: #7776; }
@@ -56,7 +56,7 @@ const layout = <I, O>(operations: ReadonlyArray<Operation<I, O>>) => {
 
 /** Returns the whole page. `text` is the same counterexample as text. */
 export const timelineHtml = <S, I, O>(model: Model<S, I, O>, example: Counterexample<I, O>, text: string): string => {
-  const operations = [...example.operations, ...example.powerless.slice(0, powerlessShownMax)]
+  const operations = [...example.operations, ...example.powerless.slice(0, maxPowerlessShown)]
   const { columns, placed, rows } = layout(operations)
   const order = new Map(example.deepest.map(({ id }, index) => [id, index + 1]))
   const core = new Set(example.operations.map(({ id }) => id))

@@ -71,7 +71,7 @@ export class SimClient {
   private session = 0
   private isOpeningSession = false
   private sequence = 0
-  /** The node that gave the last answer. */
+  /** The node that gave the last response. */
   private favourite = 0
 
   constructor(world: World, workload: Workload, number: number) {
@@ -121,7 +121,7 @@ export class SimClient {
   }
 
   private startRequest(command: Command, read: Request["read"]): void {
-    const padding = this.random.below(this.world.options.clients.paddingMax + 1)
+    const padding = this.random.below(this.world.options.clients.maxPadding + 1)
     const request: Request = {
       command,
       bytes: encodeCommand(command, read === undefined ? padding : 0),
@@ -169,19 +169,19 @@ export class SimClient {
     })
   }
 
-  /** Checks that an answer belongs to the command that was proposed (identified by index and term). */
+  /** Checks that a response belongs to the command that was proposed (identified by index and term). */
   private checkEntry(request: Request, outcome: ProposeOutcome): void {
     if (outcome._tag !== "Applied") return
     const committed = this.world.invariants.committedAt(outcome.index)
     invariant(
       committed !== undefined && committed.term === outcome.term,
-      "an answer comes from a committed entry",
+      "a response comes from a committed entry",
       () => `${outcome.index}.${outcome.term}`
     )
     const { entry } = committed
     invariant(
       entry === undefined || (entry.session === request.session && entry.sequence === Math.max(0, request.sequence)),
-      "an answer comes from the entry that its request became",
+      "a response comes from the entry that its request became",
       () => `request ${request.session}/${request.sequence}, entry ${entry?.session}/${entry?.sequence}`
     )
   }
@@ -230,7 +230,7 @@ export class SimClient {
 
   /**
    * A refused or superseded request never takes effect, and sometimes its client relies on that. Not if the network
-   * duplicates messages: then a forwarded request may exist twice, and the answer covers only one of them.
+   * duplicates messages: then a forwarded request may exist twice, and the response covers only one of them.
    */
   private giveUpIfCertain(request: Request): boolean {
     const isOnlyAttempt =
@@ -298,7 +298,7 @@ export class SimClient {
     const retry = (): void => {
       this.isOpeningSession = false
     }
-    // If there is no answer in time, opens another session. The limit on sessions removes the unused one.
+    // If there is no response in time, opens another session. The limit on sessions removes the unused one.
     this.world.events.after(this.world.options.clients.timeoutMicros, retry)
     this.sendSessionCommand({ kind: "openSession", session: 0, sequence: 0, resolved: 0, data: noBytes }, (outcome) => {
       if (outcome._tag !== "Applied" || outcome.applied._tag !== "SessionOpened" || this.session !== 0) return
@@ -327,7 +327,7 @@ export class SimClient {
     })
   }
 
-  /** The lowest sequence number without an answer. */
+  /** The lowest sequence number without a response. */
   private resolved(): number {
     let lowest = this.sequence + 1
     for (const { read, session, sequence } of this.requests.values()) {

@@ -41,7 +41,7 @@ export interface Command {
   readonly id: number
 }
 
-/** The answer to a command. `ok` is false if it had no effect (failed cas, empty queue, lock held). */
+/** The response to a command. `ok` is false if it had no effect (failed cas, empty queue, lock held). */
 export interface Answer {
   readonly ok: boolean
   readonly value: number
@@ -128,7 +128,7 @@ export class Machine {
   applied = 0
 
   /**
-   * Applies an encoded command. Deterministic: the answer and the next state depend only on state, bytes and context.
+   * Applies an encoded command. Deterministic: the response and the next state depend only on state, bytes and context.
    * `explode` throws and leaves the state unchanged, like a faulty command of a user.
    */
   apply(bytes: Uint8Array, context: ApplyContext, executed: (id: number) => void): Uint8Array {

@@ -73,7 +73,7 @@ export class Members {
     this.corruptedNodes = [...this.corruptedNodes.filter((node) => node !== victim), victim]
   }
 
-  /** The disk is lost for good. The machine returns empty under a new name, and waits to be added as a member. */
+  /** The disk is lost permanently. The machine returns empty under a new name, and waits to be added as a member. */
   loseDisk(victim: SimNode, downtime: () => number): void {
     if (!this.mayLose(victim)) return
     this.world.recordFault("diskLost", victim.id, () => "comes back under a new name")

@@ -286,7 +286,7 @@ export class Nemesis implements FaultTimes {
   /** A rolling upgrade: machines get the next program version one by one, and sometimes a request switches to it. */
   private changeVersion(victim: SimNode): void {
     const { options, world } = { options: this.world.options, world: this.world }
-    const old = world.nodes.filter((node) => node.supports < options.versionMax)
+    const old = world.nodes.filter((node) => node.supports < options.maxVersion)
     if (old.length > 0 && this.random.chance(0.7)) {
       const node = this.random.pick(old)
       node.supports++
@@ -297,7 +297,7 @@ export class Nemesis implements FaultTimes {
       victim.supports--
       return this.crash(victim)
     }
-    const version = this.random.between(0, options.versionMax)
+    const version = this.random.between(0, options.maxVersion)
     world.recordFault("versionSwitched", victim.id, () => `to ${version}`)
     victim.driver?.propose(
       // Sometimes an invalid version.

@@ -65,7 +65,7 @@ export class NetworkFaults {
     this.startPartition(isolate(this.world.network, this.places(), victim.place))
     const { driver } = victim
     if (driver?.raft.role !== "leader" || !this.random.chance(0.5)) return false
-    this.world.recordFault("cutOffLeaderFlooded", victim.id, () => "")
+    this.world.recordFault("partitionedLeaderFlooded", victim.id, () => "")
     for (let i = this.random.pick([2, 5, 20]); i > 0; i--) {
       this.world.events.after(this.random.below(this.times.electionTimeoutMicros * 0.8), () => {
         const data = encodeCommand({ op: "read", key: 0, value: 0, expected: 0, id: 0 }, this.random.below(8))

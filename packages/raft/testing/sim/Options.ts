@@ -44,7 +44,7 @@ export interface ClientOptions {
   readonly reads: number
   /** Probability that such a read uses the lease. */
   readonly leaseReads: number
-  readonly paddingMax: number
+  readonly maxPadding: number
   /** Probability that a reply to the client is lost. */
   readonly replyLoss: number
   /** Probability that a session is closed after a request, or expired by an operator. */
@@ -74,7 +74,7 @@ export interface SimOptions {
   readonly aim: number
   readonly clients: ClientOptions
   /** Highest code version that the nodes support at the end. */
-  readonly versionMax: number
+  readonly maxVersion: number
   /** Encode messages and stored entries as bytes instead of using the objects. */
   readonly codec: boolean
   /** Entries and snapshots may be unreadable on any minority of the disks at once. Otherwise on one disk at a time. */
@@ -206,7 +206,7 @@ const drawClients = (random: SeededRandom): ClientOptions => ({
   keys: random.between(1, 4),
   reads: random.pick([0.1, 0.3, 0.6]),
   leaseReads: random.pick([0, 0.5, 1]),
-  paddingMax: random.pick([0, 0, 20, 150]),
+  maxPadding: random.pick([0, 0, 20, 150]),
   replyLoss: random.pick([0, 0.02, 0.1]),
   sessionEnds: random.pick([0, 0, 0.02])
 })
@@ -257,7 +257,7 @@ export const drawOptions = (seed: number, overrides: Overrides = {}): SimOptions
     faults: { ...(overrides.onlyThese === true ? noFaults : drawn), ...overrides.faults },
     aim: pick(overrides.aim, random.pick([0, 0.2, 0.5])),
     clients: { ...drawClients(random), ...overrides.clients },
-    versionMax: random.between(0, 3),
+    maxVersion: random.between(0, 3),
     codec: pick(overrides.codec, random.chance(0.25)),
     spoilt: random.pick([0, 0.005])
   }

@@ -18,7 +18,7 @@ import type { SharedWorld } from "./World.ts"
 export type World = SharedWorld<SimNode>
 
 /** Messages that are buffered for a paused process. Later ones are lost. */
-const heldMessagesMax = 200
+const maxHeldMessages = 200
 
 export class SimNode {
   /** Number of this machine in the simulated network. */
@@ -288,7 +288,7 @@ export class SimNode {
       world.trace?.(world.events.now, this.id, () => `ends: its disk has failed: ${this.describe()}`)
     } else if (error instanceof Error && error.name === "VersionUnsupported") {
       world.occurrences.add("ended by an unsupported version")
-      this.supports = world.options.versionMax
+      this.supports = world.options.maxVersion
     } else {
       world.fail(error)
     }
@@ -389,7 +389,7 @@ export class SimNode {
     // Messages to an earlier name of this machine also arrive, and the core must refuse them.
     if (driver === undefined) return
     if (this.paused) {
-      if (this.heldMessages++ < heldMessagesMax) this.heldTasks.push(() => this.driver?.receive(message))
+      if (this.heldMessages++ < maxHeldMessages) this.heldTasks.push(() => this.driver?.receive(message))
       return
     }
     world.trace?.(world.events.now, this.id, () => `<- ${message.from} ${message._tag} of term ${message.term}`)

@@ -45,10 +45,10 @@ export interface RunReport {
 const livenessMaxMicros = 900_000_000
 
 /** Step limit of the checker for one history. */
-const checkerStepsMax = 300_000
+const maxCheckerSteps = 300_000
 
 /** A healed cluster must have a leader within this many election timeouts. */
-export const leaderTimeoutsMax = 5
+export const maxLeaderTimeouts = 5
 
 class Simulation {
   readonly world: World
@@ -74,7 +74,7 @@ class Simulation {
       (to, _from, message) => nodes[to]?.receive(message)
     )
     this.world.network = network
-    const supports = options.faults.version > 0 ? 0 : options.versionMax
+    const supports = options.faults.version > 0 ? 0 : options.maxVersion
     for (let place = 0; place < places; place++) nodes.push(new SimNode(this.world, place, supports))
     this.workload = new Workload(this.world)
     this.nemesis = new Nemesis(this.world)
@@ -96,7 +96,7 @@ class Simulation {
     this.awaitLeader(healedAt)
     for (const client of this.workload.clients) client.makeRequest()
     this.awaitConvergence(healedAt)
-    const { operations, undecided } = this.workload.histories.checkAll(checkerStepsMax)
+    const { operations, undecided } = this.workload.histories.checkAll(maxCheckerSteps)
     this.operations = operations
     this.undecided = undecided
   }
@@ -115,8 +115,8 @@ class Simulation {
     while (!this.hasLeader()) {
       const passed = (events.now - healedAt) / this.timeoutMicros
       invariant(
-        passed <= leaderTimeoutsMax,
-        `after healing there is a leader within ${leaderTimeoutsMax} election timeouts`,
+        passed <= maxLeaderTimeouts,
+        `after healing there is a leader within ${maxLeaderTimeouts} election timeouts`,
         () => `${passed.toFixed(1)} have passed: ${this.describeNodes()}`
       )
       this.advance(events.now + step)

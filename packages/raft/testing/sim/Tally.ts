@@ -27,7 +27,7 @@ export const faultKinds = [
   "crashInWrite",
   "restart",
   "crashLoop",
-  "cutOffLeaderFlooded",
+  "partitionedLeaderFlooded",
   "pause",
   "clockSkew",
   "clockDrift",

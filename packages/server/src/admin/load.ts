@@ -1,6 +1,6 @@
 /**
- * Sums up the metrics of this program for the web page: what a server does for its clients, and what the transactions
- * of this program do.
+ * Sums up the metrics of this process for the web page: what a server does for its clients, and what the transactions
+ * of this process do.
  */
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"

@@ -1,8 +1,8 @@
 /**
  * Keeps the ids of a user's commits apart from those of others.
  *
- * Streams of changes show the ids of all commits. If a user could commit with the next id of another program, the store
- * would take that program's next commit for a copy, and acknowledge it without effect.
+ * Streams of changes show the ids of all commits. If a user could commit with the next id of another client, the store
+ * would take that client's next commit for a copy, and acknowledge it without effect.
  */
 import { createHash } from "node:crypto"
 import * as Stream from "effect/Stream"
@@ -11,7 +11,7 @@ import type { Change, CommitId } from "@weft/domain/core/commits/Commit"
 
 /** Returns the store with sessions of its own for `user`. The user does not notice it. */
 export const withOwnIds = (backend: Backend["Service"], user: string): Backend["Service"] => {
-  // All servers of a store must use the same, because a client may repeat a commit at another one.
+  // All servers of a store must use the same, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)
   const toStored = (id: CommitId): CommitId => ({ ...id, session: prefix + id.session })
   const toGiven = (change: Change): Change =>

@@ -134,7 +134,7 @@ const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
   const [, map] = /^\((".*"), null, "(?:indexes|by|todo|build|flaw)"/.exec(format(key)) ?? []
   return map === undefined || !isReadable
     ? denied(user, key).message
-    : `An index of ${map} is not up to date, and user ${JSON.stringify(user)} may not change it. Nothing was read or written. Let a program that declares this index, and may write to ${map}, read it once`
+    : `An index of ${map} is not up to date, and user ${JSON.stringify(user)} may not change it. Nothing was read or written. Let a process that declares this index, and may write to ${map}, read it once`
 }
 
 const denied = (user: string, key: Key): StoreError.Denied =>

@@ -22,7 +22,7 @@ import { CommitUnknown, make as storeError, type StoreError, Unavailable } from 
 import { Transaction } from "@weft/domain/Transaction"
 import { make as makeClient, noHeaders } from "./calls.ts"
 import type { Mode } from "../protocol/Mode.ts"
-import { type CallId, rememberedMillis, toHeaders } from "../protocol/callId.ts"
+import { type CallId, deduplicationMillis, toHeaders } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
 import { defaultRetry } from "./retry.ts"
 
@@ -54,7 +54,7 @@ export interface RemoteShape {
 /** The connection that remote handles use. */
 export class Remote extends Context.Service<Remote, RemoteShape>()("@weft/Store/remote") {}
 
-const maxTimeoutMillis = rememberedMillis / 2
+const maxTimeoutMillis = deduplicationMillis / 2
 
 /** Makes a connection for a group, over the protocol in the context. Calls with a tag in `waits` may take any time. */
 export const make = (

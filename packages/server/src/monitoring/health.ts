@@ -53,7 +53,7 @@ export const healthOf: Effect.Effect<Effect.Effect<Health>, never, Backend> = Ef
     Effect.timeout(answerMillis),
     Effect.match({
       onFailure: (error) =>
-        error._tag === "StoreError" ? error.reason.message : `no answer within ${answerMillis} ms`,
+        error._tag === "StoreError" ? error.reason.message : `no response within ${answerMillis} ms`,
       onSuccess: ({ version }) => version
     })
   )

@@ -1,4 +1,4 @@
-/** Keeps the latest trace spans of a program in memory, so that a server can show them without a collector. */
+/** Keeps the latest trace spans of a process in memory, so that a server can show them without a collector. */
 import * as Option from "effect/Option"
 import type * as Tracer from "effect/Tracer"
 

@@ -3,7 +3,7 @@
  * holds and waits for locks, and who waits for tuples. The web page of a server uses them.
  *
  * Values are shown as JSON. The store has a description of their Schemas, so the server can decode them without the
- * code of the programs that wrote them.
+ * code of the applications that wrote them.
  */
 import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
@@ -105,7 +105,7 @@ export const Row = Schema.Struct({
 })
 export type Row = typeof Row.Type
 
-/** Most rows of one answer. */
+/** Most rows of one response. */
 export const maxRows = 200
 
 export const LockRequest = Schema.Struct({

@@ -94,7 +94,7 @@ export const omittable = <S extends Schema.Constraint>(schema: S) =>
     })
   )
 
-/** Why a program can't read an entry. */
+/** Why a process can't read an entry. */
 const unreadableOf = (key: Schema.Constraint) => ({ key: omittable(wire(key)), error: StoreError })
 
 /** An element of `follow`. */

@@ -1,8 +1,9 @@
 /**
- * The id of an RPC call that writes. It lets a server recognize a repeated call, so that the call takes effect once.
+ * The idempotency key of an RPC call that writes. It lets a server recognize a retried call, so that the call takes
+ * effect once.
  *
  * A client numbers its calls within a series. It begins the next call of a series when it no longer needs the result of
- * the last one. So a server remembers only one result for each series.
+ * the last one. So a server keeps only one result for each series.
  */
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
@@ -14,8 +15,8 @@ export interface CallId {
   readonly sequence: number
 }
 
-/** How long servers remember a result, in milliseconds. */
-export const rememberedMillis = 3_600_000
+/** How long servers keep a result, in milliseconds. */
+export const deduplicationMillis = 3_600_000
 
 const header = "weft-call"
 
@@ -38,7 +39,7 @@ export const late = ({ sequence, series }: CallId): Effect.Effect<never, StoreEr
   Effect.fail(
     storeError(
       new CommitUnknown({
-        message: `Call ${sequence} came after its client had its answer or had given it up. This copy did nothing`,
+        message: `Call ${sequence} came after its client had its response or had given it up. This copy did nothing`,
         session: series,
         sequence
       })

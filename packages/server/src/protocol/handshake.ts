@@ -1,6 +1,6 @@
 /**
  * Identifies a client by the first lines on its connection to a store server, before any message. So the server reads
- * only a few bytes from strangers, and tells a client in words why it is refused.
+ * only a few bytes from unauthenticated clients, and tells a client in words why it is refused.
  *
  * 1. The client says which protocol it speaks.
  * 2. The server sends a random text, the challenge.
@@ -92,7 +92,7 @@ const receive = <A>(socket: Socket, line: Schema.Codec<A, string>): Effect.Effec
     Effect.mapError(Schema.decodeEffect(line)(text), () => noWeft("it sent something else"))
   )
 
-/** Reads one line. The other side sends nothing more before it has an answer. */
+/** Reads one line. The other side sends nothing more before it has a response. */
 const readLine = (socket: Socket): Effect.Effect<string, StoreError.Reason> =>
   Effect.callback((resume) => {
     let line = Buffer.alloc(0)

@@ -1,6 +1,6 @@
 /**
  * Keeps calls and answers below the length of a message. The other side can't read a longer one. The connection would
- * break, with all its calls, waits and leases, and again each time the call is repeated.
+ * break, with all its calls, waits and leases, and again each time the call is retried.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -23,7 +23,7 @@ const overheadBytes = 512
 const sizeOf = (key: string, ...cells: ReadonlyArray<Cell | undefined>): number =>
   cells.reduce((sum, cell) => sum + (cell === undefined ? 0 : cell.value.size + 32), 2 * key.length + 8)
 
-/** Fails if the answer is too long for a message. */
+/** Fails if the response is too long for a message. */
 export const inOneMessage = (reply: ReadReply): Effect.Effect<ReadReply, StoreError> => {
   let bytes = overheadBytes
   for (const cell of reply.cells) bytes += sizeOf("", cell)
@@ -35,7 +35,7 @@ export const inOneMessage = (reply: ReadReply): Effect.Effect<ReadReply, StoreEr
 const tooLong = (bytes: number): StoreError =>
   storeError(
     new LimitExceeded({
-      message: `The call or its answer would have ${bytes} bytes, more than the ${maxFrameBytes} of one message. It was not sent. Write less at once. To read a large map, use \`stream()\` instead of \`entries()\` or \`values()\`. To read others, set a limit`,
+      message: `The call or its response would have ${bytes} bytes, more than the ${maxFrameBytes} of one message. It was not sent. Write less at once. To read a large map, use \`stream()\` instead of \`entries()\` or \`values()\`. To read others, set a limit`,
       limit: "maxFrameBytes",
       max: maxFrameBytes,
       actual: bytes
@@ -81,7 +81,7 @@ const sizeOfChange = (change: Change): number =>
 const anyCall = Rpc.make("call", { error: StoreError })
 const anyStream = Rpc.make("stream", { success: Schema.Void, error: StoreError, stream: true })
 
-/** Sends the error of a call instead of an answer that is too long. Throws it for a call that is too long. */
+/** Sends the error of a call instead of a response that is too long. Throws it for a call that is too long. */
 export const limitMessages = (serialization: RpcSerialization["Service"]): RpcSerialization["Service"] => {
   const encodeExit = Schema.encodeSync(serialization.codecFor(Rpc.exitSchema(anyCall)))
   const encodeEnd = Schema.encodeSync(serialization.codecFor(Rpc.exitSchema(anyStream)))

@@ -1,11 +1,11 @@
 /**
  * Makes the error that a client gets if it and the server have different versions or collections. `effect/rpc` reports
- * an unknown call, a wrong payload or an unreadable answer as a defect. Callers get a typed error instead.
+ * an unknown call, a wrong payload or an unreadable response as a defect. Callers get a typed error instead.
  */
 import type * as Cause from "effect/Cause"
 import { Denied, make as storeError, type StoreError } from "@weft/domain/StoreError"
 
-/** Returns the defect that came instead of an answer, if any. */
+/** Returns the defect that came instead of a response, if any. */
 export const defectOf = (cause: Cause.Cause<unknown>): { readonly defect: unknown } | undefined => {
   const reason = cause.reasons.find(({ _tag }) => _tag === "Die")
   return reason?._tag === "Die" ? reason : undefined
@@ -17,7 +17,7 @@ const textOf = (defect: unknown): string => (defect instanceof Error ? defect.me
 export const protocolError = (call: string, defect: unknown): StoreError =>
   storeError(
     new Denied({
-      message: `The server and this program do not understand each other at ${call}: ${textOf(defect)}. Nothing was changed. Use the same version of @weft/server, and the same collections, on both sides`
+      message: `The server and this process do not understand each other at ${call}: ${textOf(defect)}. Nothing was changed. Use the same version of @weft/server, and the same collections, on both sides`
     })
   )
 

@@ -1,5 +1,5 @@
 /**
- * Makes a call take effect once, even if the client repeats it after a broken connection. It keeps the results in the
+ * Makes a call take effect once, even if the client retries it after a broken connection. It keeps the results in the
  * server's memory. This is enough for data that is in the same memory: tuple spaces, and stores in memory.
  * `idempotency.ts` does the same for other stores.
  */
@@ -9,7 +9,7 @@ import * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
 import type { StoreError } from "@weft/domain/StoreError"
 import { ifPermitted, type Permit } from "../collections/call.ts"
-import { type CallId, late, rememberedMillis } from "../protocol/callId.ts"
+import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
 
 /** The last call of a series. */
 interface LastCall {
@@ -68,8 +68,8 @@ export class RecentCalls {
   }
 
   /**
-   * Puts back what a call has taken. If the call has not come yet, it will do nothing. Only remembering that needs the
-   * right. Can be repeated.
+   * Requeues what a call has taken. If the call has not come yet, it will do nothing. Only recording that needs the
+   * right. Idempotent.
    */
   giveBack(id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> {
     return Effect.withFiber((fiber) => {
@@ -101,7 +101,7 @@ export class RecentCalls {
 
   #sweep(now: number): void {
     for (const [series, call] of this.#last)
-      if (!isRunning(call) && now - call.atMillis > rememberedMillis) this.#last.delete(series)
+      if (!isRunning(call) && now - call.atMillis > deduplicationMillis) this.#last.delete(series)
   }
 }
 

@@ -15,7 +15,7 @@ import { occasionally } from "./throttledLog.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
 
 export interface Options {
-  /** Clients that may be connected at once. As many strangers may be saying who they are. */
+  /** Clients that may be connected at once. As many unauthenticated clients may be in their handshake. */
   readonly maxConnections: number
   /** Time that a client has to say who it is, in milliseconds. */
   readonly handshakeMillis: number
@@ -44,7 +44,7 @@ export const admitClients = (
 ): SocketServer.SocketServer["Service"] => {
   const warn = warnings()
   /** Those who have not said who they are, the oldest first. They must not keep the clients out. */
-  const strangers = new Set<net.Socket>()
+  const unauthenticated = new Set<net.Socket>()
   let open = 0
   const count = (change: number, context: Context.Context<never>): void => {
     open += change
@@ -59,13 +59,13 @@ export const admitClients = (
       return Effect.void
     })
   const admit = (socket: net.Socket, context: Context.Context<never>) => {
-    const [oldest] = strangers
-    if (strangers.size >= maxConnections) oldest?.destroy()
-    strangers.add(socket)
+    const [oldest] = unauthenticated
+    if (unauthenticated.size >= maxConnections) oldest?.destroy()
+    unauthenticated.add(socket)
     return Effect.timeoutOrElse(
       greet(socket, (knowsToken) => Effect.tap(contextFor(socket, knowsToken), () => enter(socket, context))),
       { duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }
-    ).pipe(Effect.ensuring(Effect.sync(() => strangers.delete(socket))))
+    ).pipe(Effect.ensuring(Effect.sync(() => unauthenticated.delete(socket))))
   }
   return SocketServer.SocketServer.of({
     address: server.address,

@@ -1,5 +1,5 @@
 /**
- * Bounds the memory for answers that a client does not read, because it is slow, paused or hostile. Beyond
+ * Bounds the memory for responses that a client does not read, because it is slow, paused or hostile. Beyond
  * `maxUnreadBytes`, the server takes no more calls from the connection, and finished reads wait before they are encoded.
  */
 import type { Socket as NetSocket } from "node:net"
@@ -9,10 +9,10 @@ import * as Latch from "effect/Latch"
 import * as Stream from "effect/Stream"
 import * as Socket from "effect/socket/Socket"
 
-/** Bytes of answers that may wait for one client, besides the last answer. */
+/** Bytes of responses that may wait for one client, besides the last response. */
 const maxUnreadBytes = 16 * 1024 * 1024
 
-/** Waits while too many answers wait for the client of this connection. */
+/** Waits while too many responses wait for the client of this connection. */
 export const UntilRead = Context.Reference<Effect.Effect<void>>("@weft/server/UntilRead", {
   defaultValue: () => Effect.void
 })
@@ -20,7 +20,7 @@ export const UntilRead = Context.Reference<Effect.Effect<void>>("@weft/server/Un
 export const untilReadOf = (socket: NetSocket): Effect.Effect<void> => {
   const changed = Latch.makeUnsafe()
   const report = () => void changed.openUnsafe()
-  // Each answer that waits has listeners of its own.
+  // Each response that waits has listeners of its own.
   socket.setMaxListeners(0).on("drain", report).on("close", report)
   const wait: Effect.Effect<void> = Effect.suspend(() => {
     if (socket.writableLength <= maxUnreadBytes || socket.destroyed) return Effect.void

@@ -1,11 +1,11 @@
 /**
  * Lets calls that write take effect exactly once. The transaction of a call also stores its result, in the store of the
- * collection. If the client repeats the call, on this server or another one of the same store, it gets the stored
+ * collection. If the client retries the call, on this server or another one of the same store, it gets the stored
  * result, and nothing else happens. `callId.ts` explains why one result for each series is enough. Cost: one read and
  * one write per call.
  *
  * For a call that takes something, the items are stored with the result. If the caller is interrupted before the result
- * arrives, the client asks to put them back. A copy of the call that arrives later does nothing.
+ * arrives, the client asks to requeue them. A copy of the call that arrives later does nothing.
  *
  * A store in the memory of this process does not outlive it. There the results are kept outside the store
  * (`RecentCalls.ts`), which costs a tenth.
@@ -27,7 +27,7 @@ import { LimitExceeded, make as storeError, type StoreError } from "@weft/domain
 import * as Tx from "@weft/domain/Tx"
 import { User } from "../auth/Rights.ts"
 import { ifPermitted, type Permit } from "../collections/call.ts"
-import { type CallId, late, rememberedMillis } from "../protocol/callId.ts"
+import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
 import { type Done, RecentCalls } from "./RecentCalls.ts"
 
 /** The last call of a series. */
@@ -68,7 +68,7 @@ const maps = new Map<StoreKey<any>, LastCalls>()
 export const lastCallsOf = (store: StoreKey<any>): LastCalls => {
   let map = maps.get(store)
   if (map === undefined) {
-    const timeToLive = 2 * rememberedMillis
+    const timeToLive = 2 * deduplicationMillis
     map = DMap.make("@weft/server/calls", { key: Schema.String, value: Schema.String, store, timeToLive })
     maps.set(store, map)
   }
@@ -76,15 +76,15 @@ export const lastCallsOf = (store: StoreKey<any>): LastCalls => {
 }
 
 /**
- * Ends each part of a long text but the last one. A text never ends with it, because JSON does not. A long text has what
- * the call took twice, so it may be too long for one value.
+ * Ends each part of a long text but the last one. A string never ends with it, because JSON does not. A long text has
+ * what the call took twice, so it may be too long for one value.
  */
 const more = "+"
 
 /** The key of a further part. No series has a dot. */
 const keyOf = (series: string, part: number): string => (part === 0 ? series : `${series}.${part}`)
 
-/** Splits a text into parts of about `length`, but never within a character. */
+/** Splits a string into parts of about `length`, but never within a character. */
 const split = (text: string, length: number): ReadonlyArray<string> => {
   const parts: Array<string> = []
   let start = 0
@@ -108,8 +108,8 @@ const textFrom = (calls: LastCalls, series: string, part = 0): Effect.Effect<str
 const lastOf = (calls: LastCalls, series: string): Effect.Effect<LastCall | undefined, StoreError, any> =>
   Effect.map(textFrom(calls, series), (text) => (text === "" ? undefined : fromText(text)))
 
-/** Keeps the deadline of the entry while it is far away, because a new one costs two more writes. */
-const remember = (
+/** Keeps the expiry time of the entry while it is far away, because a new one costs two more writes. */
+const storeResult = (
   store: StoreKey<any>,
   series: string,
   last: LastCall | undefined,
@@ -119,7 +119,7 @@ const remember = (
     const calls = lastCallsOf(store)
     const now = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
     const keeps = last !== undefined && now < last.renewMillis
-    const text = toText({ ...next, renewMillis: keeps ? last.renewMillis : now + rememberedMillis })
+    const text = toText({ ...next, renewMillis: keeps ? last.renewMillis : now + deduplicationMillis })
     const { valueBytes } = Context.getUnsafe(fiber.context, store).capabilities.limits
     // A character has at most 3 bytes.
     const [first, ...rest] = split(text, Math.ceil(valueBytes / 4) + 1)
@@ -155,7 +155,7 @@ const takenOf = (text: string): Effect.Effect<TakenItems> =>
     }))
   )
 
-/** Fails before the commit if the taken items are too long for another commit, which would put them back. */
+/** Fails before the commit if the taken items are too long for another commit, which would requeue them. */
 const canBePutBack = (taken: TakenItems | undefined, max: number): Effect.Effect<void, StoreError> => {
   const bytes = taken?.cells.reduce((sum, { key, value }) => sum + key.length + value.size, 0) ?? 0
   if (bytes <= max) return Effect.void
@@ -166,15 +166,18 @@ const canBePutBack = (taken: TakenItems | undefined, max: number): Effect.Effect
 /** The recent calls of each store in the memory of this process, by its capabilities. */
 const recentCalls = new WeakMap<Capabilities, RecentCalls>()
 
-/** Stores that other processes use, too. They may serve the same collections, so all servers share their memory of calls. */
+/**
+ * Stores that other processes use, too. They may serve the same collections, so
+ * calls are deduplicated in the store.
+ */
 const shared = new WeakSet<Capabilities>()
 
 /** Tells that other processes can use a store from now on. */
 export const share = ({ capabilities }: { readonly capabilities: Capabilities }): void => void shared.add(capabilities)
 
 /**
- * The calls of a store that are remembered outside of it. `undefined`: the store itself remembers this one. It also does
- * for users, whose right is checked in the transaction.
+ * The calls of a store that are deduplicated outside of it. `undefined`: the store itself deduplicates this one. It
+ * also does for users, whose right is checked in the transaction.
  */
 const recentOf = (
   fiber: Fiber.Fiber<unknown, unknown>,
@@ -190,8 +193,8 @@ const recentOf = (
 }
 
 /**
- * Puts back what a call has taken. If the call has not arrived yet, it will do nothing. Only remembering that needs the
- * right. Can be repeated.
+ * Requeues what a call has taken. If the call has not arrived yet, it will do nothing. Only recording that needs the
+ * right. Idempotent.
  */
 export const giveBack = (store: StoreKey<any>, id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> =>
   Effect.withFiber((fiber) => recentOf(fiber, store, id)?.giveBack(id, permit) ?? giveBackStored(store, id, permit))
@@ -212,15 +215,15 @@ const giveBackStored = (
       const taken = yield* takenOf(last.taken)
       yield* putBackInto(store, taken)
     }
-    const remembered = remember(store, series, last, { sequence, result: left, taken: "" })
-    yield* last === undefined ? ifPermitted(permit, remembered) : remembered
+    const stored = storeResult(store, series, last, { sequence, result: left, taken: "" })
+    yield* last === undefined ? ifPermitted(permit, stored) : stored
   }).pipe(Tx.transactWith({ label: "calls.giveBack", store }))
 
 interface Options<A> {
   readonly label: string
   readonly store: StoreKey<any> | undefined
   readonly success: Schema.Codec<A, any>
-  /** Whether what the call took must be put back if its caller was interrupted. */
+  /** Whether what the call took must be requeued if its caller was interrupted. */
   readonly takes: boolean
   /** Whether a call without an id needs a transaction, too. */
   readonly transact: boolean
@@ -230,10 +233,10 @@ interface Options<A> {
  * Returns a function that runs the calls of one operation, each at most once for its id. What it runs joins the
  * transaction.
  */
-export const remembering = <A>({ label, store = Store, success, takes, transact }: Options<A>) => {
-  const answer = Schema.fromJsonString(JsonCodec.of(success))
-  const decode = Schema.decodeEffect(answer)
-  const encode = Schema.encodeEffect(answer)
+export const deduplicate = <A>({ label, store = Store, success, takes, transact }: Options<A>) => {
+  const resultJson = Schema.fromJsonString(JsonCodec.of(success))
+  const decode = Schema.decodeEffect(resultJson)
+  const encode = Schema.encodeEffect(resultJson)
   const calls = lastCallsOf(store)
   const options = { label, store }
   /** Runs a call, and stores its result in the same transaction. */
@@ -249,7 +252,7 @@ export const remembering = <A>({ label, store = Store, success, takes, transact 
       return Effect.flatMap(run, (value) =>
         Effect.flatMap(Effect.orDie(encode(value)), (result) =>
           Effect.flatMap(takes ? takenHere : nothingTaken, (taken) =>
-            Effect.as(remember(store, series, last, { sequence, result, taken }), value)
+            Effect.as(storeResult(store, series, last, { sequence, result, taken }), value)
           )
         )
       )

@@ -12,13 +12,13 @@ import { admitClients } from "./admission.ts"
 import { type Identity, identify } from "../auth/identify.ts"
 
 export interface ListenOptions {
-  /** Address to listen on. Default `127.0.0.1`, which only programs of this machine can reach. */
+  /** Address to listen on. Default `127.0.0.1`, which only processes of this machine can reach. */
   readonly host?: string | undefined
   /** Clients with this token may do everything. */
   readonly token?: Redacted.Redacted | undefined
   /** The token of each user. Users may do what `Rights.rights` says, at first nothing. An empty list needs `token`. */
   readonly users?: Readonly<Record<string, Redacted.Redacted>> | undefined
-  /** PEM texts. With `ca`, clients need a certificate that this authority has signed. */
+  /** PEM strings. With `ca`, clients need a certificate that this authority has signed. */
   readonly tls?:
     | { readonly cert: string; readonly key: Redacted.Redacted; readonly ca?: string | undefined }
     | undefined
@@ -103,11 +103,11 @@ export const checkPort = (port: number): Effect.Effect<void, StoreError.StoreErr
 /** Says why a port can't be used. `what` wants to listen on it. */
 export const portProblem = (what: string, host: string, port: number, cause: unknown): string => {
   const isTaken = (cause as NodeJS.ErrnoException | undefined)?.code === "EADDRINUSE"
-  const why = isTaken ? "another program uses it. Choose another port" : String(cause)
+  const why = isTaken ? "another process uses it. Choose another port" : String(cause)
   return `The ${what} cannot listen on ${host}, port ${port}: ${why}. Nothing was served`
 }
 
-/** Fails with `InvalidInput` if Node can't read the texts. */
+/** Fails with `InvalidInput` if Node can't read the strings. */
 const certificatesOf = ({ ca, cert, key }: NonNullable<ListenOptions["tls"]>) =>
   Effect.try({
     try: () => {

@@ -21,7 +21,7 @@ export interface Call {
 
 /**
  * `target` is `undefined` if a call needs no right. The handler must pass what it does to `permit`, which checks the right
- * first. A call that is repeated needs no right for the result that it has already.
+ * first. A call that is retried needs no right for the result that it has already.
  */
 type Guard<S> = (
   name: string,

@@ -3,7 +3,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 
 /** Time between two warnings, in milliseconds. */
-const pauseMillis = 10_000
+const intervalMillis = 10_000
 
 /** Returns a function that logs some of its warnings. `textOf` gets how many there were since the last one. */
 export const occasionally = () => {
@@ -13,7 +13,7 @@ export const occasionally = () => {
     count++
     const now = yield* Clock.currentTimeMillis
     if (now < quietUntil) return
-    quietUntil = now + pauseMillis
+    quietUntil = now + intervalMillis
     yield* Effect.logWarning(textOf(count))
     count = 0
   })

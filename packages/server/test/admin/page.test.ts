@@ -188,7 +188,7 @@ describe("the page", () => {
       assert.strictEqual((yield* ask("/page.js")).status, 401)
       assert.strictEqual((yield* ask("/rpc")).status, 401)
       assert.strictEqual((yield* login("wrong")).status, 401)
-      // Strangers can't make the server read more than a short form.
+      // Unauthenticated clients can't make the server read more than a short form.
       const long = new URLSearchParams({ token: "right", more: "x".repeat(100_000) })
       assert.strictEqual((yield* ask("/login", { method: "POST", body: long })).status, 401)
       const entered = yield* login("right")

@@ -143,13 +143,13 @@ describe("limits", () => {
       })
     ))
 
-  it("strangers who say nothing keep no client out", () =>
+  it("unauthenticated clients who say nothing keep no client out", () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ token, maxConnections: 2, handshakeMillis: 600_000 })
         const [first] = yield* Effect.forEach([1, 2, 3, 4], () => connect(port))
         expect(yield* version({ url: `weft://127.0.0.1:${port}`, token })).toBe(0)
-        // The oldest stranger had to leave.
+        // The oldest unauthenticated client had to leave.
         yield* first!.closed
       })
     ))
@@ -186,7 +186,7 @@ describe("limits", () => {
     ))
 })
 
-it("a client that does not read its answers takes little memory, and gets them later", () =>
+it("a client that does not read its responses takes little memory, and gets them later", () =>
   run(
     Effect.gen(function* () {
       const port = yield* serve({})
@@ -211,8 +211,8 @@ it("a client that does not read its answers takes little memory, and gets them l
     })
   ))
 
-describe("hostile bytes do not end a server, and take no memory for good", () => {
-  it("from strangers", { timeout: 1_200_000 }, () =>
+describe("hostile bytes do not end a server, and take no memory permanently", () => {
+  it("from unauthenticated clients", { timeout: 1_200_000 }, () =>
     run(
       Effect.gen(function* () {
         const port = yield* serve({ token })

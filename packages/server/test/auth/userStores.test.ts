@@ -185,7 +185,7 @@ describe("a user who may write to one collection", () => {
       { kind: "ticket", prefix: secret, nonce: "" },
       { kind: "unlock", tree: secret, nodes: [], holding: [], owner: "", nonce: "" },
       { kind: "jobs", name: "secret" },
-      { kind: "of a newer program" } as never,
+      { kind: "of a newer version of the application" } as never,
       // These would put a value where other programs take it for an action.
       ...[key, prefixes.cleanup, prefixes.cleanup.slice(0, -1)].flatMap((target) => [
         { ...giveBack, ready: target },

@@ -191,7 +191,7 @@ it("an administrator can give the first right on the command line", () =>
     })
   ))
 
-it("a command without an answer says what to do on the command line", async () => {
+it("a command without a response says what to do on the command line", async () => {
   const reason = new StoreError.CommitUnknown({ message: "Ask Store.outcome", session: "s", sequence: 1 })
   const error = await Effect.runPromise(Effect.flip(showStoreError(Effect.fail(StoreError.make(reason)))))
   expect(String(error.cause)).toContain("Store.outcome")
@@ -231,7 +231,7 @@ it("a server says in its log that its store has failed, but not each time", asyn
   expect(logged).toEqual([expect.stringContaining("the disk is full")])
 })
 
-it("if a server is cut off from its cluster, the calls of its clients go to the next one", () =>
+it("if a server is partitioned from its cluster, the calls of its clients go to the next one", () =>
   run(
     Effect.gen(function* () {
       const transport = new LocalNetwork()
@@ -253,8 +253,8 @@ it("if a server can't reach its store, a stream of changes goes on at the next o
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const unavailable = StoreError.make(new StoreError.Unavailable({ message: "no way to the store" }))
-      const cutOff = { ...store, changes: () => Stream.fail(unavailable) }
-      const ports = yield* Effect.forEach([cutOff, store], (each) => serve({}, Layer.succeed(Backend, each)))
+      const partitioned = { ...store, changes: () => Stream.fail(unavailable) }
+      const ports = yield* Effect.forEach([partitioned, store], (each) => serve({}, Layer.succeed(Backend, each)))
       const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
       const use = Effect.gen(function* () {
         yield* users.set("ada", 1)

@@ -124,7 +124,7 @@ it.for([
   ["the store is unavailable", Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "no leader" })))],
   ["the server has no room for more calls", Effect.fail(StoreError.make(new StoreError.LimitExceeded(busy)))],
   ["the store has forgotten it", Effect.succeed([{ _tag: "TooOld", horizon: 0, version: 0 } as const])]
-] as const)("a commit whose answer was lost counts once, even if %s when it is repeated", async ([, answer]) => {
+] as const)("a commit whose response was lost counts once, even if %s when it is retried", async ([, answer]) => {
   const total = DRef.make("total", { value: Schema.Int, initial: 0 })
   const inner = MemoryBackend.make()
   let commits = 0
@@ -133,7 +133,7 @@ it.for([
     sync: undefined,
     commit: (requests) => {
       commits++
-      // An interrupt by the server is a lost answer.
+      // An interrupt by the server is a lost response.
       if (commits === 3) return Effect.andThen(inner.commit(requests), Effect.interrupt)
       if (commits !== 4) return inner.commit(requests)
       return answer
@@ -149,7 +149,7 @@ it.for([
   expect(commits).toBeGreaterThan(5)
 })
 
-it("an answer that is too long for a message is refused, and other calls go on", async () => {
+it("a response that is too long for a message is refused, and other calls go on", async () => {
   const photos = DMap.make("photos", { key: Schema.Int, value: Schema.Uint8Array })
   const count = 9
   await Effect.gen(function* () {

@@ -44,7 +44,7 @@ it("a server with too many calls of this client says so at once, and keeps its c
   expect(isLeft).toBe(false)
 })
 
-it("a fault of the server is its answer, because the others have it, too", async () => {
+it("a fault of the server is its response, because the others have it, too", async () => {
   const failing = withoutDefects("Store.read", Effect.die(new Error("no such function")))
   const sent = Effect.catch(failing, (error) =>
     Effect.fail(Schema.decodeSync(overWire)(Schema.encodeSync(overWire)(error)))
@@ -52,7 +52,7 @@ it("a fault of the server is its answer, because the others have it, too", async
   expect(String(await ask([sent, Effect.succeed("done")]))).toContain("no such function")
 })
 
-it("an answer is missing: it may have been written", async () => {
+it("a response is missing: it may have been written", async () => {
   expect(await ask([Effect.fail(refusal), Effect.never])).toEqual(Exit.fail(refusal.message))
   expect(await ask([Effect.interrupt])).toEqual(Exit.fail(refusal.message))
 })

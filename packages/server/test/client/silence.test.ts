@@ -109,7 +109,7 @@ it("a long answer arrives, however slow the line is, and a silent connection is 
     }).pipe(Effect.provide(TestClock.layer()))
   ))
 
-it("a client of a server that is cut off from its cluster keeps its session, and gets all changes", () =>
+it("a client of a server that is partitioned from its cluster keeps its session, and gets all changes", () =>
   run(
     Effect.gen(function* () {
       const transport = new LocalNetwork()

@@ -202,7 +202,7 @@ describe.each(["process", "host"] as const)("once, whatever is lost, on a store 
             replay
           ).toEqual(Array.from({ length: asked }, (_, i) => i))
           expect(faults, replay).toBeGreaterThanOrEqual(faultsMin)
-          // One result is remembered for each call that was under way at the same time.
+          // One result is remembered for each call that was in flight at the same time.
           const kept = yield* lastCallsOf(Store).size
           expect(kept, replay).toBeLessThan(40)
           expect(kept > 0, replay).toBe(reach === "host")
@@ -265,7 +265,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
       const port = yield* serve(Collections.rpcs(taken), Collections.layerHandlers(taken))
       const between = yield* proxy(() => port)
       const remote = Collections.layerRemote(taken, quick).pipe(Layer.provide(protocol(between.port)))
-      // Answers that cross a cut connection are lost as well.
+      // Responses that cross a cut connection are lost as well.
       const cuts = Effect.forever(Effect.andThen(Effect.sleep("50 millis"), Effect.sync(between.cut)))
       yield* Effect.forkScoped(cuts)
       const count = full ? (i === 0 ? 20_000 : 1_000) : 40
@@ -279,7 +279,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
     )
   )
 
-  it.each(["process", "host"] as const)("a call that comes after it was given back does nothing (reach %s)", (reach) =>
+  it.each(["process", "host"] as const)("a call that comes after it was requeued does nothing (reach %s)", (reach) =>
     connected(
       ({ port }) =>
         Effect.gen(function* () {
@@ -305,7 +305,7 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
 })
 
 describe("errors say what happened", () => {
-  it("one call too many under way is refused and not sent; those under way go on, and make room", () =>
+  it("one call too many in flight is refused and not sent; those in flight go on, and free capacity", () =>
     connected(
       () =>
         Effect.gen(function* () {

@@ -6,7 +6,7 @@ import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import { DDoc, DMap, DQueue, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
-import { remembering, share } from "../../src/serve/idempotency.ts"
+import { deduplicate, share } from "../../src/serve/idempotency.ts"
 import { protocol, serve } from "../support/connection.ts"
 
 const Mixed = Schema.Union([Schema.Date, Schema.String, Schema.BigInt, Schema.Number, Schema.Null, Schema.Undefined])
@@ -40,7 +40,7 @@ it.each(["ndjson", "binary"] as const)("over %s", (format) =>
 it("a retry gets the response of the first call", () =>
   Effect.gen(function* () {
     share(yield* Store)
-    const once = remembering({ label: "take", store: Store, success: Mixed, takes: false, transact: false })
+    const once = deduplicate({ label: "take", store: Store, success: Mixed, takes: false, transact: false })
     for (const [sequence, value] of [...values, -0].entries()) {
       yield* once({ series: "a", sequence }, Effect.succeed(value))
       expect(yield* once({ series: "a", sequence }, Effect.die("ran twice"))).toEqual(value)

@@ -1,4 +1,4 @@
-/** A tuple space in the memory of a server, over sockets: the suite of all tuple spaces, and lost answers. */
+/** A tuple space in the memory of a server, over sockets: the suite of all tuple spaces, and lost responses. */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

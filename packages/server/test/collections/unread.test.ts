@@ -29,7 +29,7 @@ const connected = <A, E>(
 
 describe("items that are not delivered", () => {
   for (const format of ["ndjson", "binary"] as const) {
-    it(`${format}: are listed, put back and removed`, () =>
+    it(`${format}: are listed, requeued and removed`, () =>
       connected(
         () =>
           Effect.gen(function* () {

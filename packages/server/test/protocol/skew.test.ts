@@ -103,7 +103,7 @@ describe("clients of each protocol, as recorded", () => {
           const sent = Buffer.from(fs.readFileSync(path.join(recorded, name), "utf8"), "base64")
           yield* Effect.callback<void>((resume) => {
             const socket = net.connect(port, "127.0.0.1", () => socket.write(sent))
-            // The last answer has the value that was set.
+            // The last response has the value that was set.
             let answers = ""
             socket.on("data", (bytes) => {
               answers += bytes.toString("latin1")

@@ -137,7 +137,7 @@ describe("a user of served collections", () => {
       })
     ))
 
-  it("gets the result of a call that is repeated after the end of the right, and can give back what it took", () =>
+  it("gets the result of a call that is retried after the end of the right, and can requeue what it took", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
@@ -161,7 +161,7 @@ describe("a user of served collections", () => {
       Store.layer(MemoryBackend.layer({ limits: { valueBytes: 4_000 } }))
     ))
 
-  it("learns that a call of a tuple space took effect, even if it is repeated after the end of the right", () =>
+  it("learns that a call of a tuple space took effect, even if it is retried after the end of the right", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
@@ -184,7 +184,7 @@ describe("a user of served collections", () => {
       })
     ))
 
-  it("can't store anything without a right, not even by giving back what it never took", () =>
+  it("can't store anything without a right, not even by requeuing what it never took", () =>
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
@@ -209,7 +209,7 @@ describe("a user of served collections", () => {
     ))
 })
 
-it("a connection can't have more calls under way than maxCalls of the server", () =>
+it("a connection can't have more calls in flight than maxCalls of the server", () =>
   inMemory(
     Effect.gen(function* () {
       const connect = yield* served({}, { maxCalls: 2 })
@@ -226,7 +226,7 @@ it("a connection can't have more calls under way than maxCalls of the server", (
     })
   ))
 
-it("a call or an answer that is too long fails, and nothing is lost", () =>
+it("a call or a response that is too long fails, and nothing is lost", () =>
   inMemory(
     Effect.gen(function* () {
       const connect = yield* served()
@@ -238,7 +238,7 @@ it("a call or an answer that is too long fails, and nothing is lost", () =>
         expect(yield* client.photos.size).toBe(0)
         yield* Effect.forEach(all, (photo) => client.photos.offer(photo))
         expect((yield* Effect.flip(client.photos.values())).reason).toMatchObject(limit)
-        // A queue gives no more than one commit could put back. A tuple space in memory gives all.
+        // A queue gives no more than one commit could requeue. A tuple space in memory gives all.
         const taken = yield* client.photos.pollUpTo(all.length)
         expect(yield* client.photos.size).toBe(all.length - taken.length)
         yield* Effect.forEach(all, (_, i) => collections.tasks.out(["x".repeat(15 * 1024 * 1024), i]))
@@ -251,7 +251,7 @@ it("a call or an answer that is too long fails, and nothing is lost", () =>
     })
   ))
 
-it("a call without an answer ends after its timeout, and is not sent again then", async () => {
+it("a call without a response ends after its timeout, and is not sent again then", async () => {
   let reads = 0
   const silent = storeWith(({ read }) => ({
     read: (request) => {

@@ -6,7 +6,7 @@ import * as Fiber from "effect/Fiber"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import { make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
-import { rememberedMillis } from "../../src/protocol/callId.ts"
+import { deduplicationMillis } from "../../src/protocol/callId.ts"
 import { RecentCalls } from "../../src/serve/RecentCalls.ts"
 
 const idOf = (series: string, sequence = 1) => ({ series, sequence })
@@ -16,7 +16,7 @@ it("of two copies that wait for the end of the first one, only one takes effect"
   let results = 0
   await Effect.gen(function* () {
     const end = yield* Deferred.make<void>()
-    const failed = Effect.andThen(Deferred.await(end), storeError(new Unavailable({ message: "no answer" })))
+    const failed = Effect.andThen(Deferred.await(end), storeError(new Unavailable({ message: "no response" })))
     const first = yield* Effect.forkChild(calls.once(idOf("a"), () => Effect.uninterruptible(failed)))
     yield* Effect.yieldNow
     const again = calls.once(idOf("a"), (done) => Effect.map(Effect.sleep(1), () => done(++results)))
@@ -29,24 +29,24 @@ it("of two copies that wait for the end of the first one, only one takes effect"
   expect(results).toBe(1)
 })
 
-it("forgets calls that ended without a result, after the time in which they may be repeated", async () => {
+it("forgets calls that ended without a result, after the time in which they may be retried", async () => {
   const calls = new RecentCalls()
   await Effect.gen(function* () {
     const waiting = yield* Effect.forkChild(calls.once(idOf("left"), () => Effect.never))
     yield* Effect.yieldNow
     expect(calls.knows(idOf("left"))).toBe(true)
     yield* Fiber.interrupt(waiting)
-    yield* TestClock.adjust(rememberedMillis + 1)
+    yield* TestClock.adjust(deduplicationMillis + 1)
     for (let i = 0; i < 2_000; i++) yield* calls.once(idOf(String(i)), (done) => Effect.sync(() => done(i)))
   }).pipe(Effect.provide(TestClock.layer()), Effect.runPromise)
   expect(calls.knows(idOf("left"))).toBe(false)
 })
 
-it("what a call took can be put back again after a failure", async () => {
+it("what a call took can be requeued again after a failure", async () => {
   const calls = new RecentCalls()
   let attempts = 0
   const putBack = Effect.suspend(() =>
-    ++attempts === 1 ? Effect.fail(storeError(new Unavailable({ message: "no answer" }))) : Effect.void
+    ++attempts === 1 ? Effect.fail(storeError(new Unavailable({ message: "no response" }))) : Effect.void
   )
   await Effect.gen(function* () {
     yield* Effect.forkChild(calls.once(idOf("a"), (done) => Effect.sync(() => done(1, putBack))))

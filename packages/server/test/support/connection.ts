@@ -113,12 +113,12 @@ export interface Proxy {
   readonly swallowAnswers: () => void
 }
 
-/** Then a round ends in peace. On a busy machine, every connection may be cut before it gets an answer. */
+/** Then a round ends in peace. On a busy machine, every connection may be cut before it gets a response. */
 const maxCutsPerRound = 50
 
 /**
- * Repeats `round` while the connections of a proxy are cut at random moments, until `minCuts` were cut, however fast the
- * machine is. Half of the time, answers are lost before. Returns how many were cut.
+ * Retries `round` while the connections of a proxy are cut at random moments, until `minCuts` were cut, however fast
+ * the machine is. Half of the time, answers are lost before. Returns how many were cut.
  */
 export const throughCuts = <E, R>(
   round: Effect.Effect<unknown, E, R>,

@@ -17,7 +17,7 @@ export const random = (max: number): Uint8Array =>
   Uint8Array.from({ length: prng.between(1, max) }, () => prng.below(256))
 
 /** Sends something, ends the connection, and waits until the server has, too. */
-const send = (port: number, bytes: Uint8Array, as: "stranger" | "client") =>
+const send = (port: number, bytes: Uint8Array, as: "unauthenticated" | "client") =>
   Effect.callback<void>((resume) => {
     const socket = net.connect(port, "127.0.0.1")
     const begin = as === "client" ? Effect.ignore(introduce(socket, undefined)) : Effect.void
@@ -41,7 +41,7 @@ export const memory = (): number => {
 }
 
 /** Attacks a port: 100 times, or 100,000 times in full size. The server must not keep memory for it. */
-export const attack = (port: number, make: () => Uint8Array, as: "stranger" | "client" = "stranger") =>
+export const attack = (port: number, make: () => Uint8Array, as: "unauthenticated" | "client" = "unauthenticated") =>
   Effect.gen(function* () {
     const times = (n: number) =>
       Effect.forEach(Array.from({ length: n }), () => send(port, make(), as), { concurrency: 8, discard: true })

@@ -6,7 +6,7 @@
  * only if there is no such taker. A take gets the oldest match. A returned tuple keeps its age. So no kept tuple ever
  * matches a waiting taker.
  *
- * Tuples and waiters are indexed by their number of places, and by the places at which templates have plain values. So
+ * Tuples and waiters are indexed by their number of fields, and by the fields in which templates have plain values. So
  * a match doesn't check tuples with other values. Removed tuples are marked and dropped many at a time, because V8's
  * Map becomes very slow if a hot key is deleted and set again.
  */
@@ -48,13 +48,13 @@ interface Bucket<I extends { readonly stamp: number; isRemoved: boolean }> {
   head: number
 }
 
-/** Items by their values at certain places of the tuple. Bit i of `mask` is set if place i is one of them. */
+/** Items by their values in certain fields of the tuple. Bit i of `mask` is set if field i is one of them. */
 interface Index<I extends { readonly stamp: number; isRemoved: boolean }> {
   readonly mask: number
   buckets: Map<unknown, Bucket<I>>
 }
 
-/** All tuples with the same number of places, and the takes and reads that wait for such tuples. */
+/** All tuples with the same number of fields, and the takes and reads that wait for such tuples. */
 interface ArityGroup<T> {
   readonly arity: number
   /** `tuples[0]` has mask 0 and contains all tuples by age. */

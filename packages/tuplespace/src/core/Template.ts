@@ -1,8 +1,8 @@
 /**
  * Templates, which select tuples (Linda: Gelernter 1985, "Generative communication in Linda").
  *
- * A template has one item for each place of a tuple: a value, which matches an equal value, or `any`, `is(schema)` or
- * `where(predicate)`. A tuple matches if it has as many places and each place matches.
+ * A template has one item for each field of a tuple: a value, which matches an equal value, or `any`, `is(schema)` or
+ * `where(predicate)`. A tuple matches if it has as many fields and each field matches.
  */
 import * as Equal from "effect/Equal"
 import * as Schema from "effect/Schema"
@@ -41,11 +41,11 @@ export type PredicateFor<A, Ps> = {
   [N in keyof Ps & string]: Ps[N] extends (value: infer V) => boolean ? ([A & V] extends [never] ? never : N) : never
 }[keyof Ps & string]
 
-/** Type of the values that the tuples of a union have at place `I`. */
+/** Type of the values that the tuples of a union have in field `I`. */
 type At<T, I> = T extends ReadonlyArray<unknown> ? (I extends keyof T ? T[I] : never) : never
 
 /**
- * Template for tuples of type `T`: at each place a value, `any`, `is` or `where`. An `is` may cover several kinds of
+ * Template for tuples of type `T`: in each field a value, `any`, `is` or `where`. An `is` may cover several kinds of
  * tuples: `is(Schema.Literals(["job", "done"]))` matches two kinds.
  */
 export type Template<T, Ps = {}, All = T> =
@@ -53,13 +53,13 @@ export type Template<T, Ps = {}, All = T> =
     ? { readonly [I in keyof T]: T[I] | Any | Is<At<All, I>> | Where<PredicateFor<T[I], Ps>> }
     : never
 
-type Place<A, P> = P extends Any ? A : P extends Where<string> ? A : P extends Is<infer B> ? A & B : A & P
-type Fields<T, P> = { readonly [I in keyof T]: I extends keyof P ? Place<T[I], P[I]> : T[I] }
+type Field<A, P> = P extends Any ? A : P extends Where<string> ? A : P extends Is<infer B> ? A & B : A & P
+type Fields<T, P> = { readonly [I in keyof T]: I extends keyof P ? Field<T[I], P[I]> : T[I] }
 type HasNever<T> = true extends { [I in keyof T]: [T[I]] extends [never] ? true : false }[keyof T & number]
   ? true
   : false
 
-/** The tuples of `T` that a template can match. Each place is narrowed to what the template allows. */
+/** The tuples of `T` that a template can match. Each field is narrowed to what the template allows. */
 export type Match<T, P> =
   T extends ReadonlyArray<unknown>
     ? P extends ReadonlyArray<unknown>
@@ -77,12 +77,12 @@ export type Predicates = Readonly<Record<string, (value: never) => boolean>>
 export interface Compiled {
   readonly arity: number
   /** The template itself. */
-  readonly places: ReadonlyArray<unknown>
-  /** Bit i is set if place i has a primitive value, which can be indexed. Places from 31 on are never indexed. */
+  readonly fields: ReadonlyArray<unknown>
+  /** Bit i is set if field i has a primitive value, which can be indexed. Fields from 31 on are never indexed. */
   readonly mask: number
   /** Index key of these values. */
   readonly literals: unknown
-  /** Checks the places that the index doesn't cover. Throws `PredicateFailed`. */
+  /** Checks the fields that the index doesn't cover. Throws `PredicateFailed`. */
   readonly matchesRest: (tuple: ReadonlyArray<unknown>) => boolean
 }
 
@@ -104,8 +104,8 @@ export class UnknownPredicate extends Error {
   }
 }
 
-/** Places below this can be indexed. */
-const maxIndexedPlaces = 31
+/** Fields below this can be indexed. */
+const maxIndexedFields = 31
 
 const isIndexable = (value: unknown): boolean =>
   value === null || (typeof value !== "object" && typeof value !== "function" && typeof value !== "symbol")
@@ -115,12 +115,12 @@ export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates
   let mask = 0
   const checks: Array<(tuple: ReadonlyArray<unknown>) => boolean> = []
   for (let i = 0; i < template.length; i++) {
-    const place = template[i]
-    if (place === any) continue
-    if (place instanceof Is) checks.push((tuple) => place.matches(tuple[i]))
-    else if (place instanceof Where) checks.push(predicateAt(i, place.predicate, predicates))
-    else if (i < maxIndexedPlaces && isIndexable(place)) mask |= 1 << i
-    else checks.push((tuple) => Equal.equals(place, tuple[i]))
+    const field = template[i]
+    if (field === any) continue
+    if (field instanceof Is) checks.push((tuple) => field.matches(tuple[i]))
+    else if (field instanceof Where) checks.push(predicateAt(i, field.predicate, predicates))
+    else if (i < maxIndexedFields && isIndexable(field)) mask |= 1 << i
+    else checks.push((tuple) => Equal.equals(field, tuple[i]))
   }
   const matchesRest =
     checks.length === 0
@@ -128,24 +128,24 @@ export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates
       : checks.length === 1
         ? checks[0]!
         : (tuple: ReadonlyArray<unknown>) => checks.every((test) => test(tuple))
-  return { arity: template.length, places: template, mask, literals: literalsOf(template, mask), matchesRest }
+  return { arity: template.length, fields: template, mask, literals: literalsOf(template, mask), matchesRest }
 }
 
 const alwaysTrue = (): boolean => true
 
 /**
- * Returns a text that only equal templates have, or `undefined` if a template has other items than values and `any`.
+ * Returns a string that only equal templates have, or `undefined` if a template has other items than values and `any`.
  */
 export const keyOfPlainTemplate = ({ arity, literals, mask, matchesRest }: Compiled): string | undefined =>
   matchesRest === alwaysTrue ? `${arity}:${mask}:${typeof literals}:${String(literals)}` : undefined
 
-const predicateAt = (place: number, name: string, predicates: Predicates) => {
+const predicateAt = (field: number, name: string, predicates: Predicates) => {
   const predicate = Object.hasOwn(predicates, name) ? predicates[name] : undefined
   if (predicate === undefined) throw new UnknownPredicate(name, Object.keys(predicates))
   return (tuple: ReadonlyArray<unknown>): boolean => {
     try {
       // The template's type guarantees that the predicate accepts this value. Untyped callers get an exception here.
-      return predicate(tuple[place] as never) === true
+      return predicate(tuple[field] as never) === true
     } catch (cause) {
       throw new PredicateFailed(name, cause)
     }
@@ -153,7 +153,7 @@ const predicateAt = (place: number, name: string, predicates: Predicates) => {
 }
 
 /**
- * Returns the index key of the places in `mask`: the value itself for one place, else a string that preserves types and
+ * Returns the index key of the fields in `mask`: the value itself for one field, else a string that preserves types and
  * lengths. Equal keys mean equal values (`-0` equals `0`, `NaN` equals `NaN`).
  */
 export const literalsOf = (tuple: ReadonlyArray<unknown>, mask: number): unknown => {
@@ -168,7 +168,7 @@ export const literalsOf = (tuple: ReadonlyArray<unknown>, mask: number): unknown
   return key
 }
 
-/** Returns whether this tuple has values that can be indexed at the places of `mask`. */
+/** Returns whether this tuple has values that can be indexed in the fields of `mask`. */
 export const isIndexableAt = (tuple: ReadonlyArray<unknown>, mask: number): boolean => {
   for (let rest = mask; rest !== 0; rest &= rest - 1) {
     if (!isIndexable(tuple[31 - Math.clz32(rest & -rest)])) return false
@@ -186,9 +186,9 @@ export const doesMatch = (template: Compiled, tuple: ReadonlyArray<unknown>): bo
 /** Compares as the keys of a Map do. */
 const areSameLiterals = (a: unknown, b: unknown): boolean => a === b || Object.is(a, b)
 
-/** Returns the text of a template's place. */
-export const placeToText = (place: unknown): unknown =>
-  place === any ? "any" : place instanceof Is ? "is" : place instanceof Where ? `where(${place.predicate})` : place
+/** Returns the text of a template's field. */
+export const fieldToText = (field: unknown): unknown =>
+  field === any ? "any" : field instanceof Is ? "is" : field instanceof Where ? `where(${field.predicate})` : field
 
 /** Returns whether a tuple matches. A predicate that throws matches nothing. */
 export const matchesSafely = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean => {

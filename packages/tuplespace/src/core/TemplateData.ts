@@ -6,8 +6,8 @@
 import * as Schema from "effect/Schema"
 import { any, Is, Where } from "./Template.ts"
 
-/** One place of a template. The names are short because they are stored. */
-type Place =
+/** One field of a template. The names are short because they are stored. */
+type Field =
   /** `any`. */
   | { readonly a: 1 }
   /** The name of a common Schema. */
@@ -24,7 +24,7 @@ type Place =
 /** A primitive: its type and its text. */
 type Literal = readonly [type: string, text: string]
 
-export type TemplateData = ReadonlyArray<Place>
+export type TemplateData = ReadonlyArray<Field>
 
 const schemasByName: Readonly<Record<string, Schema.Constraint>> = {
   String: Schema.String,
@@ -41,9 +41,9 @@ const schemasByName: Readonly<Record<string, Schema.Constraint>> = {
 
 /** Encodes a template. Returns `undefined` if it is private. */
 export const toData = (template: ReadonlyArray<unknown>): TemplateData | undefined => {
-  const out: Array<Place> = []
-  for (const place of template) {
-    const data = placeToData(place)
+  const out: Array<Field> = []
+  for (const field of template) {
+    const data = fieldToData(field)
     if (data === undefined) return undefined
     out.push(data)
   }
@@ -51,18 +51,18 @@ export const toData = (template: ReadonlyArray<unknown>): TemplateData | undefin
 }
 
 /** Decodes a template. Throws `RangeError` for invalid data. */
-export const fromData = (data: TemplateData): ReadonlyArray<unknown> => data.map(placeFromData)
+export const fromData = (data: TemplateData): ReadonlyArray<unknown> => data.map(fieldFromData)
 
-const placeToData = (place: unknown): Place | undefined => {
-  if (place === any) return { a: 1 }
-  if (place instanceof Where) return { w: place.predicate }
-  if (place instanceof Is) return schemaToData(place)
-  const literal = literalToData(place)
+const fieldToData = (field: unknown): Field | undefined => {
+  if (field === any) return { a: 1 }
+  if (field instanceof Where) return { w: field.predicate }
+  if (field instanceof Is) return schemaToData(field)
+  const literal = literalToData(field)
   if (literal !== undefined) return { v: literal }
-  return isPreservedByJson(place, 0) ? { j: place } : undefined
+  return isPreservedByJson(field, 0) ? { j: field } : undefined
 }
 
-const schemaToData = ({ schema }: Is<unknown>): Place | undefined => {
+const schemaToData = ({ schema }: Is<unknown>): Field | undefined => {
   if (schema === undefined) return undefined
   for (const [name, known] of Object.entries(schemasByName))
     if (known === schema || known.ast === schema.ast) return { k: name }
@@ -76,17 +76,17 @@ const schemaToData = ({ schema }: Is<unknown>): Place | undefined => {
   return { l: literals }
 }
 
-const placeFromData = (place: Place): unknown => {
-  if ("a" in place) return any
-  if ("w" in place) return new Where(place.w)
-  if ("v" in place) return literalFromData(place.v)
-  if ("j" in place) return place.j
-  if ("l" in place) {
-    const literals = place.l.map(literalFromData)
+const fieldFromData = (field: Field): unknown => {
+  if ("a" in field) return any
+  if ("w" in field) return new Where(field.w)
+  if ("v" in field) return literalFromData(field.v)
+  if ("j" in field) return field.j
+  if ("l" in field) {
+    const literals = field.l.map(literalFromData)
     return new Is((value): value is unknown => literals.includes(value))
   }
-  const schema = Object.hasOwn(schemasByName, place.k) ? schemasByName[place.k] : undefined
-  if (schema === undefined) throw new RangeError(`no kind "${place.k}" is known`)
+  const schema = Object.hasOwn(schemasByName, field.k) ? schemasByName[field.k] : undefined
+  if (schema === undefined) throw new RangeError(`no kind "${field.k}" is known`)
   return new Is(Schema.is(schema), schema)
 }
 

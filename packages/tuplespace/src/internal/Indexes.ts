@@ -1,7 +1,7 @@
 /**
  * Adds an index to a tuple space in a store when a template first needs it (step 2 in docs/internals/TUPLES.md).
  *
- * An index finds tuples by their values at certain places. A bit mask says which: those where the template has a plain
+ * An index finds tuples by their values in certain fields. A bit mask says which: those where the template has a plain
  * value. The first template with a new mask registers it, and then all existing tuples are indexed.
  */
 import * as Context from "effect/Context"
@@ -53,7 +53,7 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
     })
   }
 
-  /** Returns whether the index is complete. It is not if this program can't read all tuples. */
+  /** Returns whether the index is complete. It is not if this process can't read all tuples. */
   #registerAndBuild(compiled: Compiled): Effect.Effect<boolean, StoreError, any> {
     const cells = this.#cells
     let progress: BuildProgress | undefined
@@ -72,5 +72,5 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
   }
 }
 
-/** Returns one number that stands for the number of places and the mask. */
+/** Returns one number that stands for the number of fields and the mask. */
 const nameOf = ({ arity, mask }: Compiled): number => arity * 2 ** 31 + mask

@@ -1,8 +1,8 @@
 /**
  * Reads which indexes a tuple space in a store has (step 2 in docs/internals/TUPLES.md). An index finds tuples of one
- * length (arity) by their values at certain places. A bit mask says which places: the mask 0b101 stands for the first and
- * the third. The store has one cell for each index. Each transaction that needs the indexes reads these cells, so it
- * never uses an outdated list. The cache only saves encoding and decoding.
+ * length (arity) by their values in certain fields. A bit mask says which fields: the mask 0b101 stands for the first
+ * and the third. The store has one cell for each index. Each transaction that needs the indexes reads these cells, so
+ * it never uses an outdated list. The cache only saves encoding and decoding.
  */
 import type { Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -64,7 +64,7 @@ export class MaskRegistry {
     return cached.kept
   }
 
-  /** Returns the place of a tuple in each index. Tuples with the same values there have the same place. */
+  /** Returns the position of a tuple in each index. Tuples with the same values there have the same position. */
   classesOf(tx: TxView, tuple: ReadonlyArray<unknown>): ReadonlyArray<Key> {
     return classesOf(tuple, this.read(tx, tuple.length).masks)
   }
@@ -81,7 +81,7 @@ export class MaskRegistry {
   }
 }
 
-/** The value says whether the index is being built or ready. These two texts have different lengths. */
+/** The value says whether the index is being built or ready. These two strings have different lengths. */
 export const isReadyValue = (value: Value): boolean => value.size === readyValue.size
 
 /** Returns whether the index of a mask can be used. */

@@ -53,7 +53,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     this.#capacity = new ShardedCapacity(this.keys.capacity, maxTuples)
   }
 
-  // Indexes [2]. A mask says by which places of the tuples an index finds them. --------------------------------------
+  // Indexes [2]. A mask says by which fields of the tuples an index finds them. --------------------------------------
 
   /** Returns the masks that have an index for an arity, 0 first. */
   masks(tx: TxView, arity: number): ReadonlyArray<number> {
@@ -95,7 +95,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const start = at?.since === since ? at.from : this.keys.tuples
     const items = tx.range({ start, end: prefixEnd(this.keys.tuples), limit: max })
     const tuples = this.base.convertAll(items, ({ key, value }) => this.base.tryDecode(tx, value, key))
-    // The index would miss an unreadable tuple. Leave it to a program that can read all. Until then takes check every
+    // The index would miss an unreadable tuple. Leave it to a process that can read all. Until then takes check every
     // tuple.
     if (tuples.some(({ _tag }) => _tag === "Failure")) return undefined
     for (let i = 0; i < items.length; i++) {
@@ -165,7 +165,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     const value = tx.get(key)
     if (value === undefined) return undefined
     const read = this.base.tryDecode(tx, value, key)
-    // Leave it to a program that can read it.
+    // Leave it to a process that can read it.
     if (read._tag === "Failure") return undefined
     const tuple = read.success
     if (!isExpiredNow(tx, value)) return { stamp, key, value, tuple }
@@ -195,7 +195,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return { index, masks: indexed.cells }
   }
 
-  /** Removes a tuple for good. */
+  /** Removes a tuple permanently. */
   take(tx: TxView, found: Found<T>): Taken<T> {
     return this.#take(tx, found, this.#registry.read(tx, found.tuple.length))
   }
@@ -228,14 +228,14 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     tx.set(cleanupKey, cleanupValue(restore))
   }
 
-  /** Puts back a tuple that did not reach its taker, even if the space is full. */
+  /** Requeues a tuple that did not reach its taker, even if the space is full. */
   putBack(tx: TxView, { restore, value }: Taken<T>): void {
     this.#capacity.reserveBeyondLimit(tx)
     tx.set(restore.inFlight, value)
     putBack(tx, restore, false)
   }
 
-  /** Removes and returns up to `max` of the dead letters that this program can read. */
+  /** Removes and returns up to `max` of the dead letters that this process can read. */
   takeDead(tx: TxView, max: number): ReadonlyArray<T> {
     const end = prefixEnd(this.keys.dead)
     for (let start = this.keys.dead; ;) {
@@ -360,7 +360,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return settlement
   }
 
-  /** Cancels a take known only by its nonce, since the answer to its commit was lost. */
+  /** Cancels a take known only by its nonce, since the response to its commit was lost. */
   cancelByNonce(tx: TxView, sid: string, nonce: string): void {
     const start = takesPrefix(sid)
     for (const { key, value } of tx.range({ start, end: prefixEnd(start) })) {

@@ -3,7 +3,7 @@
  *
  * | data | key, under the space's name | value |
  * |---|---|---|
- * | tuple | `(true, stamp)` | the tuple, its deadline, its number of returns |
+ * | tuple | `(true, stamp)` | the tuple, its expiry time, its number of returns |
  * | index entry | `(false, arity, mask, literals, stamp)` | empty |
  * | index | `(null, "mask", arity, mask)` | whether it is still being built or ready |
  * | ticket | `(null, "wait", arity, mask, literals, stamp)` | session, nonce and template of a waiting take |
@@ -11,7 +11,7 @@
  * | dead letter | `(null, "dead", stamp)` | a tuple that was returned too often |
  * | capacity | `(null, "capacity", shard)` | the counters of `ShardedCapacity`, from which the number of tuples follows |
  *
- * The arity is the number of places of a tuple. A mask says at which places an index or template has plain values, the
+ * The arity is the number of fields of a tuple. A mask says in which fields an index or template has plain values, the
  * literals.
  */
 import type { Collection } from "@weft/domain/extension"
@@ -61,7 +61,7 @@ export const maskPrefix = (arity: number, mask: number): Key => {
 }
 
 /**
- * Returns the class of tuples with these literals at the places of the mask. Keys of index entries and tickets contain
+ * Returns the class of tuples with these literals in the fields of the mask. Keys of index entries and tickets contain
  * it.
  */
 export const classOf = (tuple: ReadonlyArray<unknown>, mask: number): Key => {
@@ -76,8 +76,8 @@ export const classesOf = (tuple: ReadonlyArray<unknown>, masks: ReadonlyArray<nu
   masks.map((mask) => classOf(tuple, mask))
 
 /** Class of a template's matches and ticket: by its literals if their mask has an index, else by arity. */
-export const templateClass = ({ mask, places }: Compiled, isIndexed: boolean): Key =>
-  classOf(places, isIndexed ? mask : 0)
+export const templateClass = ({ mask, fields }: Compiled, isIndexed: boolean): Key =>
+  classOf(fields, isIndexed ? mask : 0)
 
 /** Returns the range of all keys with a prefix. */
 export const rangeOf = (start: Key, limit?: number): Range => ({ start, end: prefixEnd(start), limit })

@@ -13,7 +13,7 @@ export interface Found<T> {
   readonly tuple: T
 }
 
-/** A tuple that was taken, with what is needed to put it back. */
+/** A tuple that was taken, with what is needed to requeue it. */
 export interface Taken<T> {
   readonly tuple: T
   readonly value: Value

@@ -32,7 +32,7 @@ import { Templates } from "./TakerTickets.ts"
 
 /** Time that the process of the first taker has before another process acts for it, in milliseconds. */
 const helpMillis = 10
-/** Pause between two searches for expired tuples, in milliseconds. */
+/** Interval between two searches for expired tuples, in milliseconds. */
 const expirySearchMillis = 1000
 /** The same while the space is full. */
 const fullSpaceSearchMillis = 10
@@ -40,7 +40,7 @@ const fullSpaceSearchMillis = 10
 const maxExpirySearch = 256
 /** It stops after this time without anything that waits, in milliseconds. */
 export const idleMillis = 1000
-/** Pause after a failure of the store, in milliseconds. */
+/** Backoff after a failure of the store, in milliseconds. */
 const retryMillis = 100
 
 /** A read that waits. */
@@ -104,7 +104,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     this.store.engine.fork(outsideLocks(this.withStore(this.runWhileNeeded())))
   }
 
-  /** A program may make a handle for each request, so nothing may go on after the last wait. */
+  /** An application may make a handle for each request, so nothing may go on after the last wait. */
   private runWhileNeeded(): Effect.Effect<void> {
     const all = Effect.all([this.followChanges, this.matchForever, this.removeExpiredForever], { concurrency: 3 })
     return Effect.flatMap(Effect.forkChild(all), (running) =>

@@ -9,7 +9,7 @@ import type { CleanupAction } from "@weft/domain/core/sessions/SessionCells"
 import type { TakeCleanup } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Bytes from "@weft/domain/core/values/ValueCodec"
-import { compile, placeToText, type Compiled, type PredicateFailed, type Predicates } from "../core/Template.ts"
+import { compile, fieldToText, type Compiled, type PredicateFailed, type Predicates } from "../core/Template.ts"
 import { fromData, type TemplateData, toData } from "../core/TemplateData.ts"
 import { stampOf } from "./SpaceKeys.ts"
 
@@ -30,8 +30,8 @@ export const makeRecord = (sid: string, nonce: string, template: ReadonlyArray<u
   sid,
   nonce,
   template: toData(template),
-  shown: template.map((place) => {
-    const shown = placeToText(place)
+  shown: template.map((field) => {
+    const shown = fieldToText(field)
     return shown === undefined ? "undefined" : shown
   })
 })
@@ -53,7 +53,7 @@ export const fromValue = (value: Value): TicketRecord => {
   return record
 }
 
-/** A waiting take and its place in the queue. Smaller is earlier. */
+/** A waiting take and its position in the queue. Smaller is earlier. */
 export interface StampedTicket {
   readonly stamp: number
   readonly record: TicketRecord
@@ -124,7 +124,7 @@ export class Templates {
       this.foreignTemplates.set(record, compiled)
       return compiled
     } catch (error) {
-      // Only a newer program knows what this template has.
+      // Only a newer version of Weft knows what this template has.
       if (error instanceof RangeError) return undefined
       throw error
     }

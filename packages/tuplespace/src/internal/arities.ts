@@ -1,12 +1,12 @@
 /**
- * Finds out how many places the tuples of a space can have. A template with another number of places can never match,
+ * Finds out how many fields the tuples of a space can have. A template with another number of fields can never match,
  * so it is refused.
  */
 import type * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
 /**
- * Returns the possible numbers of places. Returns `undefined` if any number is possible: for rest elements, and for
+ * Returns the possible numbers of fields. Returns `undefined` if any number is possible: for rest elements, and for
  * Schemas that aren't plain tuples.
  */
 export const aritiesOf = (schema: Schema.Constraint): ReadonlySet<number> | undefined => {
@@ -22,9 +22,9 @@ const collect = (ast: SchemaAST.AST, found: Set<number>): boolean => {
   return true
 }
 
-/** Returns why a template with this number of places can't match, or `undefined` if it can. */
+/** Returns why a template with this number of fields can't match, or `undefined` if it can. */
 export const arityMismatch = (arities: ReadonlySet<number> | undefined, arity: number): string | undefined => {
   if (arities === undefined || arities.has(arity)) return undefined
   const known = [...arities].sort((a, b) => a - b).join(", ")
-  return `a template of ${arity} places can't match, because the tuples have ${known}`
+  return `a template of ${arity} fields can't match, because the tuples have ${known}`
 }

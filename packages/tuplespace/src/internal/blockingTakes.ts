@@ -1,7 +1,7 @@
 /**
  * Takes and reads of a tuple space in a store that wait for a tuple. An interruption at any point loses no tuple: the
- * taker's ticket is removed, and a tuple that it was given goes back to its old place. Numbers in brackets are steps of
- * the algorithm in docs/internals/TUPLES.md.
+ * taker's ticket is removed, and a tuple that it was given goes back to its old position. Numbers in brackets are steps
+ * of the algorithm in docs/internals/TUPLES.md.
  */
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -16,7 +16,7 @@ import * as Sessions from "@weft/domain/Sessions"
 import * as StoreError from "@weft/domain/StoreError"
 import { Transaction } from "@weft/domain/Transaction"
 import { isNewFor } from "../core/matchTakers.ts"
-import { type Compiled, doesMatch, keyOfPlainTemplate, placeToText, PredicateFailed } from "../core/Template.ts"
+import { type Compiled, doesMatch, keyOfPlainTemplate, fieldToText, PredicateFailed } from "../core/Template.ts"
 import type { SpaceWatcher, Reader } from "./SpaceWatcher.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import type { Taken } from "./SpaceTypes.ts"
@@ -103,7 +103,7 @@ export const takeFound = <T extends ReadonlyArray<unknown>>(
     )
   })
 
-/** If the caller was interrupted, it will never see the tuples. Put them back. */
+/** If the caller was interrupted, it will never see the tuples. Requeue them. */
 const keepOrPutBack = <T extends ReadonlyArray<unknown>, A extends Taken<T> | ReadonlyArray<Taken<T>>>(
   cells: SpaceCells<T>,
   taken: A,
@@ -115,7 +115,7 @@ const keepOrPutBack = <T extends ReadonlyArray<unknown>, A extends Taken<T> | Re
       : Effect.andThen(putBackAll(cells, [taken].flat() as ReadonlyArray<Taken<T>>), Effect.failCause(exit.cause))
   )
 
-/** Puts tuples back at their old places. Takes several commits if they are too large for one. */
+/** Requeues tuples at their old positions. Takes several commits if they are too large for one. */
 const putBackAll = <T extends ReadonlyArray<unknown>>(
   cells: SpaceCells<T>,
   taken: ReadonlyArray<Taken<T>>
@@ -132,7 +132,7 @@ const putBackAll = <T extends ReadonlyArray<unknown>>(
   return releaseInBackground(cells.base.store, orInParts)
 }
 
-/** Runs a step of a take. If it fails, the tuple that is set aside for this take goes back to its old place. */
+/** Runs a step of a take. If it fails, the tuple that is set aside for this take goes back to its old position. */
 const orGiveBack = <T extends ReadonlyArray<unknown>, A>(
   cells: SpaceCells<T>,
   cleanupKey: Key,
@@ -169,7 +169,7 @@ const waitForDelivery = <T extends ReadonlyArray<unknown>>(
     const requestTuple = Effect.gen(function* () {
       yield* watcher.waitUntilFollowing
       const currentSession = (session = yield* Sessions.current(base.store))
-      const record = makeRecord(currentSession.id, nonce, compiled.places)
+      const record = makeRecord(currentSession.id, nonce, compiled.fields)
       const { value, version } = yield* versionedOf(
         base.store,
         `${base.name}.wait`,
@@ -193,7 +193,7 @@ const waitForDelivery = <T extends ReadonlyArray<unknown>>(
       if (Exit.isSuccess(exit) || session === undefined) return Effect.void
       const { id } = session
       const cancel = (tx: TxView): void => {
-        // The answer to its commit may be lost. A search reads all takes of this process.
+        // The response to its commit may be lost. A search reads all takes of this process.
         if (cleanupKey === undefined) cells.cancelByNonce(tx, id, nonce)
         else cells.settle(tx, cleanupKey, "cancelled")
       }
@@ -238,7 +238,7 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
     })
   )
 
-/** Returns the key of the cleanup action that puts the tuple back if the lease ends. */
+/** Returns the key of the cleanup action that requeues the tuple if the lease ends. */
 const takeUnderLease = <T extends ReadonlyArray<unknown>>(
   context: TakeContext<T>,
   restore: Restore
@@ -292,7 +292,7 @@ export const read = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
         mustLookAgain = true
         resume?.()
       },
-      shown: compiled.places.map(placeToText),
+      shown: compiled.fields.map(fieldToText),
       stamp: first.snapshot
     }
     const waitForMore = Effect.callback<void>((done) => {

@@ -10,7 +10,7 @@ import type { Notice } from "../TupleSpace.ts"
 
 export interface Listener<T> {
   readonly template: Compiled
-  /** Its last place is for the number of missed tuples. */
+  /** Its last slot is for the number of missed tuples. */
   readonly queue: Queue.Queue<Notice<T>>
   /** The last notice in a full queue. It counts until the listener gets it. */
   missed: { readonly _tag: "Missed"; count: number } | undefined

@@ -10,12 +10,12 @@ const predicates = {
     throw new Error("no idea")
   }
 }
-const template = (...places: ReadonlyArray<unknown>) => compile(places, predicates)
+const template = (...fields: ReadonlyArray<unknown>) => compile(fields, predicates)
 
-const waiting = (table: SpaceTable<Pair>, takes: boolean, ...places: ReadonlyArray<unknown>) => {
+const waiting = (table: SpaceTable<Pair>, takes: boolean, ...fields: ReadonlyArray<unknown>) => {
   const told = { delivered: [] as Array<Pair>, failed: 0 }
   const waiter: Waiter<Pair> = table.wait({
-    template: template(...places),
+    template: template(...fields),
     takes,
     templateText: [],
     deliver: ({ tuple }) => void told.delivered.push(tuple),

@@ -76,7 +76,7 @@ const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: Commit
           tx,
           { id: under.sid, existsKey: existsKey(under.sid) },
           template,
-          makeRecord(under.sid, under.nonce, template.places)
+          makeRecord(under.sid, under.nonce, template.fields)
         )
     }
     case "open":

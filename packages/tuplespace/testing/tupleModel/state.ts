@@ -98,11 +98,11 @@ export interface Client {
   readonly snapshot: Version
   /** Whether there was a tuple that a waiting reader should have got. */
   readonly hasMissedTuple: boolean
-  /** Whether it was cancelled, and still removes its ticket or puts its tuple back. */
+  /** Whether it was cancelled, and still removes its ticket or requeues its tuple. */
   readonly isEnding: boolean
 }
 
-/** A tuple that was added or put back, as a watcher sees it. */
+/** A tuple that was added or requeued, as a watcher sees it. */
 export interface AddedTuple {
   readonly key: Key
   readonly tuple: Tuple
@@ -153,9 +153,9 @@ export interface State {
   readonly timePasses: boolean
   /** Ids of all tuples that were added. */
   readonly addedIds: ReadonlyArray<number>
-  /** Ids of tuples that a client has received for good. */
+  /** Ids of tuples that a client has received permanently. */
   readonly consumedIds: ReadonlyArray<number>
-  /** Ids of tuples that were put back at least once. */
+  /** Ids of tuples that were requeued at least once. */
   readonly returnedIds: ReadonlyArray<number>
   /** A violation, if there is one. */
   readonly violation: string | undefined
@@ -174,7 +174,7 @@ const base = new Collection<Tuple>({
   value: codecOf(Schema.Tuple([Schema.String, Schema.Number])) as Codec<Tuple>
 })
 
-// The model's stores have no schemas. All values count as written by this program.
+// The model's stores have no schemas. All values count as written by this process.
 const ownSchema = { number: 1, readings: new Map() }
 base.registration.schemasIn = () => ownSchema
 

@@ -13,7 +13,7 @@ const { any, where } = TupleSpace
 export const extensionTests = ({ test }: Helpers): void => {
   describe("leases, time to live, notifications", () => {
     test(
-      "a leased tuple returns to its old place, and is a dead letter after too many returns",
+      "a leased tuple returns to its old position, and is a dead letter after too many returns",
       Effect.fnUntraced(function* (space: SuiteSpace) {
         yield* space.out(["job", 1, "poison"])
         yield* space.out(["job", 2, "good"])
@@ -86,7 +86,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         )
       }))
 
-    test("notify reports tuples in their order, also an answer to the one before", (space) =>
+    test("notify reports tuples in their order, also a response to the one before", (space) =>
       Effect.gen(function* () {
         const notices: Array<unknown> = []
         const listen = Stream.runForEach(space.notify([any, any]), (notice) =>

@@ -52,7 +52,7 @@ export type Locking = (typeof locking)[keyof typeof locking]
 const maxInFlight = 64
 
 /**
- * After this many calls in a row without an answer, a new connection is made. The library can miss for minutes that an
+ * After this many calls in a row without a response, a new connection is made. The library can miss for minutes that an
  * osd was started again, if a monitor was started again shortly before.
  */
 const maxUnanswered = 2
@@ -77,7 +77,7 @@ export class Cluster {
   private queue: Array<() => void> = []
   /** Calls in flight. Notifications don't count, because a dead watcher holds them up. */
   private inFlight = 0
-  /** Calls in a row without an answer. */
+  /** Calls in a row without a response. */
   private unanswered = 0
   private readonly scratch = Buffer.alloc(32)
   /** Keeps the process alive while calls are in flight. */
@@ -106,7 +106,7 @@ export class Cluster {
 
   /**
    * Whether the pool is full or at its quota. The library then holds all writes back, and says only that there was no
-   * answer.
+   * response.
    */
   async isFull(): Promise<boolean> {
     const pools: ReadonlyArray<{ readonly pool_name: string; readonly flags_names: string }> = JSON.parse(
@@ -224,7 +224,7 @@ export class Cluster {
     if (code === codes.notFound) return 0
     const reply = this.scratch.readBigUInt64LE(0)
     if (code < 0 || reply === 0n) return code
-    // The reply begins with the number of answers.
+    // The reply begins with the number of responses.
     const length = this.scratch.readBigUInt64LE(8)
     if (length >= 4n) lib.copy(this.scratch, reply, 4)
     lib.freeBuffer(reply)

@@ -2,7 +2,7 @@
  * Writes commits to Ceph in batches, one write after the other. Batches that arrive during a write share the next one.
  *
  * Requests are first checked against this process's copy of the store. The write takes effect only if that copy was
- * current. If another process was faster, or no answer came, the new commits are read and the requests are checked
+ * current. If another process was faster, or no response came, the new commits are read and the requests are checked
  * again. A request whose success was not reported is found by its id.
  */
 import { setTimeout as sleep } from "node:timers/promises"
@@ -22,7 +22,7 @@ import type { Shards } from "./Shards.ts"
 export interface Options {
   /** How error messages name the store. */
   readonly storeLabel: string
-  /** How often a write without an answer is repeated. */
+  /** How often a write without a response is retried. */
   readonly retries: number
   readonly maxWriteBytes: number
   /** Size of the log at which its oldest rows are deleted, in bytes. */
@@ -39,11 +39,11 @@ export interface Layout extends Pick<Head, "flushedTo" | "shards"> {
   readonly shardState: object
 }
 
-export type Answer = (replies: ReadonlyArray<Reply> | StoreError.StoreError) => void
+export type Respond = (replies: ReadonlyArray<Reply> | StoreError.StoreError) => void
 
 interface QueuedBatch {
   readonly requests: ReadonlyArray<CommitRequest>
-  readonly answer: Answer
+  readonly respond: Respond
 }
 
 /** The replies to requests, and a function that lets reads of this process see what they wrote. */
@@ -78,9 +78,9 @@ export class Committer {
     this.options = options
   }
 
-  submit(requests: ReadonlyArray<CommitRequest>, answer: Answer): void {
-    if (this.ended !== undefined) return answer(this.ended)
-    this.queue.push({ requests, answer })
+  submit(requests: ReadonlyArray<CommitRequest>, respond: Respond): void {
+    if (this.ended !== undefined) return respond(this.ended)
+    this.queue.push({ requests, respond })
     if (this.isRunning) return
     this.isRunning = true
     void this.run()
@@ -109,16 +109,16 @@ export class Committer {
       const batches = this.takeBatches()
       try {
         const { makeVisible, replies } = await this.commitInParts(joinBatches(batches), 0)
-        // One step, so that nobody reads a commit before its caller has the answer.
+        // One step, so that nobody reads a commit before its caller has the response.
         makeVisible()
         let from = 0
-        for (const { answer, requests } of batches) {
+        for (const { respond, requests } of batches) {
           const offset = from
           from += requests.length
-          answer(replies.slice(offset, from).map((reply) => withoutOffset(reply, offset)))
+          respond(replies.slice(offset, from).map((reply) => withoutOffset(reply, offset)))
         }
       } catch (error) {
-        for (const { answer, requests } of batches) answer(failure(error, requests))
+        for (const { respond, requests } of batches) respond(failure(error, requests))
       }
       this.parts.head.revealRow()
     }
@@ -280,7 +280,7 @@ const tooLargeReply = (bytes: number, max: number): Reply => ({
   exceeded: { limit: "maxWriteBytes", max, actual: bytes }
 })
 
-/** Why a write had no answer. */
+/** Why a write had no response. */
 class PoolFull extends Error {
   constructor() {
     super("The pool is full or at its quota, so Ceph holds back all writes. Add space, or raise the quota.")
@@ -301,14 +301,10 @@ const joinBatches = (batches: ReadonlyArray<QueuedBatch>): ReadonlyArray<CommitR
   return requests
 }
 
-/** Fails if a reply is "too old" after a first write without an answer: its outcome may have been forgotten. */
-const rejectForgotten = (
-  replies: ReadonlyArray<Reply>,
-  isRepeated: boolean,
-  storeLabel: string
-): ReadonlyArray<Reply> => {
-  if (!isRepeated || !replies.some(({ _tag }) => _tag === "TooOld")) return replies
-  const message = `${storeLabel} no longer knows a commit whose first answer was lost.`
+/** Fails if a reply is "too old" after a first write without a response: its outcome may have been forgotten. */
+const rejectForgotten = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeLabel: string): ReadonlyArray<Reply> => {
+  if (!isRetry || !replies.some(({ _tag }) => _tag === "TooOld")) return replies
+  const message = `${storeLabel} no longer knows a commit whose first response was lost.`
   throw StoreError.make(new StoreError.Unavailable({ message }))
 }
 

@@ -2,7 +2,7 @@
  * One connection to a Ceph cluster. Starts asynchronous calls of the C library librados and waits for their results.
  *
  * No call waits on the event loop's thread. The library answers by a callback, and its thread waits until JavaScript
- * has taken the answer.
+ * has taken the response.
  */
 import { codes, toStoreError, notConnected } from "./radosError.ts"
 import { askMonitor, inThread, load, type Librados } from "./librados.ts"
@@ -16,7 +16,7 @@ export interface Options {
   readonly monitors: string
   readonly pool: string
   readonly namespace: string
-  /** Longest wait for one answer, in seconds. */
+  /** Longest wait for one response, in seconds. */
   readonly replySeconds: number
 }
 
@@ -94,7 +94,7 @@ export class Connection {
     }
   }
 
-  /** Sends a command to a monitor. Returns its answer. */
+  /** Sends a command to a monitor. Returns its response. */
   ask(command: Readonly<Record<string, unknown>>): Promise<string> {
     return askMonitor(this.lib, this.handle, command)
   }

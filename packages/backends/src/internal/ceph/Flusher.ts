@@ -217,7 +217,7 @@ export class Flusher {
     return undefined
   }
 
-  /** Brings the new shard up to date, and commits that it exists. Repeats this if another process has flushed. */
+  /** Brings the new shard up to date, and commits that it exists. Starts again if another process has flushed. */
   private async commitSplit(
     old: ShardWriter,
     created: ShardWriter,

@@ -13,7 +13,7 @@ import { WriteTurn } from "./WriteTurn.ts"
 /** Rows that one call reads. An osd returns at most 1,024 entries. */
 const rowsPerRead = 1024
 
-/** Pause before a call is repeated, in milliseconds. */
+/** Backoff before a call is retried, in milliseconds. */
 const retryMillis = 50
 
 /** The state of the head, and the rows after `from` that lead to it. */
@@ -40,7 +40,7 @@ export class HeadObject {
   }
 
   /**
-   * Delays reads of this process that see a row, until `revealRow`. So the caller of a commit gets its answer before
+   * Delays reads of this process that see a row, until `revealRow`. So the caller of a commit gets its response before
    * anybody can read what it wrote.
    */
   hideRow(tag: string): void {

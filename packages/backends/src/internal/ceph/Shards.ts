@@ -5,7 +5,7 @@
  * cells of one range of keys.
  *
  * A shard may be newer than the log that this process has read, or a flush may end during the read. Then the result is
- * dropped, and the read is repeated.
+ * dropped, and the read is retried.
  */
 import type { Entry, Range } from "@weft/domain/core/commits/Commit"
 import { successor, type Key } from "@weft/domain/core/keys/Key"

@@ -17,11 +17,11 @@ const maxTurnMillis = 200
 const keepTurnMillis = 5
 
 /**
- * Longest pause between two reads of the store's state while another process has the turn, in milliseconds. Doubles
+ * Longest backoff between two reads of the store's state while another process has the turn, in milliseconds. Doubles
  * from the first value to the second, because the reads of many processes delay the one that writes.
  */
-const firstPauseMillis = 1
-const maxPauseMillis = 16
+const firstBackoffMillis = 1
+const maxBackoffMillis = 16
 
 const none = new Uint8Array()
 
@@ -57,17 +57,17 @@ export class WriteTurn {
 
   /** Waits while another process has the turn, and takes it. `readHead` reads the store's state. */
   async take(readHead: () => Promise<void>): Promise<void> {
-    let pause = firstPauseMillis
+    let backoff = firstBackoffMillis
     while (!this.isOurs) {
       const { holder, since } = this
-      // An earlier write of this process ended without an answer, and the turn stayed.
+      // An earlier write of this process ended without a response, and the turn stayed.
       if (Buffer.compare(holder, this.own) === 0) {
         this.isOurs = true
         return
       }
       if (holder.length > 0 && performance.now() - since < maxTurnMillis) {
-        await sleep(pause * Math.random())
-        pause = Math.min(2 * pause, maxPauseMillis)
+        await sleep(backoff * Math.random())
+        backoff = Math.min(2 * backoff, maxBackoffMillis)
         await readHead()
         continue
       }

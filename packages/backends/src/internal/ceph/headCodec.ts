@@ -54,7 +54,7 @@ export const randomTag = (): string => {
   return randomBytes.toString("latin1", usedBytes, (usedBytes += tagBytes))
 }
 
-/** The first byte of a head. A program refuses formats that it does not know. */
+/** The first byte of a head. Weft refuses formats that it does not know. */
 const formatByte = 2
 
 export const encodeHead = ({ first, flushedTo, seq, shards, tag, version }: Head): Uint8Array => {

@@ -89,7 +89,7 @@ export const inThread = (call: NativeFunction, ...args: ReadonlyArray<unknown>):
     call.async(...args, (error: unknown, result: number) => (error === null ? resolve(result) : reject(error)))
   )
 
-/** Sends a command to a monitor. Resolves to its answer, or rejects with what it says. */
+/** Sends a command to a monitor. Resolves to its response, or rejects with what it says. */
 export const askMonitor = async (
   lib: Librados,
   cluster: bigint,

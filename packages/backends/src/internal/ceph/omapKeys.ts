@@ -1,10 +1,10 @@
 /**
  * Names the entries of a store's objects in Ceph. Each object has a sorted map of names to values, its omap. Names are
- * latin1 texts. Pure.
+ * latin1 strings. Pure.
  *
  * librados takes the name after which to read as a C string, so no name may contain a zero byte. `cellName` replaces
- * the bytes 0 and 1 by two bytes each. It also ends each name with a byte 1, so that `beforeCell` is a text between the
- * cell and all smaller ones. The order of names is the order of keys.
+ * the bytes 0 and 1 by two bytes each. It also ends each name with a byte 1, so that `beforeCell` is a string between
+ * the cell and all smaller ones. The order of names is the order of keys.
  */
 import type { Key } from "@weft/domain/core/keys/Key"
 

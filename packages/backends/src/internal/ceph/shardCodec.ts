@@ -7,7 +7,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import { keyOf } from "./omapKeys.ts"
 
 /**
- * The state of a shard. Its cells change only when it is flushed or split. While a flush is under way, some are newer
+ * The state of a shard. Its cells change only when it is flushed or split. While a flush is in progress, some are newer
  * than `flushedTo`, but none is newer than `since`.
  */
 export interface Mark {

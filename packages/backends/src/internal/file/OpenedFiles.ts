@@ -1,5 +1,5 @@
 /**
- * Notices if another program removes or replaces the files of an open store: the main file, or the write-ahead log. For
+ * Notices if another process removes or replaces the files of an open store: the main file, or the write-ahead log. For
  * example, SQLite in another process can delete the log if this process has lost its locks (`Presence.ts`).
  *
  * The store asks before each commit. So this calls `stat` for the directory, and for the files only if the directory has

@@ -20,7 +20,7 @@ import * as SyncFailure from "./syncFailure.ts"
 /** "Weft" in the header of the file, where `file(1)` and SQLite find it. */
 export const applicationId = 0x57656674
 
-/** The file format of this program. A file with a higher one is rejected. */
+/** The file format of this version of Weft. A file with a higher one is rejected. */
 export const fileFormat = 2
 
 export interface OpenOptions {
@@ -110,7 +110,7 @@ export const refuseBadPath = (file: string, { isOnlyRead = false, mustExist = fa
 const refuseHardLinks = (file: string): void => {
   const names = fs.statSync(file, { throwIfNoEntry: false })?.nlink ?? 1
   if (names < 2) return
-  const message = `The store in ${file} has ${names} names (hard links). Programs that open it by different names would destroy it. Nothing was opened. Remove the other names, or open a copy.`
+  const message = `The store in ${file} has ${names} names (hard links). Processes that open it by different names would destroy it. Nothing was opened. Remove the other names, or open a copy.`
   throw StoreError.make(new StoreError.InvalidInput({ message }))
 }
 
@@ -257,7 +257,7 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
   }
   const found = Number(pragma(db, "user_version"))
   if (found > fileFormat) {
-    const message = `The store in ${file} has format ${found}, but this program knows only formats up to ${fileFormat}. It was not changed. Use a newer Weft.`
+    const message = `The store in ${file} has format ${found}, but this version of Weft knows only formats up to ${fileFormat}. It was not changed. Use a newer Weft.`
     throw StoreError.make(new StoreError.InvalidInput({ message }))
   }
 }

@@ -11,7 +11,7 @@ import type { RaftNode } from "@weft/raft/RaftNode"
 import { isKnown } from "./requestCodec.ts"
 import type { StoreMachine, PendingBatch } from "./StoreMachine.ts"
 
-/** Pause before a batch without an answer is proposed again, in milliseconds. */
+/** Backoff before a batch without a response is proposed again, in milliseconds. */
 const resendMillis = 10
 
 type Answer = Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>
@@ -21,7 +21,7 @@ export interface CommitOptions {
   readonly waitForAll: boolean
   /** Bytes of one command in the log. */
   readonly maxCommandBytes: number
-  /** How long a batch without an answer is proposed again, in milliseconds. */
+  /** How long a batch without a response is proposed again, in milliseconds. */
   readonly maxResendMillis: number
 }
 
@@ -102,7 +102,7 @@ const tooLong = (bytes: number, maxCommandBytes: number): StoreError.StoreError 
     })
   )
 
-/** Proposes a batch until its outcome is known. The ids of the requests make repetitions harmless. */
+/** Proposes a batch until its outcome is known. The ids of the requests make retries harmless. */
 const propose = (
   node: RaftNode,
   batch: PendingBatch,
@@ -111,7 +111,7 @@ const propose = (
 ): Answer => {
   let isResent = false
   const attempt = Effect.catch(Effect.asVoid(node.propose(batch.command)), (error) => {
-    // This node may have applied the command although the answer was lost.
+    // This node may have applied the command although the response was lost.
     if (batch.replies !== undefined) return Effect.void
     isResent ||= isUnknown(error)
     return Effect.fail(error)

@@ -25,7 +25,7 @@ const keptBytes = 16 * 1024 * 1024
 const maxBatches = 64
 const readBytes = 1024 * 1024
 
-/** Pause after a failed call, in milliseconds. */
+/** Backoff after a failed call, in milliseconds. */
 const retryMillis = 100
 
 /**
@@ -156,7 +156,7 @@ export class ChangeReader {
         if (entries.length > 0) this.waiting.notify(this.recent)
         if (!isWhole || performance.now() - this.statusReadMillis > statusMillis) await this.checkHistory(isWhole)
       } catch {
-        // After a failover, or if a slot has moved, the next call finds the new place and misses nothing.
+        // After a failover, or if a slot has moved, the next call finds the new position and misses nothing.
         if (!this.isClosed) await new Promise((resolve) => setTimeout(resolve, retryMillis))
       }
     }

@@ -56,7 +56,7 @@ export interface Options {
   readonly urls: ReadonlyArray<string>
   readonly tls: Certificates | undefined
   readonly keys: ReadonlyArray<string>
-  /** Longest wait for an answer, in milliseconds. */
+  /** Longest wait for a response, in milliseconds. */
   readonly replyMillis: number
 }
 
@@ -133,7 +133,7 @@ const socketOf = ({ replyMillis, tls, urls }: Options) => {
   const socket = {
     connectTimeout: 1000,
     socketTimeout: replyMillis,
-    // The client's own strategy closes it for good after a socket timeout.
+    // The client's own strategy closes it permanently after a socket timeout.
     reconnectStrategy: () => 100 + Math.random() * 100
   }
   return urls[0]!.startsWith("rediss:") ? { ...socket, ...tls, tls: true as const } : socket
@@ -154,7 +154,7 @@ const clientOptions = (options: Options) => ({
 const withTimeLimit = async <A>(work: Promise<A>, millis: number): Promise<A> => {
   let timer: NodeJS.Timeout | undefined
   const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error(`no answer within ${millis} ms`)), millis)
+    timer = setTimeout(() => reject(new Error(`no response within ${millis} ms`)), millis)
   })
   try {
     return await Promise.race([work, late])

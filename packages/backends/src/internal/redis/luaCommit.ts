@@ -26,7 +26,7 @@ import { writeLua } from "./luaWrite.ts"
  */
 export const commitScriptText = `${openLua}${String.raw`
 local BATCH = ARGUMENT[6]
-local WINDOW, SESSIONS_MAX, RECENT_COMMITS, RECENT_BYTES, DELETE_MAX = BATCH[1], BATCH[2], BATCH[3], BATCH[4], BATCH[5]
+local WINDOW, MAX_CLIENTS, RECENT_COMMITS, RECENT_BYTES, MAX_DELETED = BATCH[1], BATCH[2], BATCH[3], BATCH[4], BATCH[5]
 local STAMP, END_BYTES = BATCH[6], BATCH[7]
 local versionBefore, horizon, kept, usesBefore, halfVersion, bytes = 0, 0, 0, 0, 0, 0
 local history = ARGUMENT[5]
@@ -113,7 +113,7 @@ local function planWrites(j, last)
       j = j + 2
     elseif op == 3 then
       local removed = rangeFunctions().delete(k, BATCH[j + 2], BATCH[j + 3], newValues, keys)
-      if removed > DELETE_MAX then return nil, { 3, 3, k, removed } end
+      if removed > MAX_DELETED then return nil, { 3, 3, k, removed } end
       j = j + 4
     elseif op == 4 then
       local value, delta, number = newValues[k], BATCH[j + 2], 0

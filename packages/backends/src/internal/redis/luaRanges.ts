@@ -88,10 +88,10 @@ ${loadLua}
     return true
   end
 
-  -- Deletes [s, e) from what each key would hold. Returns the number of keys, which may be above DELETE_MAX.
+  -- Deletes [s, e) from what each key would hold. Returns the number of keys, which may be above MAX_DELETED.
   local function delete(s, e, n, newValues, keys)
     local removed = 0
-    local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, DELETE_MAX + #changed + #keys + 1)
+    local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, MAX_DELETED + #changed + #keys + 1)
     load(found)
     local function remove(k)
       if currentCells[k] and newValues[k] ~= false then

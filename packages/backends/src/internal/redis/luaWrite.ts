@@ -91,7 +91,7 @@ if uses > 0 then
     end
   end
   usesBefore = usesBefore + uses
-  local excess = isReordered and call('ZCARD', RECENCY) - 1 - SESSIONS_MAX or 0
+  local excess = isReordered and call('ZCARD', RECENCY) - 1 - MAX_CLIENTS or 0
   if excess > 0 then
     for _, name in ipairs(call('ZRANGE', RECENCY, 0, excess - 1)) do
       local _, h = sunpack('>dd', call('HGET', SESSIONS, name))

@@ -2,7 +2,7 @@
  * Tells from an error of the Redis client whether the server may have run the call, and turns it into a `StoreError`.
  * Pure.
  *
- * The client never repeats a call that it has sent. It rejects a call with a lost reply in the same way as one that it
+ * The client never retries a call that it has sent. It rejects a call with a lost reply in the same way as one that it
  * never sent. So the error codes decide.
  */
 import * as StoreError from "@weft/domain/StoreError"
@@ -15,11 +15,11 @@ export const maxEntryBytes = 512 * 1024 * 1024
 
 /** The result of a failed call. */
 export type Failure =
-  /** The server has not run it. Send it again after a pause. */
+  /** The server has not run it. Send it again after a backoff. */
   | "refused"
   /** The server does not know the script. Send its text. */
   | "unloaded"
-  /** There was no answer. It may have run. */
+  /** There was no response. It may have run. */
   | "unknown"
   /** The server has no memory left. Nothing was written. */
   | "full"
@@ -46,7 +46,7 @@ export class ClosedError extends Error {
 /** Names of client errors for calls that were never sent. */
 const unsent = new Set(["TimeoutError", "CommandTimeoutDuringMaintenanceError", "ClientOfflineError"])
 
-/** Names of client errors that contain an answer of the server. */
+/** Names of client errors that contain a response of the server. */
 const answered = new Set(["ErrorReply", "SimpleError", "BlobError"])
 
 const failuresByCode: ReadonlyArray<readonly [RegExp, Failure]> = [

@@ -24,7 +24,7 @@ export interface Batch {
 
 const formatByte = 1
 
-/** For texts up to this length, in characters, a loop is faster than a call of Buffer. */
+/** For strings up to this length, in characters, a loop is faster than a call of Buffer. */
 const maxLoopLength = 48
 
 /** Initial size of the buffer for rows. A buffer above the second size is not kept for later rows. In bytes. */

@@ -102,7 +102,7 @@ describeUnless(withoutStrace(), "power cuts", () => {
             fs.rmSync(work, { recursive: true, force: true })
           }
           console.log(
-            `${journal}: ${operations.length} operations, ${images} images, ${inFlightKept} held the commit under way, ${relaxedLost} lost relaxed ones`
+            `${journal}: ${operations.length} operations, ${images} images, ${inFlightKept} held the commit in flight, ${relaxedLost} lost relaxed ones`
           )
           assert.isAbove(images, 150)
           assert.isAbove(inFlightKept, 0)

@@ -95,7 +95,7 @@ describeUnless(withoutStrace(), "a failing disk", () => {
         const logger = Logger.make(({ message }) => void warnings.push(String(message)))
         const backend = yield* Effect.provide(FileBackend.make({ path: file }), Logger.layer([logger]))
         yield* client(backend).set("mine", "0")
-        // The process stands still in the middle of a commit, with the file's lock, until this test has seen enough.
+        // The process is blocked in the middle of a commit, with the file's lock, until this test has seen enough.
         const fault: Fault = { call: "fsync", injection: "signal=STOP", when: "9" }
         let pid = 0
         const resume = Effect.ignore(Effect.try(() => process.kill(pid, "SIGCONT")))
@@ -117,7 +117,7 @@ describeUnless(withoutStrace(), "a failing disk", () => {
         const look = Effect.whileLoop({
           while: () => !hanging.isOver,
           body: () => Effect.flatMap(backend.read({ keys: ["mine", "a0"], ranges: [] }), () => Effect.sleep(5)),
-          // If reads waited for the commits, or the event loop stood still, this would never happen.
+          // If reads waited for the commits, or the event loop was blocked, this would never happen.
           step: () => (warnings.length > 0 && ++read > 50 ? Effect.runSync(resume) : undefined)
         })
         yield* Effect.all([write, look], { concurrency: "unbounded" })

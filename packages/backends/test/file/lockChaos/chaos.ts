@@ -42,10 +42,10 @@ export interface Report extends LockChaos.Verdict {
 }
 
 /** If no process makes progress for this long, it counts as a deadlock. */
-const STALL_MILLIS_MAX = 60_000
+const MAX_STALL_MILLIS = 60_000
 
 /** If one history takes this long, it counts as a deadlock. */
-const HISTORY_MILLIS_MAX = 30_000
+const MAX_HISTORY_MILLIS = 30_000
 
 /** Every other process of a skewed run gets one of these. */
 const skews = ["-400d", "+3h", "+2d", "-90m"] as const
@@ -149,13 +149,13 @@ export const chaos = async (options: Options): Promise<Report> => {
     everyone.push(worker)
   }
   const isStalled = () => {
-    const stuck = workers.find(({ oldestMillis }) => oldestMillis > HISTORY_MILLIS_MAX)
+    const stuck = workers.find(({ oldestMillis }) => oldestMillis > MAX_HISTORY_MILLIS)
     if (stuck !== undefined) {
-      wrong.push(`a history of ${stuck.name} has not ended after ${HISTORY_MILLIS_MAX} ms: it waits for ever`)
+      wrong.push(`a history of ${stuck.name} has not ended after ${MAX_HISTORY_MILLIS} ms: it waits for ever`)
       return true
     }
-    if (performance.now() - lastDone < STALL_MILLIS_MAX) return false
-    wrong.push(`nothing was done for ${STALL_MILLIS_MAX} ms: somebody waits for ever`)
+    if (performance.now() - lastDone < MAX_STALL_MILLIS) return false
+    wrong.push(`nothing was done for ${MAX_STALL_MILLIS} ms: somebody waits for ever`)
     return true
   }
   const faults = { kills: 0, pauses: 0 }

@@ -42,7 +42,7 @@ if (process.argv[1] === import.meta.filename) {
     for (const write of request.writes) if (write._tag === "Append") return Number(Cells.decode(write.value))
     return undefined
   }
-  /** The file store, whose caller dies before a commit or, more often, after it and before the answer. */
+  /** The file store, whose caller dies before a commit or, more often, after it and before the response. */
   const mortal = (backend: Backend["Service"]): Backend["Service"] => ({
     ...backend,
     commit: (requests) =>

@@ -69,7 +69,7 @@ const isCompatible = (
   }
 }
 
-/** Writes a record and its place in the queue with one stamp. Returns the index of the stamp. */
+/** Writes a record and its position in the queue with one stamp. Returns the index of the stamp. */
 const append = (
   tx: TxView,
   queue: LockQueue,
@@ -96,7 +96,7 @@ export const request = (
   fields: RequestFields
 ): { readonly index: number; readonly granted: boolean } | undefined => {
   if (!Sessions.exists(tx, session)) return undefined
-  // Read only the first place, so that simultaneous requests don't conflict with each other.
+  // Read only the first position, so that simultaneous requests don't conflict with each other.
   const [first] = tx.range({ start: queue.prefix, end: prefixEnd(queue.prefix), limit: 1 })
   if (first !== undefined) checkDefinition(queue, Cells.fromValue(first.value))
   const granted = first === undefined && isCompatible(queue, fields, [])
@@ -118,7 +118,7 @@ export const requestIfFree = (
 }
 
 /**
- * Grants a request if it is next. `behind` is the place of the waiting request before it, which the caller then
+ * Grants a request if it is next. `behind` is the position of the waiting request before it, which the caller then
  * watches, so only the first waiter reads the holders. "wait" means that it is first, but incompatible with the
  * holders.
  */
@@ -151,7 +151,10 @@ export const whyNeverGranted = (tx: TxView, queue: LockQueue, stamp: Key): Retur
     stamp
   )
 
-/** Deletes a record and its place, if they exist. Of a party that a barrier has let through, also deletes its release. */
+/**
+ * Deletes a record and its position, if they exist. Of a party that a barrier has let through, also deletes its
+ * release.
+ */
 export const release = (tx: TxView, recordKey: Key): void => {
   const record = tx.get(recordKey)
   if (record === undefined) return

@@ -20,7 +20,7 @@ export const makeSemaphore = <Id>(
   const lock = new StoreModeLock(name, "semaphore", permitModes(permits), {
     ...options,
     definition: `${permits} permits`,
-    // Another program may define the semaphore with another number of permits.
+    // Another process may define the semaphore with another number of permits.
     modesOf: (definition) => permitModes(Number.parseInt(definition, 10))
   })
   const invalidPermits = lockErrors.whyInvalidCount(`The permits of the semaphore "${name}"`, permits)
@@ -35,7 +35,7 @@ export const makeSemaphore = <Id>(
         : alwaysFailing(lockErrors.invalid(invalidWeight))
     },
     available: Effect.map(lock.status, (status) =>
-      // Programs with more permits may hold more than this one has.
+      // Processes with more permits may hold more than this one has.
       Math.max(
         0,
         status.reduce((left, { state, weight }) => (state === "holds" ? left - weight : left), permits)

@@ -195,7 +195,7 @@ export interface TooOld {
 /** The request is invalid and can never take effect. Nothing was written. */
 export interface Refused {
   readonly _tag: "Refused"
-  /** `Denied`: a server between the program and the store does not allow it. Stores themselves know no rights. */
+  /** `Denied`: a server between the process and the store does not allow it. Stores themselves know no rights. */
   readonly reason: "InvalidInput" | "LimitExceeded" | "Denied"
   readonly key?: Key | undefined
   readonly message: string

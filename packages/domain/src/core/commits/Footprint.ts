@@ -1,7 +1,7 @@
 /**
  * The keys and ranges that a transaction reads or writes, and tests whether writes overlap them.
  *
- * A transaction that has lost many conflicts stores its footprint. Other processes then delay writes that overlap it,
+ * A transaction that has lost many conflicts stores its read set. Other processes then delay writes that overlap it,
  * so that the transaction gets through.
  */
 import type { Write } from "./Commit.ts"
@@ -10,13 +10,13 @@ import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
 import * as SystemKeys from "../SystemKeys.ts"
 
-/** Most keys and ranges that are listed. A larger footprint covers all keys. */
+/** Most keys and ranges that are listed. A larger read set covers all keys. */
 export const maxFootprintKeys = 4_096
 
-/** Most keys that a stored footprint lists. A larger one covers all keys. */
+/** Most keys that a stored read set lists. A larger one covers all keys. */
 const maxStoredKeys = 512
 
-/** Prefix of the cells that hold footprints. */
+/** Prefix of the cells that hold read sets. */
 export const priorityPrefix: Key = SystemKeys.shared.priority
 export const priorityPrefixEnd: Key = prefixEnd(priorityPrefix)
 
@@ -45,7 +45,7 @@ export class Footprint {
     this.ranges = []
   }
 
-  /** Whether any of the writes overlaps the footprint. */
+  /** Whether any of the writes overlaps the read set. */
   overlapsWrites(writes: ReadonlyArray<Write>): boolean {
     if (this.coversAll) return writes.length > 0
     return writes.some((write) => {
@@ -61,7 +61,7 @@ export class Footprint {
     return false
   }
 
-  /** Whether two footprints overlap. */
+  /** Whether two read sets overlap. */
   overlapsFootprint(other: Footprint): boolean {
     if (this.coversAll || other.coversAll) return true
     for (const key of this.keys) if (other.keys.has(key)) return true
@@ -71,7 +71,7 @@ export class Footprint {
     )
   }
 
-  /** Encodes the footprint and its session for a cell. */
+  /** Encodes the read set and its session for a cell. */
   toValue(session: string): Value {
     const isAll = this.coversAll || this.keys.size + this.ranges.length > maxStoredKeys
     const stored = isAll
@@ -81,7 +81,7 @@ export class Footprint {
   }
 }
 
-/** Decodes a cell. An unreadable one covers nothing. That is safe, because footprints only affect fairness. */
+/** Decodes a cell. An unreadable one covers nothing. That is safe, because read sets only affect fairness. */
 export const fromValue = (value: Value): { readonly session: string; readonly footprint: Footprint } | undefined => {
   try {
     const stored: unknown = JSON.parse(decodeString(value.bytes, codecBytes.json))

@@ -1,5 +1,5 @@
 /**
- * Finds the items that a transaction has removed from the store to return them to its caller, and can put them back.
+ * Finds the items that a transaction has removed from the store to return them to its caller, and can requeue them.
  * The engine does so if the caller is interrupted before it gets the result.
  *
  * Operations that remove a cell and return its value must pass that value to `TxView.delete`.
@@ -94,7 +94,7 @@ const hasSuccessor = (tx: View, key: Key, version: Version): boolean => {
 }
 
 /**
- * Puts the taken cells back under their old keys. Does nothing and returns false if one of them was set again in the
+ * Requeues the taken cells under their old keys. Does nothing and returns false if one of them was set again in the
  * meantime, or another one has its unique key.
  */
 export const giveBack = (tx: View, { cells, counts, version }: TakenItems): boolean => {

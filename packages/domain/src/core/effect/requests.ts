@@ -1,6 +1,6 @@
 /**
  * The stored state of a request to an entity of an Effect cluster, and how messages and replies change it. Pure.
- * Envelopes and replies are JSON texts, since nothing here looks into them.
+ * Envelopes and replies are JSON strings, since nothing here looks into them.
  *
  * A request is open until it has its exit, which is the final reply. Its entity gets it together with the last
  * acknowledgement of its stream and its interrupts. While a chunk of the stream is not acknowledged, the entity has

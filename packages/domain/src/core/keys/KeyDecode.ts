@@ -167,7 +167,7 @@ const decodeTuple = (key: Key, at: number, depth: number): Decoded => {
   return { part: parts, next: offset + 1 }
 }
 
-/** Formats a key for a message: its parts, or its bytes in hexadecimal if it is not a tuple. Long texts are cut. */
+/** Formats a key for a message: its parts, or its bytes in hexadecimal if it is not a tuple. Long strings are cut. */
 export const format = (key: Key): string => {
   let text: string
   try {

@@ -2,7 +2,8 @@
  * Values by range of keys. Finds the ranges that contain a key, among many.
  *
  * Ranges are found by the text with which all their keys begin. A look-up costs one access of a map per length of such
- * texts, however many ranges there are. Those with the same text are compared with the key, once for all their values.
+ * strings, however many ranges there are. Those with the same text are compared with the key, once for all their
+ * values.
  */
 import type { Key } from "./Key.ts"
 

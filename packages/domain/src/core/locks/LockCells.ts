@@ -1,6 +1,6 @@
 /**
  * Defines where a store keeps its locks on paths: the keys and values of their cells. `sid` is the id of a session. A
- * ticket marks the place of a request in the queue of one node of the tree.
+ * ticket marks the position of a request in the queue of one node of the tree.
  *
  * | cell | key | value |
  * |---|---|---|

@@ -98,7 +98,7 @@ export class LockTable {
     })
   }
 
-  /** Releases a request, or cancels one that waits. Safe to repeat. */
+  /** Releases a request, or cancels one that waits. Idempotent. */
   release(request: Request): void {
     if (request.state === "ended") return
     const { granted, upgrade } = request

@@ -16,7 +16,7 @@ export interface Holds<in M extends string = string> {
 
 /**
  * Returns whether a request of `weight` in this mode can be granted next to what is held. Called when all earlier
- * requests are granted, and again after each release. Must give the same answer in all processes.
+ * requests are granted, and again after each release. Must give the same result in all processes.
  */
 export type Compatible<out M extends string = string> = (holds: Holds<M>, weight: number) => boolean
 
@@ -28,7 +28,7 @@ export interface QueuedRequest<Id> {
   readonly id: Id
   readonly mode: string
   readonly weight: number
-  /** The function of its mode, as the program that made the request defines it. */
+  /** The function of its mode, as the process that made the request defines it. */
   readonly compatible: Compatible
   readonly granted: boolean
   /** Requests for the same lock that the caller held when it made this one. */

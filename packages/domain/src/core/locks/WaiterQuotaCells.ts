@@ -28,7 +28,7 @@ export const queuePrefix = (queue: Key): Key => root + encodePart(queue)
 export const quotaKey = (queue: Key, sid: string): Key => queuePrefix(queue) + encodePart(sid)
 
 /**
- * Place of the quota's cleanup action. It sorts after those of locks, so the waiting requests are removed before their
+ * Slot of the quota's cleanup action. It sorts after those of locks, so the waiting requests are removed before their
  * quota.
  */
 export const cleanupKeyPart = (queue: Key): Key => encodePart("waiters") + encodePart(queue)

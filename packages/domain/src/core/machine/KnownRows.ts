@@ -66,8 +66,8 @@ export class KnownRows {
   }
 
   /**
-   * Adds the store's answer for a range that was unknown. `since` is what `overflows` was when the reader began. If it
-   * has changed, the reader may need more at once than fits, and would read without end. So the limit rises for it.
+   * Adds the store's response for a range that was unknown. `since` is what `overflows` was when the reader began. If
+   * it has changed, the reader may need more at once than fits, and would read without end. So the limit rises for it.
    */
   addRead({ end, limit, reverse, start }: Range, rows: ReadonlyArray<Entry>, since: number): void {
     const isAgain = since < this.overflows

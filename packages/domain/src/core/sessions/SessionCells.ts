@@ -58,7 +58,8 @@ export interface GiveBack {
   /** Key of the queue's counter of items in flight and dead letters. */
   readonly taken: Key
   /**
-   * Where and how long the item waits after a failed delivery. Without it, the item goes back to its old place at once.
+   * Where and how long the item waits after a failed delivery. Without it, the item goes back to its old position at
+   * once.
    */
   readonly pause?: { readonly delayed: Key; readonly tail: Key; readonly millis: number } | undefined
 }
@@ -97,7 +98,7 @@ export interface Ticket {
 }
 
 /**
- * A tuple that was handed to a taker. Puts it back with its index entries. After `returnsMax` returns it becomes a dead
+ * A tuple that was handed to a taker. Requeues it with its index entries. After `returnsMax` returns it becomes a dead
  * letter.
  */
 export interface Restore {

@@ -6,7 +6,7 @@
  * not use that package. Numbers in brackets are steps of the algorithm in docs/internals/TUPLES.md.
  */
 
-/** What a take leaves behind: its ticket while it waits, or a tuple to put back. `undefined` if it has ended. */
+/** What a take leaves behind: its ticket while it waits, or a tuple to requeue. `undefined` if it has ended. */
 export type TakeCleanup = "ticket" | "restore" | undefined
 
 /**
@@ -20,9 +20,9 @@ export type Settlement =
   | "nothing"
   | "deleteTicket"
   | "deleteTuple"
-  /** Put the tuple back at its old place, as if it had never been taken. */
+  /** Requeue the tuple at its old position, as if it had never been taken. */
   | "putBack"
-  /** Put the tuple back at its old place and count a return. After too many it becomes a dead letter. */
+  /** Requeue the tuple at its old position and count a return. After too many it becomes a dead letter. */
   | "return"
 
 /** Returns what to do when a take ends. */

@@ -63,7 +63,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
 
   /**
    * Returns the key of the ticket to wait for, or `undefined` if the lock is granted. First waits until `ticket` is
-   * gone. It does both in one transaction, because each would need an answer of a remote store.
+   * gone. It does both in one transaction, because each would need a response of a remote store.
    *
    * Earlier requests never come back, so a grant is final even if the store has newer commits. If this process has a copy
    * of the store, the commit that releases a lock is then all that the next holder waits for.
@@ -111,7 +111,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     const uncovered = Rules.uncovered(this.nodes, nodes).at(-1)
     if (uncovered !== undefined) return Effect.fail(notCovered(this.label, uncovered.node))
     const before = this.nodes
-    // Set before the commit: if its answer is lost, an upgrade must not rely on more than this.
+    // Set before the commit: if its response is lost, an upgrade must not rely on more than this.
     this.nodes = nodes
     const run = Operation.make(store, `lock.${tree}.downgrade`, (tx) => lockOps.downgrade(tx, this.recordKey, nodes))
     const reduced = Effect.tapError(outsideLocks(run), ({ reason }) =>

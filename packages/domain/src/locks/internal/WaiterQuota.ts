@@ -93,7 +93,7 @@ class WaiterQuota<Id> {
   private peak = 0
   /** Waiters that this process has reserved, as far as it knows. */
   private size = 0
-  /** The cell may have more than `size`, since the answer to a commit was lost. */
+  /** The cell may have more than `size`, since the response to a commit was lost. */
   private isUnsure = false
   private isTrimming = false
   /** Only one change of the cell at a time. */
@@ -129,7 +129,7 @@ class WaiterQuota<Id> {
     })
   }
 
-  /** Forgets this quota if it reserves nothing. A program may have another lock for each of its customers. */
+  /** Forgets this quota if it reserves nothing. An application may have another lock for each of its customers. */
   forgetIfUnused(): void {
     if (this.users > 0 || this.size > 0 || this.isUnsure || this.isTrimming) return
     quotas.get(this.session)?.delete(this.queue.prefix)

@@ -154,7 +154,7 @@ export const release = (tx: TxView, recordKey: Key): boolean => {
   return true
 }
 
-/** Removes a request whose stamp is unknown, because the answer to its commit was lost or interrupted. */
+/** Removes a request whose stamp is unknown, because the response to its commit was lost or interrupted. */
 export const releaseByNonce = (tx: TxView, sid: string, nonce: string): void => {
   const start = Cells.recordPrefix(sid)
   for (const { key, value } of tx.range({ start, end: prefixEnd(start) })) {

@@ -21,7 +21,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { inBackground } from "./timers.ts"
 import type { Waiter, Waiters } from "./Waiters.ts"
 
-/** Pause before a broken feed resumes, in milliseconds. Doubles from the first value to the second. */
+/** Backoff before a broken feed resumes, in milliseconds. Doubles from the first value to the second. */
 const firstRestartMillis = 5
 const maxRestartMillis = 1_000
 
@@ -35,7 +35,7 @@ const idleMillis = 500
 const maxRecentCommits = 512
 const maxRecentKeys = 16_384
 
-/** Pause before a waiter is checked again after a gap, while the store is unavailable, in milliseconds. */
+/** Backoff before a waiter is checked again after a gap, while the store is unavailable, in milliseconds. */
 const gapRetryMillis = 50
 
 /** A transaction that waits for a change. */
@@ -57,7 +57,7 @@ export class ChangeFeed {
   private recentFrom: Version = -1
   /** Number of keys in `recent`. */
   private recentKeys = 0
-  private pauseMillis = firstRestartMillis
+  private backoffMillis = firstRestartMillis
 
   constructor(engine: StoreClient, waiters: Waiters, reader: AsyncReader) {
     this.engine = engine
@@ -135,19 +135,19 @@ export class ChangeFeed {
           )
         ),
         (exit) => {
-          const pause = this.pauseMillis
-          this.pauseMillis = Math.min(pause * 2, maxRestartMillis)
+          const backoff = this.backoffMillis
+          this.backoffMillis = Math.min(backoff * 2, maxRestartMillis)
           const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-          // Without a feed, only reads show changes. They fail, too, if the store serves this program no more.
+          // Without a feed, only reads show changes. They fail, too, if the store serves this process no more.
           const checked = error?.endsWaits === true ? this.recheckWaiters() : Effect.void
-          return Effect.andThen(checked, Effect.sleep(pause))
+          return Effect.andThen(checked, Effect.sleep(backoff))
         }
       )
     )
   )
 
   private notifyWaiters(changes: ReadonlyArray<Change>): Effect.Effect<void> {
-    this.pauseMillis = firstRestartMillis
+    this.backoffMillis = firstRestartMillis
     let hasGap = false
     for (const change of changes) {
       if (change._tag === "Commit") {
@@ -169,7 +169,7 @@ export class ChangeFeed {
 
   /**
    * Compares each waiter's read set with the store, and wakes those whose data has changed. A waiter fails if the store
-   * refuses that for good.
+   * refuses that permanently.
    */
   private recheckWaiters(): Effect.Effect<void> {
     const { reader, waiters } = this

@@ -12,7 +12,7 @@ import { format } from "../../core/keys/KeyDecode.ts"
 const transactionsPerReport = 256
 
 /** Number of keys with a conflict count of their own. Further keys count as "other" until the process ends. */
-const conflictKeysMax = 256
+const maxConflictKeys = 256
 
 type Counters = Map<Key, Metric.Counter<number>>
 
@@ -106,7 +106,7 @@ export class EngineMetrics {
     const name = `${local ? "local" : "foreign"} ${key}`
     let counter = this.conflictsByKey.get(name)
     if (counter !== undefined) return counter
-    const isKnown = this.conflictsByKey.size < conflictKeysMax
+    const isKnown = this.conflictsByKey.size < maxConflictKeys
     counter = Metric.withAttributes(conflicts, {
       key: isKnown ? nameOf(key) : "other",
       cause: local ? "local" : "foreign"

@@ -1,11 +1,11 @@
 /**
- * Removes expired values soon after their deadline. Reads hide an expired value by the clock alone. The removal is a
+ * Removes expired values soon after their expiry time. Reads hide an expired value by the clock alone. The removal is a
  * commit, so that change streams report it and its space is freed. Any process may remove a value at any time. If it is
  * gone or was set again, nothing happens.
  *
- * The evictor visits a collection only while it knows of a deadline there: from a write of this process, a change, or
- * an expired value that it read. It begins with a visit at once, because processes that have ended may have left expired
- * values that nobody else knows of. It never keeps the process alive.
+ * The evictor visits a collection only while it knows of an expiry time there: from a write of this process, a change,
+ * or an expired value that it read. It begins with a visit at once, because processes that have ended may have left
+ * expired values that nobody else knows of. It never keeps the process alive.
  */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -22,27 +22,29 @@ export interface ExpiringCollection {
   readonly key: Key
   /** Its `StoreKey`. That type would be circular here, because it includes this evictor. */
   readonly store: Context.Key<any, any>
-  /** Removes some expired values in one transaction. Returns the next deadline, which is past if there are more. */
+  /** Removes some expired values in one transaction. Returns the next expiry time, which is past if there are more. */
   readonly evict: Effect.Effect<number | undefined, StoreError, any>
 }
 
 /** Whether this process wrote what expires, or another one. */
 export type EvictionCause = "ownWrite" | "foreignWrite"
 
-/** Pause between two evictions in a collection, in milliseconds. Values that expire within it are removed together. */
-const pauseMillis = 20
+/**
+ * Interval between two evictions in a collection, in milliseconds. Values that expire within it are removed together.
+ */
+const intervalMillis = 20
 
 /** Extra delay for values that other processes wrote, in milliseconds, so that these usually remove them first. */
 const foreignDelayMillis = 50
 
-/** Pause after a failed eviction, in milliseconds. */
+/** Backoff after a failed eviction, in milliseconds. */
 const retryMillis = 1_000
 
 interface WatchedCollection {
-  /** The next known deadline. */
+  /** The next known expiry time. */
   dueMillis: number
   delayMillis: number
-  /** Opened when an earlier deadline becomes known. */
+  /** Opened when an earlier expiry time becomes known. */
   readonly earlier: Latch.Latch
 }
 
@@ -94,7 +96,7 @@ export class Evictor {
       return next !== undefined && next > now
     })
     return Effect.gen({ self: this }, function* () {
-      yield* Effect.sleep(pauseMillis)
+      yield* Effect.sleep(intervalMillis)
       yield* visit
       while (watched.dueMillis < Number.POSITIVE_INFINITY) {
         yield* due
@@ -102,7 +104,7 @@ export class Evictor {
         if (now < watched.dueMillis + watched.delayMillis) continue
         watched.dueMillis = Number.POSITIVE_INFINITY
         // On a store in memory nothing else would run between the transactions.
-        yield* (yield* visit) ? Effect.sleep(pauseMillis) : Effect.yieldNow
+        yield* (yield* visit) ? Effect.sleep(intervalMillis) : Effect.yieldNow
       }
       this.#watched.delete(expiring.key)
     })

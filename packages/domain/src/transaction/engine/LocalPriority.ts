@@ -102,7 +102,7 @@ export class LocalPriority {
     if (this.holder === transaction) this.grantNext()
   }
 
-  /** Sets the footprints that have priority in other processes. */
+  /** Sets the read sets that have priority in other processes. */
   setForeignFootprints(footprints: ReadonlyArray<Footprint>): void {
     if (this.foreignFootprints.length === 0 && footprints.length === 0) return
     this.foreignFootprints = footprints

@@ -1,6 +1,6 @@
 /**
- * Makes the names of sessions and engines. The store remembers commits by these names, so a name must never be used
- * twice, in any process.
+ * Makes the ids of sessions, and the client ids of engines. The store deduplicates commits by these names, so a name
+ * must never be used twice, in any process.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

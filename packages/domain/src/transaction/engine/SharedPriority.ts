@@ -31,7 +31,7 @@ interface SeenCell {
 
 const priorityCells = { start: priorityPrefix, end: priorityPrefixEnd }
 
-/** Pause between two reads of the cells while there are any, in milliseconds. */
+/** Interval between two reads of the cells while there are any, in milliseconds. */
 const pollMillis = 5
 
 /** A cell is renewed four times per `priorityLeaseMillis`, so its transaction has ten times that long. */

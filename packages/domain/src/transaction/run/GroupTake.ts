@@ -2,8 +2,8 @@
  * Lets fibers of one process that take items from the same collection share commits. The first fiber takes for all that
  * wait, in one transaction. Each fiber gets its item in the order of arrival. Then the next waiting fiber takes.
  *
- * Interruption loses no item. If the first fiber is interrupted, its items are put back. An item for another
- * interrupted fiber goes to the next one that waits, or is put back.
+ * Interruption loses no item. If the first fiber is interrupted, its items are requeued. An item for another
+ * interrupted fiber goes to the next one that waits, or is requeued.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -36,7 +36,7 @@ export interface Source<A> {
     wanted: () => number,
     found: (count: number) => void
   ) => Effect.Effect<ReadonlyArray<A>, StoreError, any>
-  /** Puts back items that nobody waits for any more. The store is provided. */
+  /** Requeues items that nobody waits for any more. The store is provided. */
   readonly putBack: (items: ReadonlyArray<A>) => Effect.Effect<unknown, StoreError, any>
 }
 
@@ -118,7 +118,7 @@ export class GroupTake<A> {
     const taking = Effect.catch(
       source.take(wanted, (count) => void (this.taken = count)),
       (error): Effect.Effect<ReadonlyArray<A>, StoreError, any> => {
-        // If it has found no items, these were too large for one answer of the store.
+        // If it has found no items, these were too large for one response of the store.
         const count = this.taken === 0 ? this.fibers : this.taken
         if (error.reason._tag !== "LimitExceeded" || count < 2) return Effect.fail(error)
         this.maxFibers = Math.floor(count / 2)

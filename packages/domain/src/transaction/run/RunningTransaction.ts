@@ -68,7 +68,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   attempt: AttemptState | undefined = undefined
   /** Receives the result, if the transaction has a time limit. */
   progress: Progress | undefined = undefined
-  /** A commit whose caller was interrupted before the outcome arrived. What it took is put back at the end. */
+  /** A commit whose caller was interrupted before the outcome arrived. What it took is requeued at the end. */
   interruptedCommit: InterruptedCommit | undefined = undefined
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version = -1
@@ -135,7 +135,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return journal === undefined ? 0 : journal.entries.length + (journal.ranges?.length ?? 0)
   }
 
-  /** Adds what an attempt read to the footprint. */
+  /** Adds what an attempt read to the read set. */
   addToFootprint(journal: Journal): Footprint {
     const footprint = (this.footprint ??= new Footprint())
     for (const entry of journal.entries) if (entry.read) footprint.addKey(entry.key)

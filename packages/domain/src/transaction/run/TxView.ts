@@ -37,7 +37,7 @@ export interface TxView {
   readonly set: (key: Key, value: Value) => void
   /**
    * `held` is the cell's value, for operations that return it to the caller. If a commit did nothing but take, and its
-   * caller is interrupted before the outcome arrives, the engine puts the cell back.
+   * caller is interrupted before the outcome arrives, the engine requeues the cell.
    */
   readonly delete: (key: Key, held?: Value) => void
   readonly deleteRange: (start: Key, end: Key) => void

@@ -24,7 +24,7 @@ const backOffFirstMillis = 1
 const backOffMaxMillis = 64
 
 /** A transaction queues for this many keys at most. With more, queues no longer help. */
-const queuedKeysMax = 64
+const maxQueuedKeys = 64
 
 /** Conflicts after which it gets local priority. The second value applies if there are too many keys to queue for. */
 const priorityAfter = 3
@@ -73,7 +73,7 @@ const prepareNextAttempt = (
   const { engine, options } = transaction
   const footprint = transaction.addToFootprint(attempt.journal)
   const lostCount = conflicts.local + conflicts.foreign
-  const hasManyKeys = conflicts.keys.size > queuedKeysMax
+  const hasManyKeys = conflicts.keys.size > maxQueuedKeys
   const needsSharedPriority =
     conflicts.foreign >= sharedPriorityAfter && options.escalate !== false && hasLastedLong(transaction, conflicts)
   if (!needsSharedPriority && lostCount < (hasManyKeys ? priorityAfterManyKeys : priorityAfter))
@@ -162,7 +162,7 @@ const queueForKeys = (transaction: RunningTransaction, conflicts: Conflicts, sta
   const before = conflicts.keys.size
   for (const { key } of stale.keys) conflicts.keys.add(key)
   for (const { end, start } of stale.ranges) conflicts.keys.add(start).add(end)
-  if (conflicts.keys.size > queuedKeysMax) {
+  if (conflicts.keys.size > maxQueuedKeys) {
     transaction.releaseKeys()
     return Effect.void
   }

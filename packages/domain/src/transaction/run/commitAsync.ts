@@ -54,7 +54,7 @@ const isHeartbeat = ([first]: ReadonlyArray<Write>): boolean =>
 /**
  * Sends the commit of an attempt and waits for its outcome. If the caller is interrupted, a commit that was not sent is
  * withdrawn. One that was sent is waited for, at most for `commitGraceMillis`. Then `CommitUnknown` is added to the
- * interruption. Items that such a commit took, for example from a queue, are put back (`eventually.ts`).
+ * interruption. Items that such a commit took, for example from a queue, are requeued (`eventually.ts`).
  */
 export const submit = (
   transaction: RunningTransaction,

@@ -1,6 +1,6 @@
 /**
  * Finishes a transaction for a caller that was interrupted, even if the store is unavailable at first. For example, the
- * caller's last commit may have taken items that nobody receives now. They are put back.
+ * caller's last commit may have taken items that nobody receives now. They are requeued.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -15,11 +15,11 @@ import type { PendingCommit } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { Fences } from "./LockFences.ts"
 
-const pauses = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
+const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
 /**
  * Runs `self`, one transaction, until it has taken effect exactly once. The caller waits for the first run, but for at
- * most `commitGraceMillis`, so that a program can end while its store does not answer. The rest runs in the background,
+ * most `commitGraceMillis`, so that a process can end while its store does not answer. The rest runs in the background,
  * with `context`.
  */
 export const eventually = <R>(
@@ -30,7 +30,7 @@ export const eventually = <R>(
   const run = Effect.matchEffect(self, {
     onSuccess: () => Effect.void,
     onFailure: (error) =>
-      Effect.sync(() => engine.fork(repeatUntilKnown(engine, Effect.provideContext(self, context), error)))
+      Effect.sync(() => engine.fork(retryUntilKnown(engine, Effect.provideContext(self, context), error)))
   })
   // A store in memory answers at once.
   if (engine.sync !== undefined) return Effect.uninterruptible(run)
@@ -50,9 +50,9 @@ export const eventually = <R>(
 }
 
 /**
- * Repeats a transaction that failed. If an outcome is unknown, it runs again only after the store says that it failed.
+ * Retries a transaction that failed. If an outcome is unknown, it runs again only after the store says that it failed.
  */
-const repeatUntilKnown = (
+const retryUntilKnown = (
   engine: Engine,
   self: Effect.Effect<unknown, StoreError.StoreError>,
   error: StoreError.StoreError
@@ -67,7 +67,7 @@ const repeatUntilKnown = (
       return _tag === "Rejected" ? attempt : Effect.void
     })
   })
-  return Effect.retry(again, pauses)
+  return Effect.retry(again, backoffs)
 }
 
 /**

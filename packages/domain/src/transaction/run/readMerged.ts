@@ -14,12 +14,12 @@ interface Merged {
   readonly last: Key | undefined
 }
 
-/** Reads in pieces until the limit is reached. `read` returns stored entries, `valueOf` the value of an own write. */
+/** Reads in chunks until the limit is reached. `read` returns stored entries, `valueOf` the value of an own write. */
 export const readMerged = (
   journal: Journal,
   range: Range,
   limit: number,
-  read: (piece: Range) => ReadonlyArray<Entry>,
+  read: (chunk: Range) => ReadonlyArray<Entry>,
   valueOf: (entry: JournalEntry) => Value
 ): Merged => {
   const reverse = range.reverse === true
@@ -27,26 +27,26 @@ export const readMerged = (
   const entries: Array<Entry> = []
   let { end, start } = range
   let last: Key | undefined
-  // Each piece is larger than the last one, so a long run of deleted entries needs few pieces.
-  for (let pieceLimit = limit, more = true; more && items.length < limit; pieceLimit *= 2) {
-    const own = journal.writesWithin({ start, end, reverse }, pieceLimit)
-    const wanted = pieceLimit + own.length
-    const piece = read({ start, end, reverse, limit: Number.isFinite(wanted) ? wanted : undefined })
+  // Each chunk is larger than the last one, so a long run of deleted entries needs few chunks.
+  for (let chunkLimit = limit, more = true; more && items.length < limit; chunkLimit *= 2) {
+    const own = journal.writesWithin({ start, end, reverse }, chunkLimit)
+    const wanted = chunkLimit + own.length
+    const chunk = read({ start, end, reverse, limit: Number.isFinite(wanted) ? wanted : undefined })
     const bound = nearerKey(
       reverse,
-      own.length >= pieceLimit ? own[own.length - 1]!.key : undefined,
-      piece.length >= wanted ? piece[piece.length - 1]!.key : undefined
+      own.length >= chunkLimit ? own[own.length - 1]!.key : undefined,
+      chunk.length >= wanted ? chunk[chunk.length - 1]!.key : undefined
     )
     let ownIndex = 0
     let storedIndex = 0
     while (items.length < limit) {
-      const stored = ifBefore(reverse, piece[storedIndex], bound)
+      const stored = ifBefore(reverse, chunk[storedIndex], bound)
       const ownEntry = ifBefore(reverse, own[ownIndex], bound)
       if (stored === undefined && ownEntry === undefined) break
       const isOwnFirst =
         stored === undefined ||
         (ownEntry !== undefined && (reverse ? ownEntry.key >= stored.key : ownEntry.key <= stored.key))
-      if (isOwnFirst && stored?.key === ownEntry!.key) entries.push(piece[storedIndex++]!)
+      if (isOwnFirst && stored?.key === ownEntry!.key) entries.push(chunk[storedIndex++]!)
       if (isOwnFirst) {
         ownIndex++
         last = ownEntry!.key

@@ -194,7 +194,7 @@ const reportConflicts = (transaction: RunningTransaction, { keys, startMillis }:
   engine.contended.add({ label, attempts, millis: endedMillis - startMillis, keys: first, endedMillis })
 }
 
-/** Puts back what a commit took whose caller was interrupted before the outcome arrived. */
+/** Requeues what a commit took whose caller was interrupted before the outcome arrived. */
 const putBackTaken = (engine: Engine, { pending, taken }: InterruptedCommit): Effect.Effect<void> => {
   let isRefused = false
   const putBack = (part: TakenItems) => {

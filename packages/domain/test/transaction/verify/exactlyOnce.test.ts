@@ -179,7 +179,7 @@ describe("exactly once", () => {
     expect(told).toContain("Committed")
   })
 
-  it("a request that never arrived is rejected for good, even if it arrives later", async () => {
+  it("a request that never arrived is rejected permanently, even if it arrives later", async () => {
     const told = new Set<string>()
     for (let seed = seedOf(1), n = 0; n < 10; n++, seed++) {
       const plan = { rates: { lateRequest: 1 }, maxLateMillis: 60_000 }

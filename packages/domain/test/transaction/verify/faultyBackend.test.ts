@@ -24,7 +24,7 @@ const request = (sequence: number, writes: ReadonlyArray<Write>): CommitRequest 
   writes
 })
 
-/** Resends the same ids until there is an answer, as every client of the contract does. */
+/** Resends the same ids until there is a response, as every client of the contract does. */
 const insist = (batch: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError, Backend> =>
   Effect.flatMap(Backend, (backend) =>
     backend.commit(batch).pipe(
@@ -58,7 +58,7 @@ describe("single faults at chosen commits", () => {
   const rounds = 5
   const program = Effect.gen(function* () {
     for (let n = 1; n <= rounds; n++) yield* insist([request(n, [{ _tag: "Add", key: `n${n}`, delta: 1 }])])
-    // Late and doubled requests are under way for as long as the longest delay.
+    // Late and doubled requests are in flight for as long as the longest delay.
     yield* Effect.sleep("1 second")
     return yield* counters(rounds)
   })
@@ -69,7 +69,7 @@ describe("single faults at chosen commits", () => {
         const layer = faulty.layer(MemoryBackend.layer())
         expect(await Sim.make().run(Effect.provide(program, layer))).toEqual(Array(rounds).fill(1))
         expect(faulty.counts).toEqual({ [fault]: 1 })
-        expect(faulty.underWay).toBe(0)
+        expect(faulty.inFlight).toBe(0)
         const resent = ["dropRequest", "dropReply", "lateRequest", "refuse"].includes(fault) ? 1 : 0
         expect(faulty.calls.commit).toBe(rounds + resent)
       }

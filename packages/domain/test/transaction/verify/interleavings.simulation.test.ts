@@ -121,7 +121,7 @@ const program =
       return Programs.outcomeText(ends, state)
     }).pipe(Effect.orDie)
 
-const explore = async (setup: StoreSetup, bodies: ReadonlyArray<Programs.Body>, schedulesMax: number) => {
+const explore = async (setup: StoreSetup, bodies: ReadonlyArray<Programs.Body>, maxSchedules: number) => {
   const withinQuota = Programs.serialOutcomes(bodies, start)
   return Interleavings.explore(
     program(setup, bodies),
@@ -137,7 +137,7 @@ const explore = async (setup: StoreSetup, bodies: ReadonlyArray<Programs.Body>, 
         ].join("\n")
       )
     },
-    schedulesMax
+    maxSchedules
   )
 }
 
@@ -149,12 +149,12 @@ describe("every interleaving has the result of a serial order", () => {
   const count = async (
     setup: StoreSetup,
     programs: ReadonlyArray<ReadonlyArray<Programs.Body>>,
-    schedulesMax: number
+    maxSchedules: number
   ) => {
     let schedules = 0
     let complete = 0
     for (const bodies of programs) {
-      const explored = await explore(setup, bodies, schedulesMax)
+      const explored = await explore(setup, bodies, maxSchedules)
       schedules += explored.schedules
       if (explored.complete) complete++
     }

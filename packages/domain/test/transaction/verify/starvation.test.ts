@@ -15,7 +15,7 @@ import { full, replay, scale, seedOf } from "./support/scale.ts"
 const file = "starvation.test.ts"
 const cells = scale(200, 1_000)
 const writers = scale(16, 64)
-const attemptsMax = 5
+const maxAttempts = 5
 
 const name = (i: number) => `cell/${String(i).padStart(4, "0")}`
 
@@ -40,7 +40,7 @@ const reader: Effect.Effect<number, StoreError, Store> = Tx.transact(
   Effect.gen(function* () {
     const { number } = yield* Tx.attempt
     // It starves: say so rather than go on for ever.
-    if (number > 4 * attemptsMax) return number
+    if (number > 4 * maxAttempts) return number
     let sum = 0
     for (let i = 0; i < cells; i++) {
       sum += (yield* Cells.get(name(i))) as number
@@ -77,7 +77,7 @@ const race = (setup: Setups.StoreSetup, seed: number, engines: 1 | 2) =>
     })
   )
 
-describe(`a body that reads ${cells} cells against ${writers} writers of them commits within ${attemptsMax} attempts`, () => {
+describe(`a body that reads ${cells} cells against ${writers} writers of them commits within ${maxAttempts} attempts`, () => {
   for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
     for (const engines of [1, 2] as const) {
       it(
@@ -88,8 +88,8 @@ describe(`a body that reads ${cells} cells against ${writers} writers of them co
           const seen: Array<number> = []
           for (let seed = seedOf(1), n = 0; n < runs; n++, seed++) {
             const { attempts, commits } = await Sim.make({ seed }).run(race(setup, seed, engines))
-            expect(attempts, `${commits} commits meanwhile; ${replay(file, seed)}`).toBeLessThanOrEqual(attemptsMax)
-            // Writers that stood still would prove nothing.
+            expect(attempts, `${commits} commits meanwhile; ${replay(file, seed)}`).toBeLessThanOrEqual(maxAttempts)
+            // Writers that were blocked would prove nothing.
             expect(commits, replay(file, seed)).toBeGreaterThan(writers)
             seen.push(attempts)
           }

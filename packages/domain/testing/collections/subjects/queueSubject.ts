@@ -122,7 +122,8 @@ const drawStep = (queue: Queue, options: Options, m: Model, random: Prng.Prng): 
   const { capacity = Infinity, strategy } = options
   const v = random.below(1000)
   const delay = random.chance(0.25) ? random.pick([-1, 0, Infinity, random.between(1, 30)]) : undefined
-  // The store removes expired items at some time after their deadline. In a bounded queue that would change the results.
+  // The store removes expired items at some time after their expiry time. In a bounded queue that would change the
+  // results.
   const timeToLive = capacity === Infinity && random.chance(0.25) ? random.between(0, 30) : undefined
   const priority = m.first === undefined ? 0 : random.between(-1, 2)
   const offerOptions = {

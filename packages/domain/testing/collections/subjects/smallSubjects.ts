@@ -38,7 +38,7 @@ export const refSubject: Subject<DRef.DRef<string>, Ref> = {
       effect,
       model: (m, now) => {
         const before = refValue(m, now)
-        // An existing value keeps its deadline.
+        // An existing value keeps its expiry time.
         if (m.deadline > now) m.value = change(before)
         else setRef(m, change(before), now)
         return result(before, change(before))

@@ -12,7 +12,7 @@ import { sendHeartbeats } from "../replication/Heartbeats.ts"
 import type { LeaderRead, ReadRound, State } from "../State.ts"
 import type { Index, Read, ReadIndex, ReadIndexReply } from "../Types.ts"
 
-/** Number of reads that have no answer yet. */
+/** Number of reads that have no response yet. */
 export const waitingReads = (s: State): number => {
   let count = s.newReads.length + s.confirmedReads.length + s.readsToForward.length
   for (const round of s.rounds) count += round.reads.length

@@ -1,5 +1,5 @@
 /**
- * Applies committed log entries to the user's state machine. Adds client sessions, which make it safe to repeat a
+ * Applies committed log entries to the user's state machine. Adds client sessions, which make it safe to retry a
  * command (Raft thesis, 6.3), code versions, and commands that are split over several entries. It depends on the
  * entries only, so it is the same on all nodes.
  *
@@ -26,10 +26,10 @@ import {
 import type { Applied, Entry, Index, ChunkRestore, StateMachine } from "../Types.ts"
 
 /** Longest stored error message of a failed command, in characters. */
-const FAILED_MESSAGE_CHARS_MAX = 1000
+const MAX_FAILED_MESSAGE_CHARS = 1000
 
 /**
- * This program is too old for an entry or a snapshot. A state machine throws it where the other nodes go on: then the
+ * This process is too old for an entry or a snapshot. A state machine throws it where the other nodes go on: then the
  * node stops, instead of having another state than they. Its data is intact.
  */
 export class ProgramTooOld extends Error {
@@ -68,9 +68,9 @@ const copyOf = (kept: StoredResult): StoredResult => ({ ...kept, data: new Uint8
 export const errorText = (cause: unknown): string => {
   try {
     const message = String(cause instanceof Error ? cause.message : cause)
-    return message.slice(0, FAILED_MESSAGE_CHARS_MAX).toWellFormed()
+    return message.slice(0, MAX_FAILED_MESSAGE_CHARS).toWellFormed()
   } catch {
-    return "an error without a text"
+    return "an error without a message"
   }
 }
 

@@ -1,7 +1,7 @@
 /**
  * Tracks the requests of this node's clients, from the proposal to the reply. A waiting request is identified by index
  * AND term, so another leader's entry at the same index does not answer it. A truncated entry is not lost yet, because
- * a later leader may still have it. So the answer waits until its index or an entry of a later term is committed.
+ * a later leader may still have it. So the response waits until its index or an entry of a later term is committed.
  */
 import { decodeNumber, encodeConfiguration } from "../membership/Configurations.ts"
 import { isWellFormed } from "../encoding/EntryCodec.ts"
@@ -46,7 +46,7 @@ export const commandKey = ({ sequence, session }: Proposal | Entry): string => `
 
 /**
  * Appends a proposal at the leader, a long command as consecutive parts. Returns the index of the last entry. If the
- * client repeats a command that is not committed yet, returns the index of the first copy. Otherwise a slow cluster
+ * client retries a command that is not committed yet, returns the index of the first copy. Otherwise a slow cluster
  * would get more and more copies, and become slower.
  */
 const appendProposal = (s: State, proposal: Proposal): Index => {

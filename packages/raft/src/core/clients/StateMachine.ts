@@ -42,7 +42,7 @@ export interface ChunkRestore {
 
 /**
  * The result of applying one entry.
- * - `Result`: the state machine's answer. `repeated`: the answer was stored in the session, and the command was not
+ * - `Result`: the state machine's response. `repeated`: the response was stored in the session, and the command was not
  *   applied again.
  * - `Failed`: the command threw in the state machine, which is unchanged.
  * - `SessionOpened`, `SessionClosed`, `SessionsExpired`, `VersionSwitched`, `Done` (noop, configuration, part).

@@ -32,7 +32,9 @@ export const joinBytes = (parts: ReadonlyArray<Uint8Array>): Uint8Array => {
 const encoder = new TextEncoder()
 const decoder = new TextDecoder("utf-8", { fatal: true })
 
-/** Up to this length, a text without special characters is converted here. A call of the encoder would take longer. */
+/**
+ * Up to this length, a string without special characters is converted here. A call of the encoder would take longer.
+ */
 const maxShortText = 32
 
 /** Converts one number at a time, because a `DataView` of the whole bytes would cost more than the conversion. */

@@ -49,8 +49,8 @@ export class Log {
   /** The last slice made. The disk and the followers usually ask for the same one in a turn. */
   private cachedFrom: Index = 0
   private cached: ReadonlyArray<Entry> | undefined = undefined
-  private cachedEntriesMax = 0
-  private cachedBytesMax = 0
+  private cachedMaxEntries = 0
+  private cachedMaxBytes = 0
 
   constructor(compactedTo: Index, compactedTerm: Term) {
     this.compactedTo = compactedTo
@@ -155,18 +155,18 @@ export class Log {
    * Returns the entries from `from` on, within both limits, but at least one if there is one. Callers share the array,
    * so it never changes. Cost O(entries returned), paid once for callers that ask for the same slice.
    */
-  slice(from: Index, entriesMax: number, maxBytes: number): ReadonlyArray<Entry> {
+  slice(from: Index, maxEntries: number, maxBytes: number): ReadonlyArray<Entry> {
     if (
       this.cached !== undefined &&
       this.cachedFrom === from &&
-      this.cachedEntriesMax === entriesMax &&
-      this.cachedBytesMax === maxBytes
+      this.cachedMaxEntries === maxEntries &&
+      this.cachedMaxBytes === maxBytes
     ) {
       return this.cached
     }
     const start = from - this.compactedTo - 1
     const list = this.list
-    const end = Math.min(list.length, start + entriesMax)
+    const end = Math.min(list.length, start + maxEntries)
     let bytes = 0
     let stop = start
     while (stop < end) {
@@ -177,8 +177,8 @@ export class Log {
     const entries = sliceOf(list, start, stop)
     this.cached = entries
     this.cachedFrom = from
-    this.cachedEntriesMax = entriesMax
-    this.cachedBytesMax = maxBytes
+    this.cachedMaxEntries = maxEntries
+    this.cachedMaxBytes = maxBytes
     return entries
   }
 

@@ -3,7 +3,7 @@
  * tracker; Raft thesis, 10.2.1.)
  *
  * - `probe`: the leader does not know up to where the logs agree. One append is in flight at a time.
- * - `replicate`: the logs agree up to `match`. Appends are sent without waiting for answers, within the window.
+ * - `replicate`: the logs agree up to `match`. Appends are sent without waiting for responses, within the window.
  * - `snapshot`: the peer needs entries that the leader has dropped. It gets chunks of a snapshot and no appends.
  *
  * Invariant: match < next.
@@ -25,10 +25,10 @@ export interface SnapshotTransfer {
   chunksBeingRead: number
   /** Clock of the last progress, in ticks. */
   progressAt: number
-  /** Repetitions since the last progress. Each waits twice as long, because the link may only be slow. */
-  repeats: number
-  /** Clock when the peer last reported a loss. Its answers to earlier chunks report the same one. */
-  repeatedAt: number
+  /** Retries since the last progress. Each waits twice as long, because the link may only be slow. */
+  retries: number
+  /** Clock when the peer last reported a loss. Its responses to earlier chunks report the same one. */
+  retriedAt: number
 }
 
 export class Progress {
@@ -36,7 +36,7 @@ export class Progress {
   state: "probe" | "replicate" | "snapshot" = "probe"
   match: Index = 0
   next: Index
-  /** A probe is in flight. The next one is sent after the answer to a heartbeat. */
+  /** A probe is in flight. The next one is sent after the response to a heartbeat. */
   isProbing = false
   /** Leader's clock when it last heard from the peer. A new peer has one election timeout to answer. */
   heardAt: number
@@ -123,8 +123,8 @@ export class Progress {
       requestedOffset: 0,
       chunksBeingRead: 0,
       progressAt: now,
-      repeats: 0,
-      repeatedAt: -Infinity
+      retries: 0,
+      retriedAt: -Infinity
     }
   }
 
@@ -137,7 +137,8 @@ export class Progress {
     this.match = Math.min(this.match, match)
     const next = Math.min(filled, lastIndex) + 1
     if (this.state === "probe" && this.isProbing && (late || this.next === next)) return
-    // Let a transfer in progress continue. Every answer to a heartbeat reports the same corruption and would restart it.
+    // Let a transfer in progress continue. Every response to a heartbeat reports the same corruption and would restart
+    // it.
     if (this.state === "snapshot") return
     this.becomeProbe(next)
   }

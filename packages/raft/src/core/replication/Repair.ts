@@ -200,7 +200,7 @@ export const requestMissingEntries = (s: State): void => {
   const hole = s.holes[0]
   if (hole === undefined || s.leader !== undefined || hasRecentLeader(s) || s.now < s.repairAskAt) return
   s.repairAskAt = s.now + s.limits.electionTicks
-  // Also ask for the entry before the hole and the one after it, to check that the answer fits this log.
+  // Also ask for the entry before the hole and the one after it, to check that the response fits this log.
   const bottom = Math.max(hole.firstMissing - 1, s.log.compactedTo + 1)
   const top = Math.min(hole.lastMissing + 1, s.log.lastIndex)
   const part = Math.min(top, bottom + s.limits.maxAppendEntries - 1)
@@ -236,7 +236,7 @@ export const receiveEntriesWanted = (s: State, message: EntriesWanted): void => 
   s.messages.push({ _tag: "EntriesFound", from: s.id, to: message.from, term: s.term, entries, commit: s.commit })
 }
 
-/** Handles the answer to `requestMissingEntries`. Fills the first hole if the entries fit this log. */
+/** Handles the response to `requestMissingEntries`. Fills the first hole if the entries fit this log. */
 export const receiveEntriesFound = (s: State, message: EntriesFound): void => {
   const hole = s.holes[0]
   const first = message.entries[0]

@@ -1,5 +1,5 @@
 /**
- * Sends the leader's log entries to the other nodes, and handles their answers (Raft paper, 5.3; thesis, 10.2). The
+ * Sends the leader's log entries to the other nodes, and handles their responses (Raft paper, 5.3; thesis, 10.2). The
  * leader first processes everything that has arrived, then builds the appends for all of it. It sends them without
  * waiting for earlier answers, within a limit of messages and bytes per peer.
  */
@@ -110,7 +110,7 @@ export const receiveAppendReply = (s: State, message: AppendReply): void => {
     peer.becomeProbe(peer.match + 1)
   if (!hasAdvanced) return
   if (advanceCommit(s) || s.transfer !== undefined) continueTransfer(s)
-  // With three nodes, every second answer is of this kind. It leaves nothing to send.
+  // With three nodes, every second response is of this kind. It leaves nothing to send.
   else if (wasReplicating && peer.next > s.log.lastIndex) s.isReplicationDue = wasDue
 }
 
@@ -127,7 +127,7 @@ const handleCorruptedPeer = (s: State, peer: Progress, message: AppendReply): vo
 const handleRefusal = (s: State, peer: Progress, message: AppendReply): void => {
   if (peer.state === "snapshot" || message.index <= peer.match) return
   if (peer.state === "replicate") return peer.becomeProbe(peer.match + 1)
-  // An answer to an older probe does not apply to the current one.
+  // A response to an older probe does not apply to the current one.
   if (message.index !== peer.next - 1) return
   peer.becomeProbe(Math.min(message.index, lastPossibleMatch(s, message.hintIndex, message.hintTerm) + 1))
 }

@@ -13,7 +13,7 @@ const LENGTH_BYTES = 8
 /** Sessions are joined into parts of about this size. */
 const SESSION_PART_BYTES = 64 * 1024
 
-/** The stored result of a command: its answer, or the message of its error. */
+/** The stored result of a command: its response, or the message of its error. */
 export interface StoredResult {
   readonly failed: boolean
   readonly data: Uint8Array

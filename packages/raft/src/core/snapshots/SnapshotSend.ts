@@ -1,7 +1,7 @@
 /**
  * Sends a snapshot to a node that needs log entries which the leader has dropped (Raft paper, section 7). Several
  * chunks are in flight, within the limits for appends. The peer takes them in order only, so after a loss they are sent
- * again from there. The driver reads the bytes. Its answer may come late.
+ * again from there. The driver reads the bytes. Its response may come late.
  */
 import { advanceCommit } from "../replication/Commit.ts"
 import type { Progress, SnapshotTransfer } from "../replication/Progress.ts"
@@ -9,7 +9,7 @@ import { appendNoop } from "../clients/Requests.ts"
 import type { State } from "../State.ts"
 import type { Index, ChunkRead, SnapshotChunk, SnapshotReply } from "../Types.ts"
 
-/** The pause between two repetitions grows up to `snapshotRetryTicks` times 2 to this power. */
+/** The backoff between two retries grows up to `snapshotRetryTicks` times 2 to this power. */
 const MAX_DOUBLINGS = 3
 
 /** Starts a transfer of the newest snapshot. If it does not reach far enough, requests a new one and retries later. */
@@ -104,15 +104,15 @@ export const receiveSnapshotReply = (s: State, message: SnapshotReply): void => 
     transfer.sentOffset = Math.max(transfer.sentOffset, message.offset)
     transfer.requestedOffset = Math.max(transfer.requestedOffset, message.offset)
     transfer.progressAt = s.now
-    transfer.repeats = 0
-  } else if (message.sentAt > transfer.repeatedAt) {
+    transfer.retries = 0
+  } else if (message.sentAt > transfer.retriedAt) {
     resendFrom(s, transfer, message.offset)
-    transfer.repeatedAt = s.now
+    transfer.retriedAt = s.now
   }
   requestChunks(s, peer)
 }
 
-/** The transport had no room for a chunk. Continues there after the peer's next answer. */
+/** The transport had no capacity for a chunk. Continues there after the peer's next response. */
 export const resendDropped = (s: State, message: SnapshotChunk): void => {
   const transfer = s.progress.get(message.to)?.transfer
   if (transfer === undefined || transfer.meta.index !== message.meta.index || message.offset >= transfer.sentOffset)
@@ -125,9 +125,9 @@ export const resendLateChunks = (s: State): void => {
   for (const peer of s.peers) {
     const { transfer } = peer
     if (transfer === undefined || transfer.chunksBeingRead > 0) continue
-    if (s.now - transfer.progressAt < s.limits.snapshotRetryTicks * 2 ** Math.min(transfer.repeats, MAX_DOUBLINGS))
+    if (s.now - transfer.progressAt < s.limits.snapshotRetryTicks * 2 ** Math.min(transfer.retries, MAX_DOUBLINGS))
       continue
-    transfer.repeats++
+    transfer.retries++
     resendChunks(s, peer)
   }
 }

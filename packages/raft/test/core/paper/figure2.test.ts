@@ -96,7 +96,7 @@ describe("figure 2: RequestVote, receiver", () => {
 })
 
 describe("figure 2: AppendEntries, receiver", () => {
-  it("1. reply false if term < currentTerm (5.1): the answer tells the term, the log is untouched", () => {
+  it("1. reply false if term < currentTerm (5.1): the response tells the term, the log is untouched", () => {
     const a = new Server({ log: [1], term: 5 })
     assert.deepInclude(a.receive(append(4, 1, 1, [command(2, 4)]))[0], { _tag: "HeartbeatReply", term: 5 })
     assert.deepStrictEqual(a.terms, [1])

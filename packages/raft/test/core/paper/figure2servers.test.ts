@@ -190,7 +190,7 @@ describe("figure 2: leaders", () => {
     )
   })
 
-  it("success: update nextIndex and matchIndex; they never fall by a late answer", () => {
+  it("success: update nextIndex and matchIndex; they never fall by a late response", () => {
     const a = new Server({ log: [1] }).leadCommitted("b", "c")
     a.propose().propose()
     a.ack("b", 4).ack("b", 3)

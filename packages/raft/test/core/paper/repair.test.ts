@@ -19,7 +19,7 @@ describe("corruption, with a leader", () => {
     assert.deepStrictEqual(kinds(a), [1, 2, 0, 2, 2])
   })
 
-  it("the answer to a heartbeat reports the corruption, too: the leader may have nothing to append", () => {
+  it("the response to a heartbeat reports the corruption, too: the leader may have nothing to append", () => {
     const a = corrupted([1, 2, 2], [{ from: 2, to: 2 }])
     assert.deepInclude(a.receive(heartbeat(2, { match: 3, lastIndex: 3 }))[0], {
       _tag: "AppendReply",
@@ -341,7 +341,7 @@ describe("corruption and snapshots", () => {
     assert.strictEqual(a.raft.recoverTo, 0)
   })
 
-  it("an answer to a corrupted node never crosses the end of the sender's own hole, where two logs may meet", () => {
+  it("a response to a corrupted node never crosses the end of the sender's own hole, where two logs may meet", () => {
     const a = corrupted([1, 2, 2, 2, 2], [{ from: 2, to: 3 }])
     const entries = log(1, 2, 2, 2, 2)
     a.receive(append(2, 1, 1, entries.slice(1, 3)))

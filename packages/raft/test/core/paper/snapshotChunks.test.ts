@@ -117,7 +117,7 @@ describe("a leader that sends a snapshot", () => {
     assert.deepStrictEqual(offsets(), [30, 40, 50])
   })
 
-  it("continues after a full transport with the peer's next answer", () => {
+  it("continues after a full transport with the peer's next response", () => {
     const { a, offsets, read } = makeLeader()
     for (const message of read().slice(1)) a.step({ _tag: "Dropped", message })
     assert.deepStrictEqual(offsets(), [])

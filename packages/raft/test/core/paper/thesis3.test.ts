@@ -80,7 +80,7 @@ describe("thesis 3.10: leadership transfer", () => {
   it("voters accept only this candidate despite their promise to the old leader (4.2.3)", () => {
     const a = new Server({ log: [1] })
     a.receive(heartbeat(2))
-    assert.deepStrictEqual(a.receive(vote(3, 1, 1, "c")), [], "no answer, no new term")
+    assert.deepStrictEqual(a.receive(vote(3, 1, 1, "c")), [], "no response, no new term")
     assert.strictEqual(a.raft.term, 2)
     assert.deepInclude(a.receive(vote(3, 1, 1, "c", true))[0], { _tag: "VoteReply", granted: true, term: 3 })
   })
@@ -175,7 +175,7 @@ describe("thesis 10.2.1: writing to the leader's disk in parallel", () => {
 })
 
 describe("thesis 10.2.2: batching and pipelining", () => {
-  it("the next append leaves before the answer to the last one", () => {
+  it("the next append leaves before the response to the last one", () => {
     const a = new Server({ log: [1] }).leadCommitted("b", "c")
     a.propose().propose()
     assert.deepStrictEqual(

@@ -157,7 +157,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
     assert.deepInclude(outputs[0]?.install, { keepLog: false })
   })
 
-  it("a chunk out of order is ignored; the answer has the expected offset", () => {
+  it("a chunk out of order is ignored; the response has the expected offset", () => {
     const a = server()
     give(a, chunk(meta(9, 3), 0, 1))
     const outputs = give(a, chunk(meta(9, 3), 2, 2))
@@ -185,7 +185,7 @@ describe("figure 13: InstallSnapshot, receiver", () => {
     assert.deepStrictEqual(a.raft.configuration.configuration.voters, ["a", "b", "d"])
   })
 
-  it("the answer waits until the snapshot is installed", () => {
+  it("the response waits until the snapshot is installed", () => {
     const a = server()
     const before = give(a, chunk(meta(9, 3), 0, 4)).flatMap(({ messages }) => messages)
     assert.deepStrictEqual(before, [])

@@ -191,7 +191,7 @@ describe("thesis 6.4: read-only queries", () => {
     read(a)
     assert.deepStrictEqual(a.reads, [])
     a.heartbeatReply("b", 0)
-    assert.deepStrictEqual(a.reads, [], "an answer to an older round says nothing")
+    assert.deepStrictEqual(a.reads, [], "a response to an older round says nothing")
     a.heartbeatReply("b", 1)
     assert.deepStrictEqual(a.reads, [{ requestId: 7, index: 2 }])
   })
@@ -282,7 +282,7 @@ describe("thesis 6.4.1: reads by lease", () => {
     assert.isFalse(a.raft.hasLease)
   })
 
-  it("a late answer renews it only from the time when its heartbeat was sent", () => {
+  it("a late response renews it only from the time when its heartbeat was sent", () => {
     const a = leased()
     a.wait(9)
     a.heartbeatReply("b", 0, 16)
