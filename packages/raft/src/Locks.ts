@@ -67,6 +67,7 @@ export const table = define({
     }
   },
   initial: { locks: PersistentMap.empty, holders: PersistentMap.empty },
+  trusted: true,
   commands: {
     /** Returns a fencing token, or nothing if another holder has the lock. */
     acquire: { payload: request, success: Schema.Option(Schema.Number) },

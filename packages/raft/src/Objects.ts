@@ -67,6 +67,7 @@ export const dict = <K, V>(key: Codec<K>, value: Codec<V>) => {
   return define({
     state: mapOf(key, value),
     initial: PersistentMap.from<K, V>([]),
+    trusted: true,
     commands: {
       /** Replaces the whole map. */
       reset: { payload: entries },
@@ -103,6 +104,7 @@ export const set = <A>(item: Codec<A>) => {
   return define({
     state: mapOf(item, Schema.Literal(true)),
     initial: from([]),
+    trusted: true,
     commands: {
       reset: { payload: items },
       add: { payload: item },
@@ -149,6 +151,7 @@ export const list = <A>(item: Codec<A>, order: Order.Order<A> = ascending) => {
   return define({
     state: arrayOf(item),
     initial: [],
+    trusted: true,
     commands: {
       reset: { payload: items },
       set: { payload: indexAndValue, error: NotFound },
@@ -192,6 +195,7 @@ export const queue = <A>(item: Codec<A>, { maxSize = Infinity }: { readonly maxS
   define({
     state: mapOf(Schema.Number, item),
     initial: PersistentMap.from<number, A>([]),
+    trusted: true,
     commands: {
       /** Returns false if the queue is full. */
       put: { payload: item, success: Schema.Boolean },
@@ -225,6 +229,7 @@ export const priorityQueue = <A>(
   define({
     state: arrayOf(item),
     initial: [],
+    trusted: true,
     commands: {
       /** Returns false if the queue is full. */
       put: { payload: item, success: Schema.Boolean },

@@ -30,7 +30,7 @@ export type Failure<C> = C extends { readonly error: infer S } ? TypeOf<S, never
 
 /** What a command sees and changes. All of it is the same on every replica. */
 export interface Draft<State, Error = never> {
-  /** The current state. Never modify it: assign a new one. It takes effect when the command returns. */
+  /** The current state. It is frozen: assign a new one. It takes effect when the command returns. */
   state: State
   /**
    * Time of the call in milliseconds since 1970, by the wall clock of the caller's node. It may be lower than that of
@@ -66,6 +66,11 @@ export interface Options<State, C extends Commands> {
   readonly state: Codec<State> | SnapshotCodec<State>
   /** The state before the first command. */
   readonly initial: NoInfer<State>
+  /**
+   * Promises that no command and no reader modifies a state. Weft then does not guard it. Use it for large
+   * states with byte arrays or private fields, which can't be frozen and are otherwise copied for each command.
+   */
+  readonly trusted?: boolean | undefined
   readonly commands: C & { readonly read?: never }
   readonly apply: {
     readonly [Name in keyof C]: (

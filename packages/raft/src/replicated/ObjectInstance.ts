@@ -2,7 +2,9 @@
  * Runs one replicated object on one Raft node: applies its commands one after the other.
  *
  * A command that fails or throws changes nothing, because it only prepares a new state, which takes effect when the
- * command has returned. To catch commands that modify the old state instead, plain objects and arrays are frozen.
+ * command has returned. The old state is frozen, so a command that modifies it throws. If a part can't be frozen, such
+ * as a byte array, the state is kept as bytes, and each command gets a copy of its own.
+ *
  * Payloads and results cross as bytes, so no object is shared with the caller.
  */
 import { errorText } from "../core/clients/Replica.ts"
@@ -19,7 +21,8 @@ import {
   type SnapshotCodec,
   encodeThrown
 } from "./Definition.ts"
-import { asOneChunk, freeze } from "./snapshots.ts"
+import { freeze, freezeDecoded } from "./freeze.ts"
+import { asOneChunk } from "./snapshots.ts"
 
 /** Thrown by `Draft.fail`. */
 class CommandError {
@@ -37,16 +40,21 @@ type Apply<State> = (draft: Draft<State, unknown>, payload: unknown) => unknown
 
 export class ObjectInstance<State, C extends Commands> implements Instance<State> {
   state: State
+  /** The state as a snapshot, while a part of it can't be frozen. */
+  private saved: ReadonlyArray<Uint8Array> | undefined = undefined
+  private readonly isTrusted: boolean
   /** What a snapshot is added to. */
   private readonly empty: State
   private readonly codec: SnapshotCodec<State>
   private readonly commands: ReadonlyMap<string, ReturnType<typeof commandCodecs>>
   private readonly functions: Readonly<Record<string, Apply<State>>>
 
-  constructor({ apply, commands, initial, state }: Options<State, C>) {
-    this.state = freeze(initial)
+  constructor({ apply, commands, initial, state, trusted = false }: Options<State, C>) {
+    this.state = initial
+    this.isTrusted = trusted
     this.codec = "encode" in state ? state : asOneChunk(state)
-    this.empty = freeze(this.codec.empty ?? initial)
+    this.empty = this.codec.empty ?? initial
+    freeze(this.empty)
     if (this.codec.isEmpty?.(this.empty) === false)
       throw new Error(
         "the initial state of an object with `inChunks` is not empty, and a snapshot is restored by adding to it. " +
@@ -55,14 +63,35 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
     this.commands = new Map(Object.entries(commands).map(([name, command]) => [name, commandCodecs(command)]))
     // The type of the options says that each function fits the Schemas of its command.
     this.functions = apply as unknown as Readonly<Record<string, Apply<State>>>
+    this.accept(initial)
+  }
+
+  /** Makes a state the current one. If it throws, the old state stays. */
+  private accept(state: State): void {
+    if (this.isTrusted) {
+      // Its elements come from payloads and snapshots, which are frozen already.
+      if (Array.isArray(state)) Object.freeze(state)
+    } else {
+      this.saved = freeze(state, this.state)
+        ? undefined
+        : Array.from(this.codec.encode(state), (chunk) => chunk.slice())
+    }
+    this.state = state
+  }
+
+  /** The state for a command, which can't change the current one through it. */
+  private stateForCommand(): State {
+    return this.saved === undefined
+      ? this.state
+      : freezeDecoded(this.saved.reduce((state, chunk) => this.codec.decode(state, chunk), this.empty))
   }
 
   apply(command: string, bytes: Uint8Array, decided: CommandContext): Uint8Array {
     const { error, payload, success } = this.commands.get(command)!
-    const draft: Draft<State, unknown> = { ...decided, state: this.state, fail }
     try {
-      const result = success.encode(this.functions[command]!(draft, freeze(payload.decode(bytes))))
-      this.state = freeze(draft.state, "exceptElements")
+      const draft: Draft<State, unknown> = { ...decided, state: this.stateForCommand(), fail }
+      const result = success.encode(this.functions[command]!(draft, freezeDecoded(payload.decode(bytes))))
+      this.accept(draft.state)
       return encodeOutcome(Outcome.success, result)
     } catch (cause) {
       if (!(cause instanceof CommandError)) return encodeThrown(errorText(cause))
@@ -75,14 +104,14 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
   }
 
   snapshot(): Iterable<Uint8Array> {
-    return this.codec.encode(this.state)
+    return this.saved ?? this.codec.encode(this.state)
   }
 
   restore(): ChunkRestore {
     let state = this.empty
     return {
       add: (chunk) => void (state = this.codec.decode(state, chunk)),
-      finish: () => void (this.state = freeze(state, "exceptElements"))
+      finish: () => this.accept(state)
     }
   }
 }

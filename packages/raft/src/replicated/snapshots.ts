@@ -1,6 +1,7 @@
-/** Encodes the states of replicated objects for snapshots, and freezes them so that programs cannot change them. */
+/** Encodes the states of replicated objects for snapshots. */
 import * as Schema from "effect/Schema"
 import { byteCodec, type Codec, type SnapshotCodec } from "./Definition.ts"
+import { freezeDecoded } from "./freeze.ts"
 
 /** A chunk of a snapshot ends at these limits. Then encoding or decoding one takes a few milliseconds. */
 const MAX_PIECE_BYTES = 100 * 1024
@@ -9,7 +10,7 @@ const MAX_PIECE_ELEMENTS = 1024
 /** Encodes a whole state as one chunk. */
 export const asOneChunk = <State>(schema: Codec<State>): SnapshotCodec<State> => {
   const { decode, encode } = byteCodec(schema)
-  return { encode: (state) => [encode(state)], decode: (_before, chunk) => freeze(decode(chunk)) }
+  return { encode: (state) => [encode(state)], decode: (_before, chunk) => decode(chunk) }
 }
 
 /** Splits elements and encodes them. Begins with small chunks, because elements may have any length. */
@@ -45,22 +46,8 @@ export const inChunks = <State extends Iterable<A>, A>(
   const { decode, encode } = byteCodec(Schema.Array(element))
   return {
     encode: (state) => encodeChunks(state, encode),
-    decode: (state, chunk) => add(state, freeze(decode(chunk))),
+    decode: (state, chunk) => add(state, freezeDecoded(decode(chunk))),
     empty,
     isEmpty: (state) => state[Symbol.iterator]().next().done === true
   }
-}
-
-/**
- * Freezes plain objects and arrays with everything in them, and returns them. With `"exceptElements"`, it skips the
- * elements of arrays. Then a large array costs no more than a small one, and elements from a payload are frozen
- * already.
- */
-export const freeze = <A>(value: A, depth: "all" | "exceptElements" = "all"): A => {
-  if (typeof value !== "object" || value === null || Object.isFrozen(value)) return value
-  const isArray = Array.isArray(value)
-  if (!isArray && Object.getPrototypeOf(value) !== Object.prototype) return value
-  Object.freeze(value)
-  if (depth === "all" || !isArray) for (const field of Object.values(value)) freeze(field, depth)
-  return value
 }
