@@ -12,6 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
+import { checkFormat } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -53,6 +54,7 @@ const options: Config.Config<Options> = Config.all({
 
 /** Opens the store as a `Backend`, until the scope closes. */
 export const make = Effect.fnUntraced(function* (options: Options) {
+  yield* checkFormat
   const store = yield* open(options)
   const commit = (requests: ReadonlyArray<CommitRequest>) => commitBatch(store, requests)
   return Backend.of({

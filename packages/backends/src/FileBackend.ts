@@ -15,6 +15,7 @@ import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import type * as Stream from "effect/Stream"
 import { Backend, type Capabilities, type ChangesRequest, type Limits } from "@weft/domain/Backend"
+import { checkFormat } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -93,6 +94,7 @@ const options: Config.Config<Options> = Config.all({
 
 /** Opens the store as a `Backend`, until the scope closes. */
 export const make = Effect.fnUntraced(function* (options: Options) {
+  yield* checkFormat
   const limits = MachineLimits.make(options.limits)
   const context = yield* Effect.context<never>()
   const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(message))

@@ -20,6 +20,7 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import * as Struct from "effect/Struct"
 import { Backend, type Capabilities, type Limits } from "@weft/domain/Backend"
+import { checkFormat } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import * as CommitLimits from "@weft/domain/core/commits/Limits"
@@ -86,6 +87,7 @@ export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreErr
 export const make = Effect.fnUntraced(function* (
   options: Options
 ): Effect.fn.Return<Context.Context<Backend | Replica>, StoreError.StoreError, Scope.Scope> {
+  yield* checkFormat
   const { path, raftLimits = {}, ...rest } = options
   const members = rest.members ?? (rest.join === undefined ? { [rest.id]: rest.id } : undefined)
   const transport = rest.transport ?? (yield* openTransport(options))

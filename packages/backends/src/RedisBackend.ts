@@ -13,6 +13,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
+import { checkFormat } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
@@ -87,6 +88,7 @@ const options: Config.Config<Options> = Config.all({
 
 /** Opens the store until the scope closes. */
 export const make = Effect.fnUntraced(function* (options: Options) {
+  yield* checkFormat
   const given = MachineLimits.make({ ...limitsDefault, ...options.limits })
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
   const namespace = options.namespace ?? "default"

@@ -48,7 +48,8 @@ export {
   SchemaMismatch,
   StoreError,
   Unavailable,
-  Undecodable
+  Undecodable,
+  UnsupportedEffect
 } from "./backend/StoreError.ts"
 export * as Namespaces from "./transaction/Namespaces.ts"
 export { Transaction } from "./transaction/Transaction.ts"

@@ -75,6 +75,11 @@ export class NotUnique extends Schema.TaggedError<NotUnique>()("NotUnique", {
   key: Schema.String
 }) {}
 
+/** The installed Effect reads or writes values in another format than Weft's. The store was not opened. */
+export class UnsupportedEffect extends Schema.TaggedError<UnsupportedEffect>()("UnsupportedEffect", {
+  message: Schema.String
+}) {}
+
 export const Reason = Schema.Union([
   Unavailable,
   CommitUnknown,
@@ -84,7 +89,8 @@ export const Reason = Schema.Union([
   Undecodable,
   Corrupt,
   SchemaMismatch,
-  NotUnique
+  NotUnique,
+  UnsupportedEffect
 ])
 export type Reason = typeof Reason.Type
 

@@ -19,6 +19,7 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
+import { checkFormat } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { sizeOf } from "@weft/domain/core/commits/Writes"
 import * as StoreError from "@weft/domain/StoreError"
@@ -54,6 +55,7 @@ export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError.St
   Layer.effect(Backend, make(options))
 
 export const make = Effect.fnUntraced(function* (options: Options = {}) {
+  yield* checkFormat
   const client = yield* RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true })
   // After the client has closed, no call gets an answer.
   let isClosed = false

@@ -1,6 +1,6 @@
 /**
  * Encodes and decodes stored values: one codec byte, two bytes of schema number (big endian), then the body.
- * `test/core/values.golden.json` fails if an encoding changes.
+ * `docs/internals/VALUES.md` has the whole format. `test/core/values.golden.json` fails if an encoding changes.
  *
  * | codec | body |
  * |---|---|
