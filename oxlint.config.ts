@@ -59,7 +59,7 @@ const inSource = (home: string): Array<Ban> => [dependenciesOf(home), otherPacka
 
 /** Effect's modules with only values and types. Nothing in them runs, waits, reads a clock or draws random numbers. */
 const plainData =
-  "Array BigDecimal BigInt Boolean Brand Chunk Data Encoding Equal Equivalence Function Hash HashMap HashSet Iterable Match Number Option Order Ordering Pipeable Predicate Record Result Schema SchemaAST SchemaIssue String Struct Tuple Types".split(
+  "Array BigDecimal BigInt Boolean Brand Chunk Data Encoding Equal Equivalence Function Hash HashMap HashSet Iterable Match Number Option Order Ordering Pipeable Predicate Record Redacted Result Schema SchemaAST SchemaIssue String Struct Tuple Types".split(
     " "
   )
 const pure = "core/ is pure: it imports only other cores and Effect's data types."

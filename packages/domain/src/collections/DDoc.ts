@@ -14,16 +14,17 @@ import { InvalidInput, make as storeError, type StoreError, Undecodable } from "
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { checkLength, encode, encodePart } from "../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart, format } from "../core/keys/KeyDecode.ts"
+import { deepFreeze } from "../core/values/Sharing.ts"
 import type { Value } from "../core/values/Value.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 import type { Store } from "../transaction/Store.ts"
 import * as Changes from "./Changes.ts"
-import { codecOf, Collection } from "./Collection.ts"
+import { Collection } from "./Collection.ts"
 import { withDescription } from "./Description.ts"
 import { DocNode } from "./doc/DocNode.ts"
 import { Parts } from "./migrate/Parts.ts"
-import type { Codec } from "./schema/Codec.ts"
+import { Codec } from "./schema/Codec.ts"
 import { fromKeyError } from "./schema/Key.ts"
 import { newerReads } from "./schema/newerValues.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
@@ -43,7 +44,10 @@ export interface DDoc<in out A, out R = Store> {
   readonly path: ReadonlyArray<string>
   /** Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. */
   readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<Part<A, K>, R>
-  /** Returns this part, or `undefined` if it is absent. An optional object without content is absent. */
+  /**
+   * Returns this part, or `undefined` if it is absent. An optional object without content is absent. The result is
+   * frozen, so assigning to it throws: use `set` or `update`.
+   */
   readonly get: Effect.Effect<A, StoreError, R>
   /**
    * Replaces this part. `undefined` removes it. Fails with `InvalidInput` and writes nothing if the value does not fit
@@ -77,8 +81,9 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   options: MakeOptions<S, Id>
 ): DDoc<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   const { initial, store, value } = options
-  const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codecOf(value), migrates: "onWhole" })
   const node = new DocNode(value.ast)
+  const codec = new Codec<S["Type"]>(value, false, (ast) => new DocNode(ast).cells())
+  const base = new Collection<S["Type"]>({ ...options, name, kind: "DDoc", value: codec, migrates: "onWhole" })
   if (node.codec !== undefined)
     throw new RangeError(`The value of ${JSON.stringify(name)} must be a struct or a record`)
   return withDescription(Impl.whole<S["Type"]>(base, node, initial), { kind: "DDoc", base, store, value })
@@ -245,7 +250,7 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   get get() {
-    return this.#base.operation("get", (tx): A => this.#read(tx))
+    return this.#base.operation("get", (tx): A => deepFreeze(this.#read(tx)))
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------

@@ -16,6 +16,7 @@ import type { Migration } from "./schema/SchemaRegistry.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
+import { deepFreeze } from "../core/values/Sharing.ts"
 import { withDescription } from "./Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
@@ -30,6 +31,7 @@ import type { Item, TxView } from "../transaction/run/TxView.ts"
  */
 export interface DStruct<in out A extends object, out R = Store> {
   readonly name: string
+  /** Returns all fields. The result is frozen, so assigning to it throws: use `setField` or `patch`. */
   readonly get: Effect.Effect<A, StoreError, R>
   readonly getField: <F extends keyof A & string>(field: F) => Effect.Effect<A[F], StoreError, R>
   /** Sets one field. Reads nothing. */
@@ -186,7 +188,7 @@ class Impl<A extends object> implements DStruct<A, any> {
     return this.#base.operation("get", (tx) => {
       const values = this.#read(tx, this.#cells)
       // `fromEntries` also makes an own property of the name "__proto__".
-      return Object.fromEntries(this.#cells.map(({ name }, i) => [name, values[i]])) as A
+      return deepFreeze(Object.fromEntries(this.#cells.map(({ name }, i) => [name, values[i]]))) as A
     })
   }
 

@@ -16,6 +16,7 @@ import type { RangeRead } from "../core/commits/Journal.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Attempt } from "../transaction/run/Attempt.ts"
+import { deepFreeze } from "../core/values/Sharing.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import { attemptOf, transact } from "../transaction/run/runTransaction.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
@@ -109,7 +110,8 @@ const readWhenChanged = <A, R>(
       const cells = journal.entries.filter((entry) => entry.read).map(({ base, key }) => ({ key, cell: base }))
       // It may have read writes of this process that were not committed yet. Now they are.
       return {
-        value,
+        // All readers share it.
+        value: deepFreeze(value),
         version: Math.max(version, transaction.committedAt),
         cells,
         ranges: journal.ranges ?? [],

@@ -5,16 +5,20 @@
 import { readFileSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaTransformation from "effect/SchemaTransformation"
 import { describe, expect, it } from "vitest"
 import { Codec, NeedsEffect } from "../../src/collections/schema/Codec.ts"
+import { KeyOf } from "../../src/collections/schema/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import * as Envelope from "../../src/core/values/ValueMetadata.ts"
 import { Value } from "../../src/core/values/Value.ts"
 import { StoreError } from "../../src/backend/StoreError.ts"
 import * as Prng from "../../testing/Prng.ts"
+import { exactText } from "../../testing/schemas/exactText.ts"
+import { leaves } from "../../testing/schemas/leaves.ts"
 
 const seed = Prng.chooseSeed()
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/codec.test.ts`
@@ -82,6 +86,14 @@ cases["date"] = [
   Schema.decodeUnknownSync(Schema.DateTimeUtcFromMillis)(1_700_000_000_000)
 ]
 
+// Each leaf of the generator as a whole value, in a field, in an array, and in a union.
+for (const [name, { schema, values }] of Object.entries(leaves)) {
+  const last = values.at(-1)
+  const everywhere = Schema.Struct({ field: schema, all: Schema.Array(schema), member: Schema.NullOr(schema) })
+  cases[`whole ${name}`] = [schema, last]
+  cases[`nested ${name}`] = [everywhere, { field: last, all: values, member: last }]
+}
+
 const golden = JSON.parse(readFileSync(new URL("values.golden.json", import.meta.url), "utf8")) as Record<
   string,
   string
@@ -111,7 +123,7 @@ describe("value codec", () => {
     expect(now).toEqual(golden)
     for (const [name, [schema, value]] of Object.entries(cases)) {
       const bytes = Uint8Array.from(Buffer.from(golden[name]!, "hex"))
-      expect(new Codec(schema).decode(new Value(bytes), key), name).toEqual(value)
+      expect(exactText(new Codec(schema).decode(new Value(bytes), key)), name).toBe(exactText(value))
     }
   })
 
@@ -237,12 +249,22 @@ describe("value codec", () => {
       [Schema.OptionFromNullOr(Schema.NullOr(Schema.String)), Option.some(null), "would read back as none()"],
       [Schema.Record(Schema.NonEmptyString, Schema.Int), { "": 1 }, "would read back as absent"],
       [Schema.Union([Person, Schema.Unknown]), new Employee({ name: "a", age: 1, desk: 2 }), "would read back"],
+      [Schema.Redacted(Schema.Unknown), Redacted.make(NaN), "<redacted> would read back as <redacted>"],
       [Tree, nested(600), "it would not read back"]
     ] as const) {
       const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))
       expect(reason._tag).toBe("InvalidInput")
       expect(reason.message).toContain(why)
     }
+  })
+
+  it("refuses a key that would read back as another, because both would be one entry", () => {
+    const keys = new KeyOf(Schema.Union([Schema.String, Schema.FiniteFromString]), "users")
+    expect(keys.decode(keys.encode(key, "7"), key.length)).toBe("7")
+    expect(reasonOf(() => keys.encode(key, 7))).toMatchObject({
+      _tag: "InvalidInput",
+      message: expect.stringContaining(`read back as "7"`)
+    })
   })
 
   it("does not refuse the losses that a Schema asks for", () => {
@@ -268,6 +290,7 @@ describe("value codec", () => {
       [Schema.Union([Schema.Struct({ a: Schema.Option(Schema.String) })]), { a: Option.some("\ud800") }, "surrogate"],
       [Schema.Record(Schema.String, Schema.Int), { "\ud800": 1 }, "surrogate"],
       [Schema.ReadonlyMap(Schema.String, Schema.String), new Map([["k", "\ud800x"]]), "surrogate"],
+      [Schema.Struct({ token: Schema.Redacted(Schema.String) }), { token: Redacted.make("\ud800") }, "surrogate"],
       [Person, { name: "Ada", age: 36 }, "Expected Person, an instance made by `new`, not a plain object"]
     ] as const) {
       const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))
@@ -344,7 +367,7 @@ describe("envelope", () => {
       expect([Envelope.deadlineOf(both), Envelope.deliveriesOf(both)]).toEqual([1234.5, 3])
       expect([Envelope.deadlineOf(bare), Envelope.deliveriesOf(bare)]).toEqual([undefined, 0])
       expect([Envelope.isExpired(both, 1234), Envelope.isExpired(both, 1234.5)]).toEqual([false, true])
-      expect(codec.decode(both, key), name).toEqual(value)
+      expect(exactText(codec.decode(both, key)), name).toBe(exactText(value))
       expect(Envelope.withoutMetadata(both.bytes)).toEqual(bare.bytes)
       expect(Envelope.withDeliveries(both, 0).bytes).toEqual(timed.bytes)
       expect(Envelope.deadlineOf(Envelope.withDeadline(both, 9))).toBe(9)

@@ -31,6 +31,13 @@ export class DocNode {
     this.entry = signature === undefined ? undefined : new DocNode(signature.type, true)
   }
 
+  /** The paths of the leaves in this part, in the form of `Shape.cells`. An entry of a record is called `*`. */
+  cells(path = "/"): ReadonlyArray<string> {
+    if (this.codec !== undefined) return [path]
+    const fields = [...this.fields].flatMap(([name, field]) => field.cells(`${path}${name.replaceAll("/", "%2F")}/`))
+    return [...fields, ...(this.entry?.cells(`${path}*/`) ?? [])].toSorted()
+  }
+
   child(key: string): DocNode | undefined {
     return this.fields.get(key) ?? this.entry
   }

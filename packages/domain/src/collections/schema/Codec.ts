@@ -48,6 +48,9 @@ interface Format {
   readonly fromBytes: (bytes: Uint8Array) => unknown
 }
 
+/** Returns the `cells` of a shape. */
+type CellsOf = (ast: SchemaAST.AST) => ReadonlyArray<string>
+
 type RunSchema = (input: unknown) => Conversion
 
 /** The codec of one Schema. Making one takes about 100 µs, so make one per collection. */
@@ -56,6 +59,8 @@ export class Codec<A> implements LateEncoder {
   readonly shape: Shape.Shape
   /** Whether a transformation in the Schema may suspend or need services. If not, `NeedsEffect` is never thrown. */
   readonly mayNeedEffect: boolean
+  /** Defined if the collection stores a value in several cells. */
+  readonly cellsOf: CellsOf | undefined
   readonly #encode: RunSchema | undefined
   readonly #decode: RunSchema | undefined
   readonly #hasRightType: ((input: unknown) => boolean) | undefined
@@ -77,9 +82,10 @@ export class Codec<A> implements LateEncoder {
   #isValid: ((input: unknown) => boolean) | undefined = undefined
 
   /** With `isSynchronous`, a Schema that suspends or needs services fails as if the value did not fit. */
-  constructor(schema: Schema.Constraint, isSynchronous = false) {
+  constructor(schema: Schema.Constraint, isSynchronous = false, cellsOf?: CellsOf) {
     this.#schema = schema
-    this.shape = Shape.of(schema)
+    this.cellsOf = cellsOf
+    this.shape = cellsOf === undefined ? Shape.of(schema) : { ...Shape.of(schema), cells: cellsOf(schema.ast) }
     this.mayNeedEffect = !isSynchronous && hasTransformation(schema.ast, new Set())
     this.#format = formatOf(schema, this.shape)
     this.#hasRightType = typeTestOf(schema.ast)

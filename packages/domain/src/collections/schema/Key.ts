@@ -18,6 +18,7 @@ import {
   type StoreError,
   Undecodable
 } from "../../backend/StoreError.ts"
+import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 
 export { type Part, Stamp } from "../../core/keys/Key.ts"
 
@@ -93,7 +94,16 @@ export class KeyOf<K> {
     const exit = this.#primitiveType === undefined ? this.#encode(key) : undefined
     if (exit === undefined) throw this.#invalid(`expected a ${this.#primitiveType}, got ${typeof key}`)
     if (Exit.isFailure(exit)) throw this.#invalid(messageOf(exit))
+    if (mayLose(this.#ast)) this.#checkReadBack(key, exit.value)
     return this.#appendPart(prefix, exit.value as Part)
+  }
+
+  /** A key that reads back as another one would share its entry with that one. */
+  #checkReadBack(key: K, encoded: unknown): void {
+    const read = this.#decode(encoded)
+    if (Exit.isFailure(read)) throw this.#invalid(messageOf(read))
+    const loss = findLoss(this.#ast, key, read.value)
+    if (loss !== undefined) throw this.#invalid(formatLoss(loss))
   }
 
   /** Appends the beginning of a string, or the first parts of a key that encodes to a tuple. Throws like `encode`. */

@@ -94,7 +94,7 @@ export class Registration {
     this.description = { format: 1, kind, key, value: currentCodec?.shape }
     this.text = JSON.stringify(this.description)
     this.migrations = (options.migrations ?? []).map(({ from, up }) => {
-      const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false)
+      const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false, currentCodec?.cellsOf)
       return { from, up, shape: codec.shape, codec }
     })
     this.open = this.#open(false)

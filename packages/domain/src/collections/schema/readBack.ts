@@ -16,6 +16,7 @@ import * as Exit from "effect/Exit"
 import * as Formatter from "effect/Formatter"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
+import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
@@ -161,6 +162,16 @@ const declaredLoss = (
 ): Loss | undefined => {
   const { typeParameters } = ast
   if (Shape.isClass(ast)) return findLoss(typeParameters[0]!, written, read, isStrict)
+  if (Redacted.isRedacted(written) && Redacted.isRedacted(read)) {
+    // The message must not show the secret.
+    return (
+      findLoss(typeParameters[0]!, Redacted.value(written), Redacted.value(read), isStrict) && {
+        path: [],
+        written,
+        read
+      }
+    )
+  }
   const [before, after] = [written, read].map((value) => itemsOf(value, typeParameters.length))
   const loss = { path: [], written, read }
   // Other types can't lose anything on their own, and only simple ones can be compared.

@@ -46,6 +46,8 @@ export type Shape = (
 ) & {
   /** Set in the root of a key's shape. Keys have an encoding of their own, which does not depend on the Schema. */
   readonly isKey?: true | undefined
+  /** Set in the root of a value that is stored in several cells: the path of each, such as `/theme/dark/`. */
+  readonly cells?: ReadonlyArray<string> | undefined
 }
 
 export type ShapeOf<T extends Shape["t"]> = Extract<Shape, { readonly t: T }>

@@ -19,7 +19,23 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
   if (equal(old, next)) return []
   const comparison = new Comparison(old, next)
   comparison.compareRoots(old, next, path)
-  return [...comparison.found]
+  return [...comparison.found, ...cellDifferences(old.cells ?? [], next.cells ?? [], path)]
+}
+
+/** A part of a `DDoc` can't move between one cell and several. */
+const cellDifferences = (
+  old: ReadonlyArray<string>,
+  next: ReadonlyArray<string>,
+  path: string
+): ReadonlyArray<string> => {
+  const split = (whole: ReadonlyArray<string>, parts: ReadonlyArray<string>) =>
+    whole
+      .filter((cell) => parts.some((part) => part !== cell && part.startsWith(cell)))
+      .map((cell) => path + cell.slice(0, -1).replaceAll("/", "."))
+  return [
+    ...split(old, next).map((at) => `${at}: was stored in one cell, and now has a cell for each field`),
+    ...split(next, old).map((at) => `${at}: had a cell for each field, and is now stored in one cell`)
+  ]
 }
 
 /** Where a part is written. The same change keeps the bytes in one position and changes them in another. */
@@ -77,7 +93,8 @@ class Comparison {
     let position = given
     if (given !== "free" && given !== "member") {
       const hasSelector = layouts.hasSelector(old)
-      if (hasSelector !== layouts.hasSelector(next)) return this.#changed(old, next, path, selectorAdvice(hasSelector))
+      if (hasSelector !== layouts.hasSelector(next))
+        return this.#changed(old, next, path, selectorAdvice(layouts.stored(next)))
       if (hasSelector) position = "member"
     }
     if (old.t === "union" || next.t === "union") this.#compareUnions(old, next, position, path)
@@ -217,8 +234,9 @@ class Comparison {
   }
 }
 
-const selectorAdvice = (hadSelector: boolean): string =>
-  hadSelector ? "" : ": a union of several types has other bytes. To let a field be absent, use `Schema.optionalKey`"
+const selectorAdvice = (members: ReadonlyArray<Shape>): string =>
+  ": a union of several types or of tagged members has other bytes" +
+  (members.some((member) => kindOf(member) === "Undefined") ? ". `Schema.optionalKey` keeps them" : "")
 
 const isClass = ({ type }: ShapeOf<"coded">): boolean => type.t === "declared" && type.id === "class"
 

@@ -1,6 +1,8 @@
 /**
  * Decides which decoded values several readers can share: those that nobody can modify. Makes frozen copies of them.
  */
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 
 /** Makes a deeply frozen copy of a validated value. It equals the value decoded from the bytes. */
@@ -124,9 +126,22 @@ export const isShareable = (ast: SchemaAST.AST, depth = 0): boolean => {
   }
 }
 
-/** Freezes plain objects and arrays deeply. Only for values of a shareable Schema that nobody else uses. */
+/**
+ * Freezes arrays, plain objects and instances of `Schema.Class` deeply, also inside an `Option`. Leaves other objects as
+ * they are: a byte array can't be frozen, and Effect's types keep caches in their fields.
+ */
 export const deepFreeze = <A>(value: A): A => {
   if (typeof value !== "object" || value === null || Object.isFrozen(value)) return value
-  for (const inner of Array.isArray(value) ? value : Object.values(value)) deepFreeze(inner)
-  return Object.freeze(value)
+  if (Array.isArray(value)) {
+    for (const inner of Object.freeze(value)) deepFreeze(inner)
+  } else if (isRecord(value)) {
+    for (const inner of Object.values(Object.freeze(value))) deepFreeze(inner)
+  }
+  return value
+}
+
+const isRecord = (value: object): boolean => {
+  const prototype = Object.getPrototypeOf(value) as object | null
+  if (prototype === Object.prototype || prototype === null) return true
+  return (Option.isOption(value) && Option.isSome(value)) || Schema.isSchema(prototype.constructor)
 }

@@ -2,6 +2,7 @@
  * Finds texts with a lone surrogate, which UTF-8 can't represent. An encoder would replace it by U+FFFD and so change
  * the text. Such values are refused.
  */
+import * as Redacted from "effect/Redacted"
 
 /**
  * Whether the bytes contain those of U+FFFD. They may also occur by chance. Cost: a native search for the first of the
@@ -21,6 +22,7 @@ const find = (value: unknown, path: string, seen: Set<object>): string | undefin
   if (typeof value === "string") return value.isWellFormed() ? undefined : path
   if (typeof value !== "object" || value === null || ArrayBuffer.isView(value) || seen.has(value)) return undefined
   seen.add(value)
+  if (Redacted.isRedacted(value)) return find(Redacted.value(value), "", seen) === undefined ? undefined : path
   const inner = value instanceof Map || value instanceof Set ? [...value] : value
   for (const [name, part] of Object.entries(inner)) {
     if (!name.isWellFormed()) return `${path}[a property's name]`

@@ -131,15 +131,17 @@ export const docLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "a part that was stored as one value, because it had a check, can be replaced",
+    name: "a part that was stored as one value, because it had a check, needs a migration",
     run: Effect.gen(function* () {
       const size = Schema.Struct({ width: Schema.Int })
       const checked = Schema.Struct({ size: size.check(Schema.makeFilter(({ width }) => width > 0)) })
       const start = { size: { width: 1 } }
       yield* DDoc.make("law-doc-check", { value: checked, initial: start }).set({ size: { width: 2 } })
-      const doc = DDoc.make("law-doc-check", { value: Schema.Struct({ size }), initial: start })
-      const { reason } = yield* Effect.flip(doc.get)
-      ensure(reason._tag === "Undecodable", reason._tag)
+      const options = { value: Schema.Struct({ size }), initial: start }
+      const { reason } = yield* Effect.flip(DDoc.make("law-doc-check", options).get)
+      ensure(reason._tag === "SchemaMismatch", reason._tag)
+      const doc = DDoc.make("law-doc-check", { ...options, migrations: [DDoc.migration(checked, (old) => old)] })
+      ensure((yield* doc.at("size").at("width").get) === 2, "it was not migrated")
       yield* doc.at("size").set({ width: 3 })
       ensure((yield* doc.at("size").at("width").get) === 3, "it was not replaced")
     })
