@@ -48,9 +48,9 @@ const outsideTransactions = (what: string): Effect.Effect<void, StoreError> =>
   )
 
 export interface MigrateOptions<E, R> {
-  /** Runs after each step, so hundreds of times in a second. */
+  /** Runs after each step, so up to hundreds of times in a second. */
   readonly onProgress?: ((progress: MigrateProgress) => Effect.Effect<unknown, E, R>) | undefined
-  /** Most values in one transaction. Default 64. More finish sooner, and make other writers wait longer. */
+  /** Most values in one transaction. Default 256. More finish sooner, and make other writers wait longer. */
   readonly valuesPerStep?: number | undefined
 }
 
@@ -65,8 +65,8 @@ export interface MigrateOptions<E, R> {
  * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. At the
  * end it drops the indexes that were built for the old Schema.
  *
- * Other programs go on meanwhile, and no write of theirs is lost. After each step it pauses for as long as the step
- * took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
+ * Other programs go on meanwhile, and no write of theirs is lost. After each step it pauses three times as long as the
+ * step took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
  * what is done. Cost: it reads the collection twice, and writes each old value once.
  *
  * **Stop programs with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
@@ -83,7 +83,7 @@ export const migrate = <C extends Named, E = never, R = never>(
   options?: MigrateOptions<E, R>
 ): Effect.Effect<MigrateProgress, StoreError | E, Description.ServicesOf<C> | R> =>
   Effect.gen(function* () {
-    const { onProgress = () => Effect.void, valuesPerStep = 64 } = options ?? {}
+    const { onProgress = () => Effect.void, valuesPerStep = 256 } = options ?? {}
     yield* outsideTransactions("migrate")
     if (!Number.isInteger(valuesPerStep) || valuesPerStep < 1) {
       return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)

@@ -7,6 +7,7 @@ import { exported, imported } from "./archive.ts"
 import { backup, check, compact, restore } from "./backup.ts"
 import { bench } from "./bench.ts"
 import { chaos } from "./chaos.ts"
+import { drop } from "./drop.ts"
 import { job } from "./job.ts"
 import { list } from "./list.ts"
 import { lock } from "./lock.ts"
@@ -22,7 +23,7 @@ export const weft = Command.make("weft").pipe(
   Command.withDescription("Transactional, distributed data for Effect programs"),
   Command.withSubcommands([
     { group: "Servers", commands: [serve, status, member, snapshot, bench, chaos] },
-    { group: "Collections", commands: [list, get, set, remove, range, watch, indexes, queue, job, topic, tuple] },
+    { group: "Collections", commands: [list, get, set, remove, range, watch, indexes, queue, job, topic, tuple, drop] },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }
   ])

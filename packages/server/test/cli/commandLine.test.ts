@@ -74,6 +74,15 @@ const program = Effect.gen(function* () {
 describe("the command line", () => {
   beforeAll(() => Effect.runPromise(Effect.provide(program, Store.layer(FileBackend.layer({ path: file })))))
 
+  it("drops a collection only when that is confirmed", async () => {
+    await run("set", "--create", "scratch", "a", "1")
+    expect(await run("drop", "scratch")).toMatchObject({ exitCode: 1, errors: expect.stringContaining("--yes") })
+    expect((await run("get", "scratch", "a")).printed).toBe("1")
+    expect((await run("drop", "scratch", "--yes", "--json")).printed).toBe('{"collection":"scratch","removed":2}')
+    expect((await run("list")).printed).not.toContain("scratch")
+    expect((await run("drop", "scratch", "--yes")).exitCode).toBe(2)
+  })
+
   it("prints what the guide says", async () => {
     const found = examples()
     expect(found.length).toBeGreaterThan(10)

@@ -46,13 +46,19 @@ const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "Limi
 /** One attempt, so a step never gets priority over the writers that it conflicts with. */
 const oneAttempt = { retry: RetryPolicy.times(0), escalate: false } as const
 
-/** Runs a step, then leaves the store to others for as long as the step took. */
+/**
+ * The pause after a step, as a multiple of the time that the step took. A step takes longer on a busy store, because it
+ * waits for the other writers. So it delays only few of their commits.
+ */
+const pauseFactor = 3n
+
+/** Runs a step, then leaves the store to others. */
 export const thenPause = <A, E, R>(step: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.gen(function* () {
     const start = yield* Clock.currentTimeNanos
     const result = yield* step
     const nanos = (yield* Clock.currentTimeNanos) - start
-    yield* nanos > 0n ? Effect.sleep(Duration.nanos(nanos)) : Effect.yieldNow
+    yield* nanos > 0n ? Effect.sleep(Duration.nanos(pauseFactor * nanos)) : Effect.yieldNow
     return result
   })
 
