@@ -94,7 +94,7 @@ const stores = ["file", "redis", "ceph", "raft"]
 
 const layers = [
   layer("domain", ["transaction/**"], {
-    regex: "^(\\.\\./)+(sessions|collections|locks|coordination|effect)/",
+    regex: "^(\\.\\./)+(sessions|collections|locks|coordination|backup|effect)/",
     message: "transaction/ must not import what is built on it."
   }),
   // These three allow only each other, so the client can't load the server through a third module either.

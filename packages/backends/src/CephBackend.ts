@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
-import { checkFormat } from "@weft/domain/BackendKit"
+import { checkFormat, epochAfter } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -70,6 +70,10 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     commit,
     changes: (request) => changes(store, request),
     outcome: (id) => outcome(commit, id),
+    raiseEpoch: (above) =>
+      Effect.flatMap(epochAfter(above), (version) =>
+        Effect.tryPromise({ try: () => store.raiseEpoch(version), catch: asStoreError })
+      ),
     hasTurn: () => store.hasTurn,
     readCache: {
       version: () => store.cached,
@@ -78,15 +82,6 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     }
   })
 })
-
-/**
- * Tells all processes that commits may have been lost, by beginning a new epoch of version numbers. Call it if a pool
- * was restored from an older copy: running transactions are rejected, and change streams report a `Gap`.
- */
-export const raiseEpoch = (options: Options): Effect.Effect<void, StoreError.StoreError> =>
-  Effect.scoped(
-    Effect.flatMap(open(options), (store) => Effect.tryPromise({ try: () => store.raiseEpoch(), catch: asStoreError }))
-  )
 
 const open = (options: Options) =>
   Effect.acquireRelease(

@@ -13,6 +13,7 @@ import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
+import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { Backend, type Capabilities, type ChangesRequest, type Limits } from "@weft/domain/Backend"
 import { checkFormat } from "@weft/domain/BackendKit"
@@ -26,6 +27,7 @@ import { Database, walPagesDefault } from "./internal/file/Database.ts"
 import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
 import * as Maintainer from "./internal/file/maintenance/Maintainer.ts"
 import { compactStep, type Integrity } from "./internal/file/maintenance/maintenance.ts"
+import { Replacement } from "./internal/file/maintenance/Replacement.ts"
 import { refuseBadPath } from "./internal/file/openFile.ts"
 import type { Journal } from "./internal/file/Presence.ts"
 import { flushCellsDefault } from "./internal/file/UnflushedCells.ts"
@@ -109,6 +111,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     commit: writer.commit,
     changes: (request) => changes(store, writer, request),
     outcome: (id) => outcome(writer.commit, id),
+    raiseEpoch: (above) => raiseEpochAbove(writer, above),
     hasTurn: () => writer.hasTurn,
     readCache: store.readCache(writer)
   })
@@ -121,43 +124,47 @@ export const integrity = (
   Maintainer.runTask({ _tag: "integrity", path: options.path, journal: options.journal ?? "wal" })
 
 /**
- * Copies the store, as it is after one commit, to a new file and checks the copy. The store may be in use.
- *
- * If a store is damaged and you have no backup, set `isDamaged` when no process has it open. The copy then has everything that
- * can still be read, and `damages` says what was left out.
+ * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `damages` says
+ * what was left out. No process may have the store open, and it stays as it is.
  */
-export const backup = ({
-  isDamaged = false,
-  journal = "wal",
-  path,
-  to
-}: Pick<Options, "path" | "journal"> & {
-  readonly to: string
-  readonly isDamaged?: boolean | undefined
-}): Effect.Effect<Integrity, StoreError.StoreError> =>
-  Maintainer.runTask({ _tag: "backup", path, journal, to, isDamaged })
-
-/**
- * Replaces a store by a backup and begins a new epoch of version numbers, so that clients notice that commits were
- * lost. No process may have the store open.
- */
-export const restore = (options: {
+export const salvage = (options: {
   readonly path: string
-  readonly from: string
+  readonly to: string
 }): Effect.Effect<Integrity, StoreError.StoreError> =>
-  Maintainer.runTask({ _tag: "restore", path: options.path, from: options.from })
+  Maintainer.runTask({ _tag: "salvage", path: options.path, to: options.to })
 
 /**
- * Tells all processes that commits may have been lost, by beginning a new epoch of version numbers. Call it if a file
- * was replaced by hand with an older copy: running transactions are rejected, and change streams report a `Gap`.
- * `restore` is safer. It also deletes the log of a crashed process, which SQLite would apply to the older copy.
+ * Makes a new store, lets `fill` write to it, and then moves it to `path` in one step. Use it with `Backup.restore` if the
+ * store there is corrupt. If `fill` fails or is killed, nothing changes. No process may have the old store open.
+ *
+ * The new store has the permissions of the old one, and a later epoch. Without an old one, only its owner can read it.
  */
-export const raiseEpoch = (options: Options): Effect.Effect<void, StoreError.StoreError> =>
-  Effect.acquireUseRelease(
-    open(options, MachineLimits.make(options.limits)),
-    (store) => retryWhileBusy(options.path, "begin a new epoch", () => store.raiseEpoch()),
-    (store) => Effect.sync(() => store.database.close())
+export const replace = <A, E, R>(
+  options: Options,
+  fill: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError.StoreError, Exclude<R, Backend>> => {
+  const attempt = <B>(work: () => B) => retryWhileBusy(options.path, "be replaced", work)
+  const fillAndMove = Effect.fnUntraced(function* (replacement: Replacement) {
+    const result = yield* Effect.acquireUseRelease(
+      Scope.make(),
+      Effect.fnUntraced(function* (scope) {
+        const backend = yield* Scope.provide(make({ ...options, path: replacement.part }), scope)
+        const filled = yield* Effect.provideService(fill, Backend, backend)
+        const lost = yield* attempt(() => replacement.lostVersion())
+        if (lost !== undefined) yield* backend.raiseEpoch!(lost)
+        return filled
+      }),
+      Scope.close
+    )
+    yield* attempt(() => replacement.finish())
+    return result
+  })
+  return Effect.acquireUseRelease(
+    attempt(() => new Replacement(options.path)),
+    fillAndMove,
+    (replacement) => Effect.sync(() => replacement.discard())
   )
+}
 
 /** Returns free pages to the file system, a few at a time. The store may be in use. */
 export const compact = (options: Pick<Options, "path" | "journal">): Effect.Effect<void, StoreError.StoreError> =>
@@ -261,6 +268,10 @@ class Thrown {
 /** A busy file is tried 1,000 times, 10 milliseconds apart. */
 const openRetryMillis = 10
 const openRetries = 1000
+
+/** In the last epoch, the store skips the versions of lost commits instead. So it can always be restored. */
+const raiseEpochAbove = (writer: Writer, above: Version.Version): Effect.Effect<void, StoreError.StoreError> =>
+  retryWhileBusy(writer.store.database.path, "begin a new epoch", () => writer.raiseEpoch(above))
 
 const read = (store: FileStore, writer: Writer, request: ReadRequest) =>
   retryWhileLocked(writer, () => store.read(request))

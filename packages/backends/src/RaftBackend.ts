@@ -20,7 +20,7 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import * as Struct from "effect/Struct"
 import { Backend, type Capabilities, type Limits } from "@weft/domain/Backend"
-import { checkFormat } from "@weft/domain/BackendKit"
+import { checkFormat, epochAfter } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import * as CommitLimits from "@weft/domain/core/commits/Limits"
@@ -118,9 +118,7 @@ export const make = Effect.fnUntraced(function* (
   yield* Effect.ignore(Effect.retry(useLatestRules(node), { times: 3 }))
   yield* createStore(node, machine, options)
   const reach = transport instanceof LocalNetwork ? "process" : "network"
-  return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(
-    Context.add(Replica, { node, raiseEpoch: raiseEpoch(node, machine) })
-  )
+  return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(Context.add(Replica, { node }))
 })
 
 /** Repeats a request until there is a leader that answers it. Its repetition must do no harm. */
@@ -168,11 +166,17 @@ const useLatestRules = (node: RaftNode.RaftNode) =>
 const awaitLatest = (node: RaftNode.RaftNode, { leaseDriftBound }: Options) =>
   Effect.mapError(node.read(leaseDriftBound === undefined ? "readIndex" : "lease"), unavailable)
 
-const raiseEpoch = (node: RaftNode.RaftNode, machine: StoreMachine) =>
-  Effect.andThen(
-    node.read(),
-    Effect.suspend(() => node.propose(encodeRaiseEpoch(Version.epochOf(machine.version))))
-  ).pipe(Effect.asVoid, Effect.mapError(unavailable))
+/** The command is idempotent, so it can be proposed again if the leader changes. */
+const raiseEpoch = (node: RaftNode.RaftNode, above: Version.Version) =>
+  Effect.andThen(epochAfter(above), () =>
+    node
+      .propose(encodeRaiseEpoch(Version.epochOf(above)))
+      .pipe(
+        Effect.retry({ while: ({ reason }) => reason._tag === "OutcomeUnknown", times: 3 }),
+        Effect.asVoid,
+        Effect.mapError(unavailable)
+      )
+  )
 
 const backendOf = (
   node: RaftNode.RaftNode,
@@ -214,6 +218,7 @@ const backendOf = (
         Stream.interruptWhen(stopped)
       ),
     outcome: (id) => outcome(commitBatch, id),
+    raiseEpoch: (above) => raiseEpoch(node, above),
     readCache: {
       version: () => (node.driver.ended ? -1 : machine.version),
       cell: (key) => machine.machine.cell(key),

@@ -13,7 +13,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
-import { checkFormat } from "@weft/domain/BackendKit"
+import { checkFormat, epochAfter } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
@@ -147,6 +147,10 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     commit,
     changes: (request) => changes(changeReader, request),
     outcome: (id) => outcome(commit, id),
+    raiseEpoch: (above) =>
+      Effect.flatMap(epochAfter(above), (version) =>
+        Effect.tryPromise({ try: (signal) => server.raiseEpoch(version, signal), catch: asStoreError })
+      ),
     readCache: cache
   })
 })

@@ -3,6 +3,7 @@
  * for example `@weft/domain/DMap`.
  */
 export { Backend, type Capabilities } from "./backend/Backend.ts"
+export * as Backup from "./backup/Backup.ts"
 export * as Archive from "./collections/Archive.ts"
 export * as Catalog from "./collections/Catalog.ts"
 export * as Changes from "./collections/Changes.ts"

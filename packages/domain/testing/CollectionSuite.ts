@@ -19,6 +19,7 @@ import { Store } from "../src/transaction/Store.ts"
 import { subjects } from "./collections/subjects/subjects.ts"
 import { archiveLaws } from "./collections/archiveLaws.ts"
 import { exactExportLaws } from "./collections/exactExportLaws.ts"
+import { backupLaws } from "./collections/backupLaws.ts"
 import { closingLaw } from "./collections/closingLaws.ts"
 import { concurrentLaws } from "./collections/concurrentLaws.ts"
 import { interruptionLaws } from "./collections/interruptionLaws.ts"
@@ -57,13 +58,14 @@ export { check, type Subject } from "./collections/subjects/Subject.ts"
 export const withoutSyncMethods = <E>(layer: Layer.Layer<Backend, E>): Layer.Layer<Backend, E> =>
   Layer.effect(
     Backend,
-    Effect.map(Backend, ({ capabilities, changes, commit, outcome, read }) =>
+    Effect.map(Backend, ({ capabilities, changes, commit, outcome, raiseEpoch, read }) =>
       Backend.of({
         capabilities,
         changes,
         // Delays each answer by one turn of the scheduler, as a store in another process would.
         commit: (requests) => Effect.andThen(Effect.yieldNow, commit(requests)),
         outcome,
+        raiseEpoch,
         read: (request) => Effect.andThen(Effect.yieldNow, read(request))
       })
     )
@@ -77,6 +79,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       it(subject.name, { timeout }, () => Effect.runPromise(run(subject, options)))
     }
     for (const law of [
+      ...backupLaws,
       ...branchLaws,
       ...bulkLaws,
       ...concurrentLaws,

@@ -25,8 +25,6 @@ export interface Members {
   readonly transfer: (to?: string) => Effect.Effect<string | undefined, StoreError.StoreError>
   /** Lets the server make a snapshot, and shorten its log. Does not wait for the end. */
   readonly snapshot: Effect.Effect<void, StoreError.StoreError>
-  /** Tells all programs that commits may be lost. Call it after the cluster was started from copies of logs. */
-  readonly raiseEpoch: Effect.Effect<void, StoreError.StoreError>
 }
 
 export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scope> = Effect.map(
@@ -44,8 +42,7 @@ export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scop
       // Checked before the call, because a call that is repeated after a lost answer must find no error.
       remove: (id) => Effect.andThen(checkMember(list, id), ask(client["Members.remove"]({ id }))),
       transfer: (to) => ask(client["Members.transfer"](to === undefined ? {} : { to })),
-      snapshot: ask(client["Members.snapshot"]()),
-      raiseEpoch: ask(client["Members.raiseEpoch"]())
+      snapshot: ask(client["Members.snapshot"]())
     }
   }
 )

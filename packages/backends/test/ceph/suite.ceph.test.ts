@@ -8,6 +8,7 @@ import { BackendSuite } from "@weft/domain/testing"
 import * as CephBackend from "../../src/CephBackend.ts"
 import { type CephCluster, startCeph, withoutCeph } from "../services/ceph.ts"
 import { describeUnless } from "../services/describeUnless.ts"
+import { raiseEpoch } from "../raiseEpoch.ts"
 
 const without = withoutCeph()
 const isFull = process.env["WEFT_SCALE"] === "full"
@@ -24,7 +25,7 @@ describeUnless(without, "on Ceph", () => {
     return {
       layer: layer(),
       reopen: layer(),
-      newEpoch: Layer.unwrap(Effect.as(CephBackend.raiseEpoch(options), layer()))
+      newEpoch: Layer.unwrap(Effect.as(Effect.scoped(Effect.flatMap(CephBackend.make(options), raiseEpoch)), layer()))
     }
   }
 

@@ -22,6 +22,7 @@ import { Client, nextChange } from "../redis/support.ts"
 import { until } from "../services/kit.ts"
 import { onCeph } from "../services/onCeph.ts"
 import { value } from "../file/support.ts"
+import { raiseEpoch } from "../raiseEpoch.ts"
 
 const open = (options: CephBackend.Options) => Effect.map(CephBackend.make(options), (store) => new Client(store))
 
@@ -159,7 +160,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
         const dead = new HeadObject(yield* objects(options), "a test", 0)
         yield* Effect.promise(() => dead.turn.take(() => Promise.resolve()))
         assert.isTrue(dead.turn.isOurs)
-        yield* Effect.timeout(CephBackend.raiseEpoch(options), "1 minute")
+        yield* Effect.timeout(Effect.scoped(Effect.flatMap(CephBackend.make(options), raiseEpoch)), "1 minute")
         assert.isAbove(Versions.epochOf(yield* client.version), Versions.epochOf(before))
         assert.strictEqual((yield* client.set("a", "2"))._tag, "Committed")
       })

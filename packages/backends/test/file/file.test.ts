@@ -62,10 +62,7 @@ describe("opening", () => {
       assert.match(yield* refusal(`file://${file}`), /^InvalidInput.*fileURLToPath/)
       assert.match(yield* refusal(`${file}\0.weft`), /^InvalidInput.*NUL/)
       const tasks = [FileBackend.integrity({ path: file }), FileBackend.compact({ path: file })]
-      tasks.push(
-        FileBackend.backup({ path: file, to: `${file}.copy` }),
-        FileBackend.restore({ path: file, from: file })
-      )
+      tasks.push(FileBackend.salvage({ path: file, to: `${file}.copy` }))
       for (const task of tasks) assert.match(String(yield* Effect.flip(task)), /InvalidInput.*no such file/)
       assert.deepStrictEqual(fs.readdirSync(path.dirname(file)), [])
     })

@@ -18,8 +18,9 @@ export const using = <A, E>(
 /** Writes keys `k0`, `k1` and so on. */
 export const fill = (file: string, keys: number) =>
   using(file, (backend) => {
-    const { commit } = client(backend)
-    return commit(
+    const request = client(backend).request(
       Array.from({ length: keys }, (_, i) => ({ _tag: "Set" as const, key: `k${i}`, value: value(`v${i}`.repeat(20)) }))
     )
+    const now = backend.read({ keys: [], ranges: [] })
+    return Effect.flatMap(now, ({ version }) => backend.commit([{ ...request, base: version }]))
   })

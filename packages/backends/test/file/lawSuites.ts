@@ -6,6 +6,7 @@ import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import * as FileBackend from "../../src/FileBackend.ts"
+import { raiseEpoch } from "../raiseEpoch.ts"
 import { temporaryDirectory } from "../services/kit.ts"
 
 type Settings = Omit<FileBackend.Options, "path">
@@ -26,7 +27,12 @@ export const contractSuite = (name: string, settings: Settings): void => {
       return {
         layer: FileBackend.layer(options),
         reopen: Layer.fresh(FileBackend.layer(options)),
-        newEpoch: Layer.unwrap(Effect.as(FileBackend.raiseEpoch(options), Layer.fresh(FileBackend.layer(options))))
+        newEpoch: Layer.unwrap(
+          Effect.as(
+            Effect.scoped(Effect.flatMap(FileBackend.make(options), raiseEpoch)),
+            Layer.fresh(FileBackend.layer(options))
+          )
+        )
       }
     }
   })

@@ -294,7 +294,7 @@ describe("the store on Raft", () => {
   it.live("a new epoch reaches all nodes", () =>
     Effect.gen(function* () {
       const nodes = yield* raft.steady({ nodes: 3 })
-      yield* Context.get(nodes[1]!, RaftBackend.Replica).raiseEpoch
+      yield* Context.get(nodes[1]!, Backend).raiseEpoch!(0)
       for (const node of nodes) {
         const { version } = yield* Context.get(node, Backend).read({ keys: [], ranges: [] })
         assert.strictEqual(Version.epochOf(version), 1)

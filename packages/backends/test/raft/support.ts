@@ -5,6 +5,7 @@ import { Backend } from "@weft/domain/Backend"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import type { Endpoint } from "@weft/raft/Transport"
 import * as RaftBackend from "../../src/RaftBackend.ts"
+import { raiseEpoch } from "../raiseEpoch.ts"
 
 /** Short ticks, so that a leader is elected soon. */
 export const quick = { tickMillis: 10 }
@@ -39,7 +40,7 @@ export const newEpoch = (place: Place) =>
     Backend,
     Effect.gen(function* () {
       const nodes = yield* start(place)
-      yield* Context.get(nodes[0]!, RaftBackend.Replica).raiseEpoch
+      yield* raiseEpoch(Context.get(nodes[0]!, Backend))
       return spread(nodes.map((node) => Context.get(node, Backend)))
     })
   )
@@ -48,6 +49,7 @@ const spread = (nodes: ReadonlyArray<Backend["Service"]>): Backend["Service"] =>
   let calls = 0
   const next = () => nodes[calls++ % nodes.length]!
   return Backend.of({
+    raiseEpoch: (above) => next().raiseEpoch!(above),
     ...nodes[0]!,
     read: (request) => next().read(request),
     commit: (requests) => next().commit(requests),

@@ -87,6 +87,8 @@ export interface SyncLane {
    * function that removes it.
    */
   readonly watch: (listener: (record: CommitRecord) => void) => () => void
+  /** Like `watch`, for each new epoch. A store that has `raiseEpoch` needs it. */
+  readonly watchEpoch?: ((listener: () => void) => () => void) | undefined
 }
 
 /**
@@ -129,6 +131,12 @@ export class Backend extends Context.Service<
      * answer is final.
      */
     readonly outcome: (id: CommitId) => Effect.Effect<Outcome, StoreError>
+    /**
+     * Begins the epoch after that of `above`, unless the store is in a later one already. So it is idempotent. The cells
+     * stay. Commits that are based on an older epoch are refused, and change streams report a `Gap`. Optional, but a
+     * backup can't be restored into a store without it. Fails with `LimitExceeded` if `above` is of the last epoch.
+     */
+    readonly raiseEpoch?: ((above: Version) => Effect.Effect<void, StoreError>) | undefined
     readonly sync?: SyncLane | undefined
     readonly readCache?: ReadCache | undefined
     /**

@@ -15,6 +15,7 @@ import { feed, read } from "../core/machine/MachineReads.ts"
 import { type Wanted, WaitingStreams } from "../core/machine/WaitingStreams.ts"
 import type { ChangesRequest, Change } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
+import { epochAfter } from "./epochAfter.ts"
 import { closedError, type StoreError } from "./StoreError.ts"
 
 export interface Options {
@@ -33,6 +34,12 @@ export const of = (machine: Machine): Backend["Service"] => ({
   commit: (requests) => Effect.sync(() => machine.commit(requests)),
   changes: (request) => changes(machine, request),
   outcome: (id) => Effect.sync(() => machine.outcome(id)),
+  raiseEpoch: (above) =>
+    Effect.map(epochAfter(above), (version) => {
+      if (machine.version >= version) return
+      machine.raiseEpoch(version)
+      streamsOf(machine).wakeAll()
+    }),
   sync: machine
 })
 
@@ -105,6 +112,10 @@ class Streams {
 
   close(): void {
     this.isClosed = true
+    this.wakeAll()
+  }
+
+  wakeAll(): void {
     this.waiting.wakeAll()
     this.stopIfUnused()
   }

@@ -11,9 +11,11 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend, ReadReply } from "../backend/Backend.ts"
 import { make as storeError, type StoreError, Unavailable } from "../backend/StoreError.ts"
+import { restoreNotComplete } from "../backup/restoreMarker.ts"
 import type { Cell, Change, Entry } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
+import { restoreMarker } from "../core/SystemKeys.ts"
 import { limitsOf } from "../transaction/run/refusals.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 
@@ -92,7 +94,11 @@ export const scan = (
   const read = (position: ScanPosition, at?: Version): Effect.Effect<ReadReply, StoreError> => {
     const { from, range } = position
     return Effect.catchIf(
-      backend.read({ keys: [], ranges: [{ start: from, end: ranges[range]!.end, limit }], at }),
+      backend.read({
+        keys: at === undefined ? [restoreMarker] : [],
+        ranges: [{ start: from, end: ranges[range]!.end, limit }],
+        at
+      }),
       (error) => isTooLarge(error) && limit > 1,
       () => {
         limit = Math.ceil(limit / 4)
@@ -108,6 +114,7 @@ export const scan = (
   const pages = Effect.gen(function* () {
     const start: ScanPosition = { range: 0, from: ranges[0].start }
     const first = yield* read(start)
+    if (first.cells[0] !== undefined) return yield* restoreNotComplete()
     const { version } = first
     const pastContent = new PastContent(version, ranges)
     if (afterPage(first, start) !== undefined) {

@@ -24,3 +24,9 @@ export const shared = {
   barriers: prefix("barrier"),
   elections: prefix("election")
 } as const
+
+/** This cell is there while a store is being restored. Every user may read it, and only an administrator write it. */
+export const restoreMarker: Key = prefix("restore")
+
+/** The name of the topic in which a server records who has changed what. */
+export const auditLog = "weft.audit"

@@ -19,6 +19,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import * as Scope from "effect/Scope"
+import { refuseDuringRestore } from "../backup/restoreMarker.ts"
 import type { Range } from "../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
@@ -174,7 +175,10 @@ export const make = <Id = Store>(options?: {
     const leaseMillis = yield* leaseOf(options?.lease ?? (yield* Lease))
     const session = new OpenSession(yield* yield* SessionNames, leaseMillis)
     session.sentMillis = yield* monotonicMillis
-    yield* Operation.make(store, "session.open", (tx) => sessionOps.open(tx, session.id, leaseMillis))
+    yield* Operation.make(store, "session.open", (tx) => {
+      refuseDuringRestore(tx)
+      sessionOps.open(tx, session.id, leaseMillis)
+    })
     // What waits for the session may block the event loop before the heartbeats begin.
     session.dueMillis = yield* monotonicMillis
     // If the store doesn't answer in time, another process will remove the session.
@@ -288,7 +292,11 @@ export const remove = <Id>(
   )
 
 /** Runs the cleanup of an ended session, in bounded batches. Safe to run by several processes, any number of times. */
-const runCleanup = <Id>(store: StoreKey<Id>, sid: string, max = maxActions): Effect.Effect<void, StoreError, Id> =>
+export const runCleanup = <Id>(
+  store: StoreKey<Id>,
+  sid: string,
+  max = maxActions
+): Effect.Effect<void, StoreError, Id> =>
   Effect.matchEffect(
     Operation.make(store, "session.cleanup", (tx) => sessionOps.runCleanup(tx, sid, max)),
     {

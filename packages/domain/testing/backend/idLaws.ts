@@ -327,6 +327,21 @@ export const epochLaws: ReadonlyArray<Law> = [
       })
   ),
   {
+    name: "raiseEpoch begins the epoch after a given version once, and keeps the cells",
+    skip: (_, { store }) => (store.raiseEpoch === undefined ? "the store has no raiseEpoch" : undefined),
+    run: ({ store }) =>
+      Effect.gen(function* () {
+        const client = new Client(store, "one")
+        const before = yield* client.write(set("a", "1"))
+        const above = Version.make(Version.epochOf(before) + 5, 17)
+        for (const version of [above, above, before]) yield* store.raiseEpoch!(version)
+        assert.equal(yield* versionOf(store), Version.nextEpoch(above))
+        expectTooOld((yield* store.commit([client.request(before, { writes: [set("b", "1")] })]))[0])
+        assert.equal(yield* client.write(set("c", "1")), Version.nextEpoch(above) + 1)
+        assert.deepEqual(yield* contents(store, "a", "b", "c"), ["1", undefined, "1"])
+      })
+  },
+  {
     name: "a store that may have lost commits reopens with its cells, in a higher epoch, above all its versions",
     skip: (_, { newEpoch }) => (newEpoch === undefined ? "the suite was given no way to open a new epoch" : undefined),
     run: ({ newEpoch, store }) =>

@@ -38,8 +38,7 @@ export const layerMemberHandlers: Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof
           to === undefined ? Effect.void : checkMember(list, to, true),
           Effect.flatMap(node, ({ transfer }) => Effect.mapError(transfer(to), unavailable))
         ),
-      "Members.snapshot": () => Effect.flatMap(node, ({ compact }) => compact),
-      "Members.raiseEpoch": () => Effect.flatMap(own, ({ raiseEpoch }) => raiseEpoch)
+      "Members.snapshot": () => Effect.flatMap(node, ({ compact }) => compact)
     })
   })
 )

@@ -43,6 +43,8 @@ const sharedRanges = Object.values(SystemKeys.shared).map(keysBelow)
 /** What comes before the name of a collection in its keys. */
 const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
 
+const restoreMarker = { start: SystemKeys.restoreMarker, end: successor(SystemKeys.restoreMarker) }
+
 const reservedPrefix = beginningWith(reserved)
 
 /** The keys that begin with `root` and `prefix`, without the reserved names. */
@@ -72,7 +74,7 @@ export class Access {
   constructor({ read, write }: Rights) {
     const hasRight = read.length + write.length > 0
     this.writable = [...rangesOf(write), ...(hasRight ? sharedRanges : [])]
-    this.readable = [...this.writable, ...rangesOf(read)]
+    this.readable = [...this.writable, ...rangesOf(read), restoreMarker]
   }
 
   /** The first key of a request that the user may not read, or `undefined`. */

@@ -10,6 +10,7 @@
  */
 import * as Context from "effect/Context"
 import * as Schema from "effect/Schema"
+import { auditLog } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"
 import * as DTopic from "@weft/domain/DTopic"
 import { reserved } from "./Access.ts"
@@ -46,7 +47,7 @@ export const Commit = Schema.Struct({
 })
 
 /** Every commit of a client that has changed a collection, if the server has `audit`. Kept for 90 days. */
-export const audit: DTopic.DTopic<typeof Commit.Type> = DTopic.make(`${reserved}audit`, {
+export const audit: DTopic.DTopic<typeof Commit.Type> = DTopic.make(auditLog, {
   value: Commit,
   timeToLive: "90 days"
 })

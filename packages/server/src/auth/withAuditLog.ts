@@ -53,6 +53,7 @@ export const withAuditLog = (
     commit: (requests) =>
       Effect.flatMap(Clock.currentTimeMillis, (now) => backend.commit(requests.map((each) => recorded(each, now)))),
     changes: (request) => backend.changes(request),
+    raiseEpoch: backend.raiseEpoch,
     outcome: (id) => backend.outcome(id)
   }
 }

@@ -1,87 +1,162 @@
-/**
- * The commands `weft backup` and `weft restore`, which make exact copies of a store in a file, with its locks and
- * sessions, and `weft check` and `weft compact`.
- */
+/** The commands `weft backup` and `weft restore`. They copy a whole store of any kind into a file, and back. */
+import { dirname, join } from "node:path"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
-import * as Argument from "effect/cli/Argument"
 import * as FileSystem from "effect/FileSystem"
+import * as Layer from "effect/Layer"
+import { PlatformError } from "effect/PlatformError"
+import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { fileOf, refuse, showStoreError, target } from "./common.ts"
+import { Backend } from "@weft/domain/Backend"
+import * as Backup from "@weft/domain/Backup"
+import * as Version from "@weft/domain/core/commits/Version"
+import { Store } from "@weft/domain/Store"
+import { StoreError } from "@weft/domain/StoreError"
+import { fileOf, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import { settingsOf } from "./file.ts"
 import { printRows } from "./output.ts"
+import { progress } from "./progress.ts"
 
-/** The settings of a file store. Other stores have their own tools for copies. */
-const settingsOf = (store: string) =>
-  Effect.fromNullishOr(fileOf(store)).pipe(
-    Effect.catch(() =>
-      refuse("This command is only for file stores. Nothing was changed. `weft export` copies other stores.")
-    )
+type FileSettings = NonNullable<ReturnType<typeof fileOf>>
+
+const flag = (name: string, description: string) =>
+  Flag.Boolean(name).pipe(Flag.withDescription(description), Flag.withDefault(false))
+
+const units = { backup: "bytes copied", verify: "bytes verified", clear: "bytes written", write: "bytes written" }
+
+/** Returns how to show the progress of each phase. `totalBytes`: the size of the backup, if it is known. */
+const showProgress = Effect.fnUntraced(function* (totalBytes?: number) {
+  const counters = new Map<string, { count: (bytes: number) => Effect.Effect<void>; bytes: number }>()
+  for (const [phase, unit] of Object.entries(units)) {
+    counters.set(phase, { count: yield* progress(unit, totalBytes), bytes: 0 })
+  }
+  return ({ bytes, phase }: Backup.Progress) => {
+    const counter = counters.get(phase)!
+    const more = bytes - counter.bytes
+    counter.bytes = bytes
+    return counter.count(more)
+  }
+})
+
+const printSummary = (
+  json: boolean,
+  file: string,
+  { bytes, checksum, records, takenMillis, version }: Backup.Summary
+) => {
+  const row = { file, taken: new Date(takenMillis).toISOString(), version: Version.format(version), records, bytes }
+  return printRows(json, [json ? { ...row, version, checksum } : row])
+}
+
+/** Shows an error of the file system after `meaning`, which says what it means for the data. */
+const showFileError = <A, E, R>(self: Effect.Effect<A, E | PlatformError, R>, meaning: () => string) =>
+  Effect.catchIf(
+    self,
+    (error): error is PlatformError & E => error instanceof PlatformError,
+    (error) => refuse(`${meaning()}: ${error.cause instanceof Error ? error.cause.message : error.message}`)
   )
 
-const file = (description: string) => Argument.Path("file").pipe(Argument.withDescription(description))
+/** Returns what is corrupt in a file store. Reads would not notice a key that a corrupt page hides. */
+const corruptionOf = (settings: FileSettings): Effect.Effect<ReadonlyArray<string>, StoreError> =>
+  Effect.catchReason(
+    Effect.map(FileBackend.integrity(settings), ({ damages }) => damages),
+    "StoreError",
+    "Corrupt",
+    ({ message }) => Effect.succeed([message])
+  )
 
-const { json, store } = target
+const exists = (path: string) => Effect.flatMap(FileSystem.FileSystem, (fs) => fs.exists(path))
+
+/** Returns the store to copy: the given one unless it is corrupt, or what can be read of it. */
+const sourceOf = Effect.fnUntraced(function* (store: string, to: string, isDamaged: boolean) {
+  if (isDamaged) {
+    const fs = yield* FileSystem.FileSystem
+    const directory = yield* fs.makeTempDirectoryScoped({ directory: dirname(to), prefix: "weft-salvage-" })
+    const copy = join(directory, "store")
+    const { damages } = yield* FileBackend.salvage({ path: (yield* settingsOf(store)).path, to: copy })
+    yield* Effect.forEach(damages, (damage) => Console.error(`Not copied: ${damage}`), { discard: true })
+    return FileBackend.layer({ path: copy, journal: "rollback" })
+  }
+  const settings = fileOf(store)
+  const damages = settings !== undefined && (yield* exists(settings.path)) ? yield* corruptionOf(settings) : []
+  if (damages.length === 0) return undefined
+  return yield* refuse(
+    `No backup was made, because the store is corrupt. Keep the earlier backups. ${damages.slice(0, 3).join(" ")}`
+  )
+})
 
 export const backup = Command.make(
   "backup",
   {
-    store,
-    json,
-    to: file("The new file"),
-    isDamaged: Flag.Boolean("damaged").pipe(
-      Flag.withDescription("Saves what can still be read of a damaged store. No program may have it open"),
-      Flag.withDefault(false)
-    )
+    ...target,
+    to: Argument.Path("file").pipe(Argument.withDescription("The new file")),
+    isDamaged: flag("damaged", "Saves what can still be read of a corrupt file store. No process may have it open")
   },
-  Effect.fnUntraced(function* ({ isDamaged, json, store, to }) {
-    const { cells, damages } = yield* FileBackend.backup({ ...(yield* settingsOf(store)), to, isDamaged })
-    yield* Effect.forEach(damages, (damage) => Console.error(`Not copied: ${damage}`), { discard: true })
-    yield* printRows(json, [{ file: to, cells }])
-  }, showStoreError)
-).pipe(Command.withDescription("Copies a file store, which may be in use, and checks the copy"))
+  ({ isDamaged, json, to, ...options }) =>
+    Effect.gen(function* () {
+      const salvaged = yield* sourceOf(options.store, to, isDamaged)
+      const copy = Backup.toFile(to, { onProgress: yield* showProgress() })
+      return yield* salvaged === undefined ? onStore(options, copy) : Effect.provide(copy, Store.layer(salvaged))
+    }).pipe(
+      Effect.scoped,
+      Effect.flatMap((summary) => printSummary(json, to, summary)),
+      (self) => showFileError(self, () => "No backup was made"),
+      showStoreError
+    )
+).pipe(Command.withDescription("Copies a whole store of any kind into a new file, also while it is in use"))
 
-export const check = Command.make(
-  "check",
-  { store, json },
-  Effect.fnUntraced(function* ({ json, store }) {
-    const { cells, damages } = yield* FileBackend.integrity(yield* settingsOf(store))
-    if (damages.length > 0) return yield* refuse(`The store is damaged:\n${damages.join("\n")}`)
-    yield* printRows(json, [{ cells, damages: 0 }])
-  }, showStoreError)
-).pipe(Command.withDescription("Looks for damage in a whole file store, which may be in use"))
-
-export const compact = Command.make(
-  "compact",
-  { store, json },
-  Effect.fnUntraced(function* ({ json, store }) {
-    const settings = yield* settingsOf(store)
-    const size = Effect.map((yield* FileSystem.FileSystem).stat(settings.path), (file) => Number(file.size))
-    const before = yield* Effect.orElseSucceed(size, () => 0)
-    yield* FileBackend.compact(settings)
-    const bytes = yield* size
-    yield* printRows(json, [{ file: settings.path, bytes, freedBytes: before - bytes }])
-  }, showStoreError)
-).pipe(Command.withDescription("Makes a file store as small as its contents, also while it is in use"))
+/** Runs a restore. A file that is missing or corrupt is made anew, and gets its name only when it is complete. */
+const onTarget = Effect.fnUntraced(function* <A, E, R>(
+  options: Target,
+  replace: boolean,
+  restore: (isInPlace: boolean) => Effect.Effect<A, E, R>
+) {
+  const settings = fileOf(options.store)
+  const isAnew =
+    settings !== undefined &&
+    (!(yield* exists(settings.path)) || (replace && (yield* corruptionOf(settings)).length > 0))
+  if (!isAnew) return yield* onStore(options, restore(true))
+  const fill = Effect.flatMap(Backend, (backend) =>
+    Effect.provide(restore(false), Store.layer(Layer.succeed(Backend, backend)))
+  )
+  return yield* FileBackend.replace(settings, fill)
+})
 
 export const restore = Command.make(
   "restore",
   {
-    store,
-    json,
-    from: file("What `weft backup` has written"),
-    replace: Flag.Boolean("replace").pipe(
-      Flag.withDescription("Replaces the store if there is one. What was written after the backup is lost"),
-      Flag.withDefault(false)
-    )
+    ...target,
+    from: Argument.File("file", { mustExist: true }).pipe(Argument.withDescription("What `weft backup` has written")),
+    replace: flag("replace", "Deletes everything that the store has. Otherwise it must be empty"),
+    isCheck: flag("check", "Only checks that the backup is complete and unchanged. Needs no store")
   },
-  Effect.fnUntraced(function* ({ from, json, replace, store }) {
-    const { path } = yield* settingsOf(store)
-    const fs = yield* FileSystem.FileSystem
-    if (!replace && (yield* Effect.orElseSucceed(fs.exists(path), () => true)))
-      return yield* refuse(`There is a store in ${path}. Nothing was changed. To replace it, add --replace.`)
-    const { cells } = yield* FileBackend.restore({ path, from })
-    yield* printRows(json, [{ file: path, cells }])
-  }, showStoreError)
-).pipe(Command.withDescription("Makes a file store from a backup. No program may have the store open"))
+  ({ from, isCheck, json, replace, ...options }) => {
+    let hasBegun = false
+    const state = () =>
+      hasBegun ? "The restore is not complete, and no process can use the store. Run it again" : "Nothing was changed"
+    return Effect.gen(function* () {
+      const show = yield* showProgress(Number((yield* (yield* FileSystem.FileSystem).stat(from)).size))
+      if (isCheck) return yield* Backup.verify(Backup.fromFile(from), { onProgress: show })
+      return yield* onTarget(options, replace, (isInPlace) =>
+        Backup.restore(Backup.fromFile(from), {
+          replace,
+          onProgress: (done) => {
+            hasBegun = isInPlace && done.phase !== "verify"
+            return show(done)
+          }
+        })
+      )
+    }).pipe(
+      Effect.scoped,
+      Effect.onInterrupt(() => (hasBegun ? Console.error(`${state()}.`) : Effect.void)),
+      Effect.flatMap((summary) => printSummary(json, from, summary)),
+      (self) => showFileError(self, state),
+      Effect.catchIf(
+        (error) => error instanceof StoreError && error.message.includes("`replace: true`"),
+        () => refuse("The store is not empty. Nothing was changed. To replace all that it has, add --replace.")
+      ),
+      showStoreError
+    )
+  }
+).pipe(Command.withDescription("Makes a store of any kind equal to a backup"))

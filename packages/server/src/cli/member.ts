@@ -2,14 +2,13 @@
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { cephFromText, CephSettings } from "@weft/backends/BackendRegistry"
+import * as Backup from "@weft/domain/Backup"
 import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
-import { connectionTo, refuse, showStoreError, target, type Target } from "./common.ts"
+import { connectionTo, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
 import { printRows } from "./output.ts"
 
 /** Asks the server that the options name. */
@@ -86,17 +85,11 @@ const transfer = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Lets another member lead, for example before you stop the leader"))
 
-/** A Ceph store needs no server for this, because all of its programs may have ended. */
-const raiseEpochOf = Effect.fnUntraced(function* (options: Target) {
-  if (!options.store.startsWith("ceph:")) return yield* onMembers(options, ({ raiseEpoch }) => raiseEpoch)
-  const CephBackend = yield* Effect.promise(() => import("@weft/backends/CephBackend"))
-  const settings = yield* Schema.decodeUnknownEffect(CephSettings)(cephFromText(options.store.slice("ceph:".length)))
-  return yield* CephBackend.raiseEpoch(settings)
-})
-
-const raiseEpoch = Command.make("raise-epoch", target, (options) => showStoreError(raiseEpochOf(options))).pipe(
+const raiseEpoch = Command.make("raise-epoch", target, (options) =>
+  showStoreError(onStore(options, Backup.raiseEpoch()))
+).pipe(
   Command.withDescription(
-    "Tells all programs that commits may be lost, after a start from copies of logs, or of a Ceph pool"
+    "Tells all programs that commits may be lost, after an older copy of the store's files was put back"
   )
 )
 

@@ -4,10 +4,11 @@
  */
 import * as Command from "effect/cli/Command"
 import { exported, imported } from "./archive.ts"
-import { backup, check, compact, restore } from "./backup.ts"
+import { backup, restore } from "./backup.ts"
 import { bench } from "./bench.ts"
 import { chaos } from "./chaos.ts"
 import { drop } from "./drop.ts"
+import { check, compact } from "./file.ts"
 import { job } from "./job.ts"
 import { list } from "./list.ts"
 import { lock } from "./lock.ts"

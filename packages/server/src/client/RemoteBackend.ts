@@ -111,6 +111,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       orProtocolError("Store.read", ask(seen.refuseOlder(request, client("Store.read", { request }, { headers })))),
     commit,
     changes,
+    raiseEpoch: (above) => orProtocolError("Store.raiseEpoch", ask(client("Store.raiseEpoch", { above }, { headers }))),
     outcome: (id) => orProtocolError("Store.outcome", ask(client("Store.outcome", { id }, { headers })))
   })
 })

@@ -107,6 +107,7 @@ export const withMetrics = (backend: Backend["Service"]): Backend["Service"] => 
         )
       ),
     changes: (request) => backend.changes(request),
+    raiseEpoch: backend.raiseEpoch,
     outcome: (id) => backend.outcome(id)
   }
 }

@@ -14,8 +14,7 @@ export class MemberRpcs extends RpcGroup.make(
     success: Schema.UndefinedOr(Schema.String),
     error: StoreError.StoreError
   }),
-  Rpc.make("Members.snapshot", { error: StoreError.StoreError }),
-  Rpc.make("Members.raiseEpoch", { error: StoreError.StoreError })
+  Rpc.make("Members.snapshot", { error: StoreError.StoreError })
 ) {}
 
 export const refuse = (reason: StoreError.Reason) => Effect.fail(StoreError.make(reason))

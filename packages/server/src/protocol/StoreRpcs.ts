@@ -207,6 +207,7 @@ export class StoreRpcs extends RpcGroup.make(
     error: StoreError
   }),
   Rpc.make("Store.outcome", { payload: { id: Id }, success: FinalOutcome, error: StoreError }),
+  Rpc.make("Store.raiseEpoch", { payload: { above: Version }, error: StoreError }),
   Rpc.make("Store.changes", { payload: { request: Changes }, success: AnyChange, error: StoreError, stream: true }),
   // For the web page of the server.
   Rpc.make("Store.contended", {

@@ -94,6 +94,7 @@ export const limited = (backend: Backend["Service"], { maxCalls, maxSubscription
     read: (request) => calls.call("Store.read", () => backend.read(request)),
     commit: (requests) => calls.call("Store.commit", () => backend.commit(requests)),
     changes: (request) => streams.stream("Store.changes", backend.changes(request)),
+    raiseEpoch: backend.raiseEpoch,
     outcome: (id) => calls.call("Store.outcome", () => backend.outcome(id))
   }
 }

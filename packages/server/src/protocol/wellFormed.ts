@@ -37,6 +37,8 @@ export const isRead = ({ at = 0, keys, ranges }: ReadRequest): boolean =>
 
 export const isChanges = ({ from, ranges = [] }: ChangesRequest): boolean => isWhole(from) && ranges.every(isRange)
 
+export const isVersion = (version: number): boolean => isWhole(version) && version >= 0
+
 export const isId = ({ session }: CommitId): boolean => isBytes(session)
 
 export const isCommit = ({ atMillis, base, id, ranges, reads, resolvedBelow, writes }: CommitRequest): boolean =>

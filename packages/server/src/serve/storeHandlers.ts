@@ -11,7 +11,7 @@ import { contendedOn } from "@weft/domain/internal"
 import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, inOneMessage } from "../protocol/messageSize.ts"
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
-import { isChanges, isCommit, isId, isRead } from "../protocol/wellFormed.ts"
+import { isChanges, isCommit, isId, isRead, isVersion } from "../protocol/wellFormed.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import { share } from "./idempotency.ts"
@@ -58,6 +58,11 @@ export const layerHandlers: Layer.Layer<
           "Store.outcome",
           Effect.flatMap(storeFor(call, isId(id)), (own) => own.outcome(id))
         ),
+      "Store.raiseEpoch": ({ above }, call) =>
+        withoutDefects(
+          "Store.raiseEpoch",
+          Effect.flatMap(storeFor(call, isVersion(above)), (own) => own.raiseEpoch?.(above) ?? Effect.fail(noNewEpoch))
+        ),
       "Store.changes": ({ request }, call) =>
         streamWithoutDefects(
           "Store.changes",
@@ -74,6 +79,13 @@ const malformed = storeError(
   new InvalidInput({
     message:
       "The request has a character that is no byte, or a number that is no version. Nothing was read or written. Use the client of @weft/server"
+  })
+)
+
+const noNewEpoch = storeError(
+  new Denied({
+    message:
+      "Only an administrator may begin a new epoch, and only on a store that supports it. Nothing was changed. Use the administrator's token"
   })
 )
 

@@ -240,10 +240,10 @@ export class LogReader {
     }
   }
 
-  /** Begins a new epoch, unless another process commits first. */
-  async raiseEpoch(): Promise<void> {
+  /** Begins a new epoch after that of `above`, unless another process commits first. */
+  async raiseEpoch(above = Version.none): Promise<void> {
     const { head, lostVersion, version } = this.localState
-    const next = Version.nextEpoch(Math.max(version, lostVersion ?? version))
+    const next = Version.nextEpoch(Math.max(version, above, lostVersion ?? version))
     await this.append(head, { ...head, seq: head.seq + 1, version: next, tag: randomTag() })
   }
 

@@ -10,7 +10,7 @@ import { randomInt } from "node:crypto"
 import { performance } from "node:perf_hooks"
 import * as Effect from "effect/Effect"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
-import type { Version } from "@weft/domain/core/commits/Version"
+import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Wanted, WaitingStreams } from "@weft/domain/core/machine/WaitingStreams"
 import * as StoreError from "@weft/domain/StoreError"
 import type { FileStore } from "./FileStore.ts"
@@ -107,6 +107,19 @@ export class Writer {
       this.queue.push({ requests, answer: resume })
       this.schedule()
     })
+
+  /** Begins the epoch after that of `above`, unless the store is in a later one. Throws if the file is locked. */
+  raiseEpoch(above: Version): void {
+    if (this.stopReason !== undefined) throw this.stopReason
+    const { store } = this
+    const isNeeded = (): boolean => {
+      store.refresh()
+      return epochOf(store.version) <= epochOf(above)
+    }
+    store.raiseEpoch(isNeeded, above)
+    this.signals.signalCommit()
+    this.wakeWaiters()
+  }
 
   /** Waits for a wanted commit after `from`. Returns from where to continue. */
   waitForChange(from: Version, wanted: Wanted): Effect.Effect<Version> {

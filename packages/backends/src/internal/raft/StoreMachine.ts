@@ -38,7 +38,7 @@ export const encodeCreate = (settings: Settings): Uint8Array =>
   toBytes(new Writer().number(Command.create).text(JSON.stringify(settings)))
 
 /**
- * Encodes the command that begins the epoch after `epoch`, if the store is still in that one. A new epoch tells clients
+ * Encodes the command that begins the epoch after `epoch`, unless the store is in a later one. A new epoch tells clients
  * that commits may have been lost.
  */
 export const encodeRaiseEpoch = (epoch: number): Uint8Array =>
@@ -140,7 +140,7 @@ export class StoreMachine implements StateMachine, Recent {
   }
 
   private raiseEpoch(epoch: number): void {
-    if (Version.epochOf(this.version) === epoch) this.machine.raiseEpoch()
+    if (Version.epochOf(this.version) <= epoch) this.machine.raiseEpoch(Version.make(epoch + 1, 0))
   }
 
   private notifyListeners(): void {

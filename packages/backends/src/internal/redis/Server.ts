@@ -125,6 +125,15 @@ export class Server {
     throw new CallFailed(mayHaveRun, toStoreError(this.options.storeLabel, ...last))
   }
 
+  /**
+   * Begins the epoch whose first version is `first`, unless the store has reached it. The script does that for a client
+   * that has seen a higher version than the store has.
+   */
+  async raiseEpoch(first: Version, signal: AbortSignal): Promise<void> {
+    do this.highestVersion = Math.max(this.highestVersion, first - 1)
+    while ((await this.call(...this.openCall, signal)).version < first)
+  }
+
   /** Reads the server's clock if the last answer is too long ago. */
   private async refreshClock(signal: AbortSignal | undefined): Promise<void> {
     const silentMillis = performance.now() - this.lastAnswerMillis

@@ -6,6 +6,7 @@
  * collection, its `History`.
  */
 import { Corrupt, make as storeError } from "../../backend/StoreError.ts"
+import { readUnlessRestoring } from "../../backup/restoreMarker.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { checkLength, encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode as decodeKey, format } from "../../core/keys/KeyDecode.ts"
@@ -64,7 +65,7 @@ export const recordKey = (name: string, number: number): Key => schemasPrefix + 
 export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
 
 /** Reads the cells below a key, by collection. Leaves out those whose keys no program of ours can have written. */
-const readByName = (tx: TxView, prefix: Key) => byNameOf(tx.range(keysBelow(prefix)))
+const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
 
 const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
   const byName = new Map<string, { records: Array<SchemaRecord>; history: History }>()
@@ -89,7 +90,7 @@ const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas
 
 /** Reads the schemas of one collection. The text of a damaged schema throws `Corrupt` when it is used. */
 export const readStored = (tx: TxView, name: string): StoredSchemas =>
-  storedOf(tx.range(keysBelow(schemasPrefix + encodePart(name))), name)
+  storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
 
 /** Like `readStored`, for cells that were read already. */
 export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>

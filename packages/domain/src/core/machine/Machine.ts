@@ -63,6 +63,7 @@ export class Machine implements Apply.View {
   readonly outcomes: Outcomes
   recent: RecentCommits
   private readonly listeners: Array<(record: CommitRecord) => void> = []
+  private readonly epochListeners = new Set<() => void>()
   /** Version of the last commit that was reported to the listeners. */
   private lastReported: Version.Version = Version.none
   private isReporting = false
@@ -248,6 +249,12 @@ export class Machine implements Apply.View {
     this.lastReported = version
     this.cells.history.clear()
     this.recent = this.makeRecent()
+    for (const listener of this.epochListeners) listener()
+  }
+
+  watchEpoch(listener: () => void): () => void {
+    this.epochListeners.add(listener)
+    return () => void this.epochListeners.delete(listener)
   }
 
   /** Reports new commits to the listeners. Keeps the order even if a listener commits. */

@@ -113,7 +113,13 @@ export class AsyncReader implements Reader {
     attempt.position = this.speculativeReads.position
     attempt.isFromMemory = true
     this.groupCommit.noticeVersion(version)
-    if (this.engine.noticeEpoch(version)) attempt.abandon({ keys: [], ranges: [], local: false })
+    if (this.hasNewEpoch(attempt, version)) attempt.abandon({ keys: [], ranges: [], local: false })
+  }
+
+  /** Whether the store has begun an epoch since the attempt began. `version` is one that the store has reported. */
+  private hasNewEpoch(attempt: AttemptState, version: Version): boolean {
+    this.engine.noticeEpoch(version)
+    return attempt.opened !== this.engine.opened
   }
 
   awaitVersion(attempt: AttemptState, entry: JournalEntry): void {
@@ -167,13 +173,12 @@ export class AsyncReader implements Reader {
 
   /** Switches an attempt to speculative reads, or moves it to the newest state of them. */
   private readSpeculatively(attempt: AttemptState): void {
-    const isFirst = attempt.version < 0
     this.groupCommit.noticeVersion(attempt.version)
     const reached = this.speculativeReads.moveToNewest(attempt)
     if (reached === "moved") {
       attempt.lineage = this.speculativeReads.lineage
       attempt.isFromMemory = true
-      if (isFirst && this.engine.noticeEpoch(attempt.version)) attempt.abandon({ keys: [], ranges: [], local: false })
+      if (this.hasNewEpoch(attempt, attempt.version)) attempt.abandon({ keys: [], ranges: [], local: false })
       return
     }
     if (reached !== "impossible") attempt.abandon(overwrittenBy(reached))
@@ -323,7 +328,7 @@ export class AsyncReader implements Reader {
       attempt.version = reply.version
       attempt.position = wanted.position
       // The store has a new epoch and may have lost what was opened. The attempt restarts and opens it again.
-      if (this.engine.noticeEpoch(reply.version)) {
+      if (this.hasNewEpoch(attempt, reply.version)) {
         attempt.stale ??= { keys: [], ranges: [], local: false }
         return Effect.void
       }
@@ -374,6 +379,7 @@ export class AsyncReader implements Reader {
           // Another fiber of the body has read something in the meantime, which must be checked too.
           const isSameSet = attempt.version === before && attempt.readCount === entries.length + reads.length
           if (!isSameSet) return this.checkRead(attempt, wanted)
+          if (this.hasNewEpoch(attempt, reply.version)) attempt.stale ??= { keys: [], ranges: [], local: false }
           attempt.stale ??= changedReads(
             entries,
             reads,

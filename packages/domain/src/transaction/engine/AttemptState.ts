@@ -47,6 +47,11 @@ export interface TransactionState extends QueuedTransaction {
 
 export abstract class AttemptState {
   abstract readonly transaction: TransactionState
+  /**
+   * `StoreClient.opened` when the attempt began. If the engine has another one now, the store is in a new epoch, and the
+   * schema numbers that the attempt has used may be wrong.
+   */
+  abstract readonly opened: object
   readonly journal: Journal = new Journal()
   /** Version of the snapshot, or -1 before the first read. Of a branch: `changeCount` of its parent's journal. */
   version: Version = -1

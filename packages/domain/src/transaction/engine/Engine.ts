@@ -122,6 +122,9 @@ export const make = (
     const engine = new Engine(backend, { ...defaultOptions, ...options }, scope, context, session)
     // Registered first, so it runs last.
     yield* Effect.addFinalizer(() => engine.close)
+    const { sync } = backend
+    const stopWatching = sync?.watchEpoch?.(() => engine.noticeEpoch(sync.version))
+    if (stopWatching !== undefined) yield* Effect.addFinalizer(() => Effect.sync(stopWatching))
     if (engine.groupCommit !== undefined) engine.fork(engine.groupCommit.run)
     yield* Effect.addFinalizer(() => engine.sharedPriority.close)
     return engine

@@ -67,6 +67,7 @@ export class GroupCommit {
     if (typeof overwritten === "object") return overwrittenBy(overwritten)
     const pending = new PendingCommit(++speculativeReads.position, attempt.version, attempt.journal, writes)
     pending.atMillis = atMillis
+    pending.opened = attempt.opened
     pending.durability = attempt.transaction.durability
     pending.lineage = reached === "moved" ? speculativeReads.lineage : undefined
     pending.isChained = attempt.lineage !== undefined
@@ -221,7 +222,9 @@ export class GroupCommit {
     const requests: Array<CommitRequest> = []
     const refused: Array<PendingCommit> = []
     for (const pending of this.queue.splice(0, nextBatchLength(this.queue, engine.limits))) {
-      const checks = checksOf(pending, batch.length)
+      // A commit without reads has no base of its own, so the store would accept it in the new epoch.
+      const isOfOldEpoch = pending.opened !== undefined && pending.opened !== engine.opened
+      const checks = isOfOldEpoch ? { keys: [], ranges: [], local: false } : checksOf(pending, batch.length)
       if (!("reads" in checks)) {
         this.recordOutcome(pending, { _tag: "Stale", stale: checks })
         refused.push(pending)

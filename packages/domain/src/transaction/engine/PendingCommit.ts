@@ -53,6 +53,8 @@ export class PendingCommit {
   /** Wall time of the commit. If negative, the time at which its batch is built, by the store's clock. */
   atMillis = -1
   durability: Durability | undefined = undefined
+  /** `opened` of its attempt. */
+  opened: object | undefined = undefined
   /** The lineage in whose newest state its ranges were read, if there is one. */
   lineage: Lineage | undefined = undefined
   /** Whether the transaction has read unacknowledged writes. */

@@ -113,16 +113,14 @@ export class StoreClient {
   }
 
   /**
-   * Called with each version that the store reports. Returns `true` if the store has a new epoch. It may have lost what
-   * was opened, so everything is opened again before its next operation.
+   * Called with each version that the store reports. In a new epoch, the store may have lost what was opened. So
+   * everything is opened again before its next operation.
    */
-  noticeEpoch(version: Version): boolean {
+  noticeEpoch(version: Version): void {
     const epoch = epochOf(version)
-    if (epoch <= this.epoch) return false
-    const isAnother = this.epoch >= 0
+    if (epoch <= this.epoch) return
+    if (this.epoch >= 0) this.forgetOpened()
     this.epoch = epoch
-    if (isAnother) this.forgetOpened()
-    return isAnother
   }
 
   /** Makes every collection open again before its next operation. */

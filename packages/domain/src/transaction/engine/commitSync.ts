@@ -41,6 +41,10 @@ export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreErr
     engine.metrics.counted()
     return undefined
   }
+  if (attempt.opened !== engine.opened) {
+    attempt.stale = { keys: [], ranges: [], local: false }
+    return undefined
+  }
   const reply = sendCommit(engine, journal, attempt.version)
   if (reply._tag === "Committed") {
     engine.stats.commits++

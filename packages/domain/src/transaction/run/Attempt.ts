@@ -55,6 +55,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   // faster.
   declare readonly engine: Engine
   declare readonly transaction: RunningTransaction
+  declare readonly opened: object
   declare readonly parent: Attempt | undefined
   declare readonly reader: Reader
   /** Whether the body ran to its end, so that all its reads are known. */
@@ -72,6 +73,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     super()
     this.engine = engine
     this.transaction = transaction
+    this.opened = engine.opened
     this.parent = parent
     this.reader = parent === undefined ? engine.reader : branchReader(parent)
   }

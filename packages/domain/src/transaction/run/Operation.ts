@@ -34,14 +34,17 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
 })
 
 /** Opens a collection outside of any transaction, so that this holds even if the current transaction fails. */
-const openThenRun = <A>(self: Effect.Effect<A, StoreError, any>, opening: Opening<any>, engine: Engine) =>
-  Effect.flatMap(
+const openThenRun = <A>(self: Effect.Effect<A, StoreError, any>, opening: Opening<any>, engine: Engine) => {
+  const { opened } = engine
+  return Effect.flatMap(
     Effect.updateContext(opening.open, (context: Context.Context<any>) => Context.omit(Transaction)(context)),
     () => {
-      engine.markOpened(opening)
+      // If the store has begun an epoch meanwhile, the operation opens the collection again.
+      if (engine.opened === opened) engine.markOpened(opening)
       return self
     }
   )
+}
 
 function OperationImpl(
   this: { -readonly [K in keyof OperationSpec<unknown>]: OperationSpec<unknown>[K] },

@@ -1,5 +1,5 @@
 /**
- * Runs integrity checks, backups and restores of a file store in a worker thread, so that they do not block the event
+ * Checks or salvages a file store in a worker thread, so that this does not block the event
  * loop.
  */
 import { Worker } from "node:worker_threads"
@@ -13,14 +13,7 @@ import { damagedEnd, newPartEnd } from "./unfinishedCopies.ts"
 
 export type Task =
   | { readonly _tag: "integrity"; readonly path: string; readonly journal: Journal }
-  | {
-      readonly _tag: "backup"
-      readonly path: string
-      readonly journal: Journal
-      readonly to: string
-      readonly isDamaged: boolean
-    }
-  | { readonly _tag: "restore"; readonly path: string; readonly from: string }
+  | { readonly _tag: "salvage"; readonly path: string; readonly to: string }
 
 /** What the thread gets. */
 export interface Order {
@@ -40,7 +33,7 @@ const workerUrl = new URL(
 
 /**
  * Runs a task in its own thread. Interruption ends the thread. Only if the process dies may an unfinished copy be left.
- * The next backup or restore to the same file removes it.
+ * The next copy to the same file removes it.
  */
 export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreError> =>
   Effect.callback<Integrity, StoreError.StoreError>((resume) => {
@@ -62,7 +55,7 @@ const cleanUp = ({ partEnd, task }: Order, threadId: number): void => {
   try {
     leaveThread(locate(task.path), threadId)
     if (task._tag === "integrity") return
-    const part = locate(task._tag === "backup" ? task.to : task.path) + partEnd
+    const part = locate(task.to) + partEnd
     removeDatabase(part)
     removeDatabase(part + damagedEnd)
   } catch {

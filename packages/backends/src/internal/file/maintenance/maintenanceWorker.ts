@@ -1,5 +1,5 @@
 /**
- * The worker thread that checks, backs up or restores the file of a store. `Maintainer.ts` starts it. It runs one task,
+ * The worker thread that checks or salvages the file of a store. `Maintainer.ts` starts it. It runs one task,
  * then ends.
  */
 import { parentPort, workerData } from "node:worker_threads"
@@ -13,15 +13,14 @@ import * as SqliteError from "../sqliteError.ts"
 /** How long the thread may wait for the file's lock, in milliseconds. */
 const lockMillis = 10_000
 
-const taskDescriptions = { integrity: "be checked", backup: "be backed up", restore: "be restored" }
+const taskDescriptions = { integrity: "be checked", salvage: "be salvaged" }
 
 const run = ({ partEnd, task }: Order): Maintenance.Integrity => {
-  if (task._tag === "restore") return Maintenance.restore(task.from, task.path, partEnd)
-  if (task._tag === "backup" && task.isDamaged) return salvage(task.path, task.to, partEnd)
+  if (task._tag === "salvage") return salvage(task.path, task.to, partEnd)
   refuseBadPath(task.path, { mustExist: true })
   const database = new Database({ path: task.path, journal: task.journal, pageBytes: 4096, version: 0, lockMillis })
   try {
-    return task._tag === "backup" ? Maintenance.backup(database, task.to, partEnd) : Maintenance.integrity(database)
+    return Maintenance.integrity(database)
   } finally {
     database.close()
   }

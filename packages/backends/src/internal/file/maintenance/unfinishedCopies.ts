@@ -1,5 +1,5 @@
 /**
- * Names the unfinished copies of backups and restores, and removes those of processes that were killed. Each has a name
+ * Names the unfinished copies of file stores, and removes those of processes that were killed. Each has a name
  * of its own, `<target>.<process>-<number>.part`, because several processes may copy to the same file.
  */
 import { randomInt } from "node:crypto"

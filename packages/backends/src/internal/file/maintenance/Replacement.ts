@@ -1,0 +1,72 @@
+/** Replaces the file of a store by a new one in one step. The old one may be corrupt, or missing. Synchronous. */
+import * as fs from "node:fs"
+import type { DatabaseSync } from "node:sqlite"
+import type { Version } from "@weft/domain/core/commits/Version"
+import * as StoreError from "@weft/domain/StoreError"
+import { locate } from "../openFile.ts"
+import { likeOriginal } from "../permissions.ts"
+import { connect } from "../sqlite.ts"
+import * as SqliteError from "../sqliteError.ts"
+import * as UnsyncedCommits from "../unsyncedCommits.ts"
+import { inUse, refuseInUse, removeDatabase, replaceFile, syncFile } from "./maintenance.ts"
+import { newPartEnd, removeAbandoned } from "./unfinishedCopies.ts"
+
+export class Replacement {
+  /** The path of the new store until it is complete. */
+  readonly part: string
+  /** The path of the old store. A link to it stays a link. */
+  readonly #file: string
+
+  /** Creates an empty file that only its owner can read. Throws if a process has the old store open. */
+  constructor(path: string) {
+    this.#file = locate(path)
+    this.part = this.#file + newPartEnd()
+    refuseInUse(this.#file)
+    removeAbandoned(this.#file)
+    fs.writeFileSync(this.part, "", { mode: 0o600 })
+  }
+
+  /** Returns the version of the old store, if there is one that can be read. Throws if a process has it open. */
+  lostVersion(): Version | undefined {
+    const file = this.#file
+    if (!fs.existsSync(file)) return undefined
+    refuseInUse(file)
+    let db: DatabaseSync | undefined
+    try {
+      db = connect(file, { timeout: 0 })
+      // This ends the log of a process that has died. If the store is not replaced after all, it must still begin an epoch.
+      UnsyncedCommits.markLost(db)
+      const mode = Object.values(db.prepare("PRAGMA journal_mode = DELETE").get() ?? {})[0]
+      if (mode !== "delete") throw inUse(file)
+      return Number(db.prepare("SELECT version FROM batches ORDER BY seq DESC LIMIT 1").get()?.["version"] ?? 0)
+    } catch (error) {
+      if (error instanceof StoreError.StoreError || SqliteError.isFull(error)) throw error
+      if (error instanceof Error && error.message.includes("locked")) throw inUse(file)
+      // The file is too corrupt to tell.
+      return undefined
+    } finally {
+      db?.close()
+    }
+  }
+
+  /** Moves the new store, which must be closed, to the path of the old one. */
+  finish(): void {
+    const { part } = this
+    if ((fs.statSync(`${part}-wal`, { throwIfNoEntry: false })?.size ?? 0) > 0) {
+      const message = `The new store for ${this.#file} could not be written completely. Nothing was changed. Check that the disk has space.`
+      throw StoreError.make(new StoreError.Unavailable({ message }))
+    }
+    syncFile(part)
+    refuseInUse(this.#file)
+    likeOriginal(part, this.#file)
+    if (fs.existsSync(`${part}-sums`)) likeOriginal(`${part}-sums`, part)
+    replaceFile(part, this.#file)
+  }
+
+  /** Removes what is left of the new store. */
+  discard(): void {
+    removeDatabase(this.part)
+    for (const end of ["-wake", "-turn", "-open", "-rollback"])
+      fs.rmSync(this.part + end, { recursive: true, force: true })
+  }
+}
