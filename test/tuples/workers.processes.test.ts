@@ -2,7 +2,6 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Effect, Option } from "effect"
 import * as FileBackend from "@weft/backends/FileBackend"
-import * as Sessions from "@weft/domain/Sessions"
 import { Store } from "@weft/domain/Store"
 import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -33,10 +32,7 @@ const test = <E>(
     })
     return Effect.scoped(
       Effect.flatMap(Workers.makeIn(place, space, { workers: [dies], failed: Worker.toTuple, maxWorkers: 2 }), body)
-    ).pipe(
-      Effect.provide(Store.layer(FileBackend.layer({ path: file }))),
-      Effect.provideService(Sessions.Lease, "1 second")
-    )
+    ).pipe(Effect.provide(Store.layer(FileBackend.layer({ path: file }))))
   })
 
 const isAlive = (pid: number): boolean => {

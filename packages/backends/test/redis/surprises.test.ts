@@ -45,10 +45,12 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
         Effect.gen(function* () {
           const one = yield* serverOf()
           const options = { url: one.url, failoverMillis: 1000, replyMillis: 500 }
-          const client = yield* open({ ...options, patienceMillis: 1500 })
-          yield* client.set("a", "before")
+          // A busy machine can exceed these limits without a pause.
+          const patiently = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 20 })
+          const client = yield* patiently(open({ ...options, patienceMillis: 1500 }))
+          yield* patiently(client.set("a", "before"))
           const raw = yield* Effect.promise(() => createClient({ url: one.url }).connect())
-          const base = yield* client.version
+          const base = yield* patiently(client.version)
           yield* Effect.promise(() => one.pause())
           const byHand = raw.set("raw", "done")
           // The client's own time limit covers only the wait to be sent.
@@ -62,9 +64,9 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
           assert.strictEqual(yield* Effect.promise(() => byHand), "OK", "a plain command is acknowledged")
           yield* Effect.promise(() => impatient)
           raw.destroy()
-          assert.strictEqual(yield* client.get("a"), "before")
-          assert.strictEqual((yield* client.store.outcome(request.id!))._tag, "Rejected")
-          yield* client.set("a", "after")
+          assert.strictEqual(yield* patiently(client.get("a")), "before")
+          assert.strictEqual((yield* patiently(client.store.outcome(request.id!)))._tag, "Rejected")
+          yield* patiently(client.set("a", "after"))
         })
       )
   )

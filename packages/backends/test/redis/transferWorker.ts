@@ -76,9 +76,14 @@ if (process.argv[1] === import.meta.filename) {
   const work = (worker: number, started: () => void) =>
     Effect.gen(function* () {
       const context = yield* openStore
-      for (let i = seed + worker; !isOver; i++) {
+      // Each worker ends with a transfer that succeeds after the trouble.
+      for (let i = seed + worker, isDone = false; !isDone; i++) {
+        const isLast = isOver
         yield* transfer(`${seed + worker}`, i % accountsCount, (i * 3 + 1) % accountsCount).pipe(
-          Effect.map(() => void acknowledged++),
+          Effect.map(() => {
+            acknowledged++
+            isDone = isLast
+          }),
           Effect.catchTag("StoreError", failed),
           Effect.provide(context)
         )

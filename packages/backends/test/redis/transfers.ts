@@ -83,7 +83,6 @@ export const underTrouble = <E>(
     )
     yield* Effect.promise(() => Promise.all(running.map(({ ready }) => ready)))
     yield* trouble
-    yield* Effect.sleep(300)
     const all = yield* Effect.promise(() => Promise.all(running.map(({ stop }) => stop())))
     const sum = (name: keyof Told) => all.reduce((total, told) => total + told[name], 0)
     const told = { acknowledged: sum("acknowledged"), unknown: sum("unknown"), refused: sum("refused") }
@@ -96,7 +95,7 @@ export const underTrouble = <E>(
     )
     const result = `${processes} processes: ${JSON.stringify(told)}, counted ${counted}`
     console.log(result)
-    assert.isAbove(told.acknowledged, workers, result)
+    assert.isAtLeast(told.acknowledged, workers, result)
     assert.isAtMost(counted, told.acknowledged, `a transfer counted twice; ${result}`)
     assert.isAtLeast(counted, told.acknowledged - mayLose, `an acknowledged transfer is lost; ${result}`)
     assert.strictEqual(

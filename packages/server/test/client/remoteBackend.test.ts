@@ -42,12 +42,13 @@ describe("a remote store without answers", () => {
 
   it("counts each increment once while connections are cut and answers are lost", async () => {
     const total = DRef.make("total", { value: Schema.Int, initial: 0 })
-    const rounds = 30
+    let round = 0
     let cuts = 0
     const found = await behindProxy((between) =>
       Effect.gen(function* () {
         const one = total.update((n) => n + 1)
-        for (let round = 0; round < rounds; round++) {
+        // On a busy machine, a round may end before it has a connection to cut.
+        for (; round < 30 || cuts <= 15; round++) {
           const work = yield* Effect.forkChild(
             Effect.all(
               Array.from({ length: 8 }, () => one),
@@ -63,8 +64,7 @@ describe("a remote store without answers", () => {
         return yield* total.get
       })
     )
-    expect(found).toBe(8 * rounds)
-    expect(cuts).toBeGreaterThan(rounds / 2)
+    expect(found).toBe(8 * round)
   })
 
   it("continues a stream of changes where it was", async () => {

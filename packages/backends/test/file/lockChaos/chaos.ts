@@ -15,9 +15,10 @@ import * as FileBackend from "../../../src/FileBackend.ts"
 export interface Options {
   readonly file: string
   readonly seed: number
-  /** Histories that are begun and ended, at least. */
+  /** Histories that end without losing their session, at least. On a busy machine, many more lose it. */
   readonly histories: number
   readonly kills: number
+  /** Pauses, at least. A process that is paused in a commit stops all others, so it may lose nothing. Then more follow. */
   readonly pauses: number
   readonly processes: number
   /** Fibers of each process. */
@@ -46,6 +47,9 @@ const MAX_STALL_MILLIS = 60_000
 
 /** If one history takes this long, it counts as a deadlock. */
 const MAX_HISTORY_MILLIS = 30_000
+
+/** If pauses cost no session, the run gives up after so many times as many. */
+const PAUSES_FACTOR_MAX = 10
 
 /** Every other process of a skewed run gets one of these. */
 const skews = ["-400d", "+3h", "+2d", "-90m"] as const
@@ -159,11 +163,14 @@ export const chaos = async (options: Options): Promise<Report> => {
     return true
   }
   const faults = { kills: 0, pauses: 0 }
+  const lost = () => everyone.reduce((count, { tally }) => count + tally.lostWaiting + tally.lostHolding, 0)
+  const lacksPauses = () => faults.pauses < (lost() < options.pauses ? PAUSES_FACTOR_MAX : 1) * options.pauses
+  const lacksFaults = () => faults.kills < options.kills || lacksPauses()
   const layer = Store.layer(FileBackend.layer({ path: options.file }))
   const drive = async (): Promise<void> => {
     for (let i = 0; i < options.processes; i++) start()
     const every = options.histories / Math.max(1, options.kills + options.pauses)
-    while (done < options.histories || faults.kills < options.kills || faults.pauses < options.pauses) {
+    while (done - lost() < options.histories || lacksFaults()) {
       await pause(5)
       if (isStalled()) break
       const early = workers.find(({ child }) => child.exitCode !== null)
@@ -173,12 +180,10 @@ export const chaos = async (options: Options): Promise<Report> => {
       }
       options.progress?.({ done, ...faults })
       // Faults come as the histories do, those that are left at the end.
-      const isDue =
-        faults.kills + faults.pauses < options.kills + options.pauses &&
-        done >= (faults.kills + faults.pauses + 0.5) * every
+      const isDue = lacksFaults() && done >= (faults.kills + faults.pauses + 0.5) * every
       if (!isDue || workers.some(({ isReady }) => !isReady)) continue
       const victim = random.pick(workers)
-      const isKill = faults.kills < options.kills && (faults.pauses >= options.pauses || random.chance(0.5))
+      const isKill = faults.kills < options.kills && (!lacksPauses() || random.chance(0.5))
       if (isKill) {
         faults.kills++
         victim.child.kill("SIGKILL")

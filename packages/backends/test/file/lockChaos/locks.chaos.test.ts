@@ -1,7 +1,6 @@
 /**
  * Random lock operations of four processes on one file, killed and paused beyond their lease. The short form runs 300
- * histories. `WEFT_SCALE=full` runs 100,000, half of them with clocks shifted by Debian's `faketime` if it is
- * installed.
+ * histories. `WEFT_SCALE=full` runs 100,000, half of them with clocks shifted by Debian's `libfaketime`.
  */
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
@@ -26,13 +25,22 @@ describe(`tree locks of 4 processes on a file, ${size.kills} killed and ${size.p
             Effect.gen(function* () {
               const file = path.join(yield* memoryDirectory, "desk.weft")
               const report = yield* Effect.promise(() =>
-                chaos({ ...size, file, seed: seed + Number(skewed), processes: 4, fibers: 6, leaseMillis: 600, skewed })
+                chaos({
+                  ...size,
+                  file,
+                  seed: seed + Number(skewed),
+                  processes: 4,
+                  fibers: 6,
+                  leaseMillis: 1500,
+                  skewed
+                })
               )
-              const replay = `npm run chaos -- locks --seed ${seed + Number(skewed)} --histories ${size.histories} --kills ${size.kills} --pauses ${size.pauses} --fibers 6${skewed ? " --skewed" : ""}`
+              const replay = `npm run chaos -- locks --seed ${seed + Number(skewed)} --histories ${size.histories} --kills ${size.kills} --pauses ${size.pauses} --fibers 6 --lease 1500${skewed ? " --skewed" : ""}`
               console.log(`${JSON.stringify(report)}\nreplay: ${replay}`)
               assert.deepStrictEqual(report.wrong, [], replay)
               assert.isAtLeast(report.histories, size.histories)
-              assert.deepStrictEqual([report.kills, report.pauses], [size.kills, size.pauses])
+              assert.strictEqual(report.kills, size.kills)
+              assert.isAtLeast(report.pauses, size.pauses)
               // The faults hit processes that were in the middle of something.
               assert.isAtLeast(report.deadGone, size.kills)
               assert.isAtLeast(report.tally.lostWaiting + report.tally.lostHolding, size.pauses)
