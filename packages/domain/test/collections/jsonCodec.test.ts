@@ -5,6 +5,7 @@ import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as SchemaTransformation from "effect/SchemaTransformation"
+import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { describe, expect, it } from "vitest"
 import * as JsonCodec from "../../src/collections/json/JsonCodec.ts"
 import * as Prng from "../../testing/Prng.ts"
@@ -43,6 +44,9 @@ const samples: ReadonlyArray<readonly [string, AnyCodec, ...ReadonlyArray<unknow
   ["bytes, bigint or date", Union([Schema.Uint8Array, Big, Schema.Date]), bytes, 1234n, date],
   ["number or string", Union([Num, Text]), Number.NaN, "NaN", 5, "5", -Infinity],
   ["number or bytes", Union([Num, Schema.Uint8Array]), Infinity, 1, new Uint8Array(Buffer.from("Infinity", "base64"))],
+  ["-0", Struct({ a: Num, b: Schema.Option(Schema.Int) }), { a: -0, b: Option.some(-0) }],
+  ["-0 or a string", Union([Schema.Int, Text]), -0, "-0"],
+  ["-0 in JSON", Schema.Json, [-0]],
   ["literals", Schema.Literals(["1", 1n, 1]), "1", 1n, 1],
   ["null or undefined", Struct({ a: Schema.optional(Schema.NullOr(Text)) }), {}, { a: null }, { a: undefined }],
   ["transformed members", Union([Schema.DateTimeUtcFromMillis, Num]), 5, DateTime.makeUnsafe(5)],
@@ -102,18 +106,12 @@ it("returns the same values for generated Schemas and unions of them", { timeout
   for (let i = 0; i < (process.env["WEFT_SCALE"] === "full" ? 3_000 : 100); i++) {
     const plan = { t: "union", of: [drawPlan(random), drawPlan(random, 0), drawPlan(random, 0)] } as const
     const { drawValue, schema } = build(plan)
-    for (const codec of [JsonCodec.of(schema), JsonCodec.stored(schema)]) {
+    for (const codec of Object.values(codecs).map((codecOf) => codecOf(schema))) {
       for (const value of Array.from({ length: 4 }, () => drawValue(random))) {
         const replay = `${formatPlan(plan)}. Replay: WEFT_SEED=${random.seed}`
         expect(exactText(throughJson(codec, value)), replay).toBe(exactText(value))
       }
     }
-  }
-})
-
-it("keeps -0", () => {
-  for (const schema of [Num, Schema.Int, Union([Schema.Int, Text]), Schema.Json]) {
-    expect(throughJson(JsonCodec.of(schema), -0)).toBe(-0)
   }
 })
 
@@ -135,9 +133,27 @@ it("marks only what is ambiguous", () => {
   })
 })
 
-it("leaves the Schema of an RPC as it is, unless it is ambiguous", () => {
-  const schema = Struct({ a: Schema.optional(Num), b: Schema.Option(Cat), c: Schema.Array(Schema.NullOr(Big)) })
-  expect(JsonCodec.unambiguous(schema).ast).toBe(schema.ast)
+it("an RPC keeps its binary form, unless it is ambiguous", () => {
+  const schema = Struct({
+    a: Schema.optional(Num),
+    b: Schema.Option(Cat),
+    c: Schema.NonEmptyArray(Struct({ d: Schema.Int }))
+  })
+  const value = { a: 0.5, b: Option.some(new Cat({ name: "a" })), c: [{ d: 1 }, { d: 2 }] }
+  const bytesOf = (codec: AnyCodec) => Schema.encodeUnknownSync(SchemaBinary.toCodec(codec))(value).slice()
+  expect(bytesOf(JsonCodec.unambiguous(schema))).toEqual(bytesOf(schema))
+})
+
+it("an RPC of a generated Schema also works in a binary serialization", { timeout: 600_000 }, () => {
+  const random = Prng.make(Prng.chooseSeed())
+  for (let i = 0; i < (process.env["WEFT_SCALE"] === "full" ? 3_000 : 100); i++) {
+    const plan = drawPlan(random)
+    const { drawValue, schema } = build(plan)
+    const codec = SchemaBinary.toCodec(JsonCodec.unambiguous(schema))
+    const value = drawValue(random)
+    const again = Schema.decodeSync(codec)(Schema.encodeSync(codec)(value))
+    expect(exactText(again), `${formatPlan(plan)}. Replay: WEFT_SEED=${random.seed}`).toBe(exactText(value))
+  }
 })
 
 it("stored JSON keeps its meaning when a union gains a member", () => {

@@ -143,4 +143,6 @@ const spaces = Effect.flatMap(Catalog.list, (entries) =>
 
 /** Converts one value of a template to JSON. */
 const toJson = (value: unknown): Schema.Json =>
-  value === null || typeof value === "number" || typeof value === "boolean" ? value : String(value)
+  value === null || typeof value === "boolean" || (typeof value === "number" && Number.isFinite(value))
+    ? value
+    : String(value)

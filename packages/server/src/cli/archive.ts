@@ -4,12 +4,13 @@ import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import * as Option from "effect/Option"
 import { PlatformError } from "effect/PlatformError"
+import * as Pull from "effect/Pull"
 import type { Scope } from "effect/Scope"
 import * as Sink from "effect/Sink"
 import * as Stdio from "effect/Stdio"
 import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
-import type * as CliError from "effect/cli/CliError"
+import * as CliError from "effect/cli/CliError"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { Archive, type Store } from "@weft/domain"
@@ -25,16 +26,21 @@ const names = Argument.String("name").pipe(
   Argument.variadic()
 )
 
+type Named = { readonly name: string }
+
 /** The named collections, or all. Fails if one of them can't be exported. */
-const collectionsOf = Effect.fnUntraced(function* (names: ReadonlyArray<string>) {
-  const entries = yield* Catalog.list
+const collectionsOf = Effect.fnUntraced(function* (
+  entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
+  names: ReadonlyArray<string>,
+  isFirstTry: boolean
+) {
   const wanted = entries.filter(({ name }) => names.length === 0 || names.includes(name))
   const missing = names.filter((name) => !wanted.some((entry) => entry.name === name))
   if (missing.length > 0) {
     return yield* refuse(`There is no collection ${missing.join(", ")}. Nothing was exported. \`weft list\` shows all.`)
   }
   const spaces = wanted.filter((entry) => entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace"))
-  if (spaces.length > 0) {
+  if (spaces.length > 0 && isFirstTry) {
     const what = `An export has no tuple spaces. Only \`weft backup\` copies ${spaces.map(({ name }) => name).join(", ")}.`
     yield* names.length > 0 ? refuse(`${what} Nothing was exported.`) : Console.error(what)
   }
@@ -44,18 +50,40 @@ const collectionsOf = Effect.fnUntraced(function* (names: ReadonlyArray<string>)
   )
 })
 
-const handleOf = (
-  entry: Catalog.Entry | Catalog.Unreadable
-): Effect.Effect<{ readonly name: string }, CliError.UserError> =>
-  entry.kind !== "unreadable"
-    ? Effect.succeed(entry.handle)
-    : Effect.catch(
-        Effect.try(() => Catalog.forArchive(entry.name, entry.storedKind)),
-        () =>
-          refuse(
-            `${JSON.stringify(entry.name)} can't be exported: ${entry.reason}. Nothing was exported. To export the other collections, name them.`
-          )
-      )
+const handleOf = (entry: Catalog.Entry | Catalog.Unreadable): Effect.Effect<Named, CliError.UserError> => {
+  if (entry.kind !== "unreadable") return Effect.succeed(entry.handle)
+  const message = `${JSON.stringify(entry.name)} can't be exported: ${entry.reason}. Nothing was exported. To export the other collections, name them.`
+  return Effect.catch(
+    Effect.try(() => Catalog.forArchive(entry.name, entry.storedKind)),
+    () => refuse(message)
+  )
+}
+
+/** How often an export of all collections begins again because another one has appeared. */
+const maxRestarts = 10
+
+/**
+ * The lines of an export. Its version is fixed only with its first line. A collection that has appeared by then would be
+ * missing, so the export begins again.
+ */
+export const linesOf = (
+  names: ReadonlyArray<string>,
+  restarts = 0
+): Stream.Stream<string, StoreError | CliError.UserError, Store> =>
+  Effect.gen(function* () {
+    const entries = yield* Catalog.list
+    const pull = yield* Stream.toPull(Archive.export(yield* collectionsOf(entries, names, restarts === 0)))
+    // An export has at least two lines.
+    const first = yield* Pull.catchDone(pull, () => Effect.succeed([]))
+    const known = new Set(entries.map(({ name }) => name))
+    if (names.length > 0 || (yield* Catalog.list).every(({ name }) => known.has(name))) {
+      return Stream.concat(Stream.fromIterable(first), Stream.fromPull(Effect.succeed(pull)))
+    }
+    if (restarts < maxRestarts) return linesOf(names, restarts + 1)
+    return yield* refuse(
+      "New collections appear all the time. Nothing was exported. Name the collections, or use `weft backup`."
+    )
+  }).pipe(Stream.unwrap)
 
 /** Ends a command: shows its errors, and removes the line of its progress. */
 const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | PlatformError | StoreError, R>) =>
@@ -131,28 +159,29 @@ export const exported = Command.make(
     if (Option.isSome(output)) yield* checkReplaceable(output.value)
     const count = yield* progress("lines")
     const left = Option.isSome(output) ? `${output.value} is unchanged` : "Discard what was written"
-    const write = Effect.gen(function* () {
-      const bytes = Archive.export(yield* collectionsOf(names)).pipe(
-        Stream.chunks,
-        Stream.tap((lines) => count(lines.length)),
-        Stream.map((lines) => lines.join("")),
-        Stream.encodeText
-      )
-      const written: Effect.Effect<void, Error, Store | Scope | FileSystem.FileSystem | Stdio.Stdio> = Option.isSome(
-        output
-      )
-        ? writeFile(output.value, bytes)
-        : writeStdout(bytes)
-      yield* written.pipe(
-        Effect.catch((error) => {
-          const why =
+    const bytes = linesOf(names).pipe(
+      Stream.chunks,
+      Stream.tap((lines) => count(lines.length)),
+      Stream.map((lines) => lines.join("")),
+      Stream.encodeText
+    )
+    const incomplete = (why: string) => `The export is not complete${why}. ${left}.`
+    const written: Effect.Effect<void, Error, Store | Scope | FileSystem.FileSystem | Stdio.Stdio> = Option.match(
+      output,
+      { onNone: () => writeStdout(bytes), onSome: (path) => writeFile(path, bytes) }
+    )
+    const write = written.pipe(
+      Effect.catch((error) => {
+        if (error instanceof CliError.UserError) return Effect.fail(error)
+        return refuse(
+          incomplete(
             error instanceof StoreError ? `: ${textOf(error)}` : `, because it could not be written: ${error.message}`
-          return refuse(`The export is not complete${why}. ${left}.`)
-        }),
-        Effect.catchDefect((defect) => refuse(`The export is not complete: ${String(defect)}. ${left}.`)),
-        Effect.onInterrupt(() => Console.error(`The export is not complete, because it was interrupted. ${left}.`))
-      )
-    })
+          )
+        )
+      }),
+      Effect.catchDefect((defect) => refuse(incomplete(`: ${String(defect)}`))),
+      Effect.onInterrupt(() => Console.error(incomplete(", because it was interrupted")))
+    )
     yield* onStore(options, write)
   }, handleErrors)
 ).pipe(Command.withDescription("Writes collections as JSON lines of one version"))

@@ -72,7 +72,8 @@ export const fromText = (what: string, schema: AnySchema, text: string): Effect.
         )
   }
   const plain = decode(text)
-  if (Exit.isSuccess(plain)) return Effect.succeed(plain.value)
+  // JSON with a wrong mark is a mistake, not a text.
+  if (Exit.isSuccess(plain) && (parsed === text || !text.includes('"$weft"'))) return Effect.succeed(plain.value)
   const [reason] = json.cause.reasons
   const why = reason?._tag === "Fail" ? reason.error.message : "it is invalid"
   const hint = /^\s*[{[]/.test(text) && parsed === text ? " It is no JSON: names need double quotes." : ""

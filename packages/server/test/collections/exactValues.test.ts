@@ -10,7 +10,7 @@ import { deduplicate, share } from "../../src/serve/idempotency.ts"
 import { protocol, serve } from "../support/connection.ts"
 
 const Mixed = Schema.Union([Schema.Date, Schema.String, Schema.BigInt, Schema.Number, Schema.Null, Schema.Undefined])
-const values = ["007", 7n, "Room 12", new Date(5), "NaN", Number.NaN, null, undefined]
+const values = ["007", 7n, "Room 12", new Date(5), "NaN", Number.NaN, -0, null, undefined]
 
 const collections = {
   cells: DMap.make("cells", { key: Schema.Union([Schema.String, Schema.BigInt, Schema.Null]), value: Mixed }),
@@ -41,7 +41,7 @@ it("a retry gets the response of the first call", () =>
   Effect.gen(function* () {
     share(yield* Store)
     const once = deduplicate({ label: "take", store: Store, success: Mixed, takes: false, transact: false })
-    for (const [sequence, value] of [...values, -0].entries()) {
+    for (const [sequence, value] of values.entries()) {
       yield* once({ series: "a", sequence }, Effect.succeed(value))
       expect(yield* once({ series: "a", sequence }, Effect.die("ran twice"))).toEqual(value)
     }

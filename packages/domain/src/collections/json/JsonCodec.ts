@@ -37,8 +37,8 @@ export const of = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => code
 export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forStorage)
 
 /**
- * Returns a Schema that `Schema.toCodecJson` can't get wrong, for RPCs, whose serialization the user chooses. Only its
- * ambiguous parts change, so a binary serialization loses no speed. The price: JSON turns -0 into 0.
+ * Returns a Schema that `Schema.toCodecJson` can't get wrong, for RPCs, whose serialization the user chooses. In a
+ * binary serialization, only its ambiguous parts get other bytes.
  */
 export const unambiguous = <S extends Schema.Constraint>(
   schema: S
@@ -73,7 +73,7 @@ class Rewriter {
     if (this.#purpose === "storage" && isDisguised(ast)) return marked(ast, nameOf(ast))
     switch (ast._tag) {
       case "Number":
-        return this.#purpose === "rpc" ? ast : encodedAs(ast, NumberJson.ast, numberFromJson)
+        return this.#purpose === "rpc" ? copy(ast, onlyInJson) : encodedAs(ast, NumberJson.ast, numberFromJson)
       case "Objects":
         return changed(ast, {
           propertySignatures: mapOrSame(ast.propertySignatures, (field) => changed(field, this.#typeOf(field))),
@@ -123,7 +123,7 @@ class Rewriter {
     const given = membersOf(ast, new Set())
     const hasStrings = given.some((member) => !isNumber(member) && formsOf(member).some(isString))
     // "NaN" is a string too.
-    const members = hasStrings ? given.flatMap((member) => this.#splitNumber(member)) : given
+    const members = hasStrings ? given.flatMap(splitNumber) : given
     const ambiguous = ambiguousOf(members, (member) => this.#purpose === "storage" && isDisguised(member))
     const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
     if (ambiguous.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
@@ -141,15 +141,15 @@ class Rewriter {
     const types = members.map((member) => (greedy.has(member) ? exactly(unambiguous(member)) : unambiguous(member)))
     return greedy.size > 0 || members.some(isUntyped) ? opaque(copy(ast, { types })) : copy(ast, { types })
   }
+}
 
-  /** Splits a number into those that JSON has and the others. */
-  #splitNumber(ast: AST): ReadonlyArray<AST> {
-    if (!isNumber(ast) || (this.#purpose === "rpc" && !formsOf(ast).some(isString))) return [ast]
-    const [ordinary, special] = [isOrdinary, isSpecial].map((check) =>
-      copy(ast, { checks: [check, ...(ast.checks ?? [])] })
-    )
-    return [ordinary!, encodedAs(special!, SpecialNumber.ast, numberFromJson)]
-  }
+/** Splits a number into those that JSON has and the others. */
+const splitNumber = (ast: AST): ReadonlyArray<AST> => {
+  if (!isNumber(ast)) return [ast]
+  const [ordinary, special] = [isOrdinary, isSpecial].map((check) =>
+    copy(ast, { checks: [check, ...(ast.checks ?? [])] })
+  )
+  return [ordinary!, encodedAs(special!, SpecialNumber.ast, numberFromJson)]
 }
 
 const forText = new Rewriter("text")
@@ -300,6 +300,13 @@ const numberFromJson = SchemaTransformation.transform<number, number | string>({
   decode: Number,
   encode: (n) => (isJsonNumber(n) ? n : n === 0 ? "-0" : String(n))
 })
+
+/** Replaces the method by which `Schema.toCodecJson` converts a number, because that loses -0. `SchemaBinary` ignores it. */
+const onlyInJson: object = {
+  toCodecJson(this: AST): AST {
+    return encodedAs(this, NumberJson.ast, numberFromJson)
+  }
+}
 
 /** Gives an encoding to a node that has none. */
 const encodedAs = (ast: AST, to: AST, transformation: SchemaAST.Link["transformation"]): AST =>

@@ -5,12 +5,17 @@ import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import { afterAll, expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Collection } from "@weft/domain/extension"
 import * as FileBackend from "@weft/backends/FileBackend"
+import { linesOf } from "../../src/cli/archive.ts"
 import { runWeft } from "../support/runWeft.ts"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-export-"))
@@ -79,6 +84,18 @@ it("a collection of an unknown kind fails the export, and the earlier file stays
   expect((await weft("export", "names", "--output", path.join(directory, "no", "file"))).errors).toContain(
     "not complete"
   )
+})
+
+it("a collection that appears while an export begins is not left out", async () => {
+  const backend = MemoryBackend.make()
+  const on = (used: Backend["Service"]) => Effect.provide(Store.layer(Layer.succeed(Backend, used)))
+  const late = DMap.make("late", { key, value: Schema.String })
+  const move = Effect.orDie(Effect.andThen(names.remove("a"), late.set("a", "Ada")).pipe(on(backend)))
+  await Effect.runPromise(names.set("a", "Ada").pipe(on(backend)))
+  // The catalog is read synchronously, so this is the first read of the scan.
+  const watched: Backend["Service"] = { ...backend, read: (asked) => Effect.andThen(move, backend.read(asked)) }
+  const lines = await Effect.runPromise(Stream.runCollect(linesOf([])).pipe(on(watched)))
+  expect(lines).toContain('{"key":"a","value":"Ada"}\n')
 })
 
 it("--replace changes nothing if a line is wrong", async () => {
