@@ -22,7 +22,6 @@ import * as PersistedQueue from "effect/persistence/PersistedQueue"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import * as JsonCodec from "../collections/json/JsonCodec.ts"
 import { Store } from "../transaction/Store.ts"
 import * as DJobs from "../collections/DJobs.ts"
 import * as DSet from "../collections/DSet.ts"
@@ -77,7 +76,7 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
       const queueOf = (name: string): Queue => {
         const known = queues.get(name)
         if (known !== undefined) return known
-        const value = Schema.fromJsonString(JsonCodec.of(Schema.Unknown))
+        const value = Schema.fromJsonString(Schema.Unknown)
         const queue: Queue = DJobs.make(`${prefix}/${name}`, { value, retry, keepCompleted: Duration.infinity })
         queues.set(name, queue)
         return queue
