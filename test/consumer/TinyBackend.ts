@@ -26,7 +26,7 @@ const limits = Limits.make({ sessions: 1_000_000, recentCommits: 1_000_000, outc
 const makeView = () => {
   const cells = new Map<string, Cell>()
   const commits: Array<CommitRecord> = []
-  const sessions = new Map<string, { floor: number; readonly known: Map<number, Apply.Known> }>()
+  const clients = new Map<string, { sequenceWatermark: number; readonly known: Map<number, Apply.Known> }>()
   const entries = (start: string, end: string): ReadonlyArray<Entry> =>
     [...cells]
       .filter(([key]) => start <= key && key < end)
@@ -34,7 +34,7 @@ const makeView = () => {
       .map(([key, cell]) => ({ key, cell }))
   const view = (): Apply.View => ({
     version: commits.length,
-    horizon: 0,
+    versionWatermark: 0,
     limits,
     cell: (key) => cells.get(key),
     entries,
@@ -42,19 +42,19 @@ const makeView = () => {
       since > commits.length
         ? undefined
         : commits.slice(since).some(({ changes }) => changes.some(({ key }) => start <= key && key < end)),
-    session: (name) => {
-      const session = sessions.get(name)
-      return session && { floor: session.floor, known: (sequence) => session.known.get(sequence) }
+    client: (name) => {
+      const client = clients.get(name)
+      return client && { sequenceWatermark: client.sequenceWatermark, known: (sequence) => client.known.get(sequence) }
     }
   })
   const install = (delta: Apply.Delta): void => {
     for (const [key, cell] of delta.cells) cell === undefined ? cells.delete(key) : cells.set(key, cell)
     commits.push(...delta.commits)
     for (const { committed, id, resolvedBelow, version } of delta.outcomes) {
-      const session = sessions.get(id.session) ?? { floor: 0, known: new Map<number, Apply.Known>() }
-      session.floor = Math.max(session.floor, resolvedBelow)
-      session.known.set(id.sequence, { committed, version })
-      sessions.set(id.session, session)
+      const client = clients.get(id.session) ?? { sequenceWatermark: 0, known: new Map<number, Apply.Known>() }
+      client.sequenceWatermark = Math.max(client.sequenceWatermark, resolvedBelow)
+      client.known.set(id.sequence, { committed, version })
+      clients.set(id.session, client)
     }
   }
   return { cells, commits, entries, view, install }

@@ -321,7 +321,7 @@ const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Ve
     if (from > version || Version.epochOf(from) !== Version.epochOf(version)) {
       return [{ _tag: "Gap", from, to: version, reason: "epoch" }]
     }
-    if (from < store.floor) return [{ _tag: "Gap", from, to: version, reason: "trimmed" }]
+    if (from < store.lowWatermark) return [{ _tag: "Gap", from, to: version, reason: "trimmed" }]
     const { records, to } = store.commitsAfter(from)
     const elements: Array<Change> = []
     for (const record of records) {

@@ -253,14 +253,14 @@ const commitBatch = (
     const refused = requests.map((request, i) => MachineLimits.check(limits, request, i))
     return Effect.tryPromise({
       try: async (signal) => {
-        const answer = await server.call(commitScript, encodeBatch(requests, refused), signal)
-        const { rest } = answer
-        const horizon = rest.number()
+        const response = await server.call(commitScript, encodeBatch(requests, refused), signal)
+        const { rest } = response
+        const versionWatermark = rest.number()
         const versionBefore = rest.number()
-        const replies = readReplies(rest, requests, refused, { limits, horizon })
-        cache.addCommits(requests, replies, answer, versionBefore)
+        const replies = readReplies(rest, requests, refused, { limits, versionWatermark })
+        cache.addCommits(requests, replies, response, versionBefore)
         // The engine sends the batch again and asks for the outcomes of these ids.
-        if (answer.isResent && replies.some(({ _tag }) => _tag === "TooOld"))
+        if (response.isResent && replies.some(({ _tag }) => _tag === "TooOld"))
           throw new CallFailed(true, outcomeForgotten(storeLabel))
         return replies
       },

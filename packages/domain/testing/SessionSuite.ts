@@ -238,7 +238,7 @@ const nameTests = (options: Options): void => {
         const make = Random.withSeed(Sessions.make(), "one")
         const [first, second] = [yield* inProcess(a)(make), yield* inProcess(b)(make)]
         assert.notStrictEqual(first.id, second.id)
-        assert.notStrictEqual(Context.get(a, Store).engine.session, Context.get(b, Store).engine.session)
+        assert.notStrictEqual(Context.get(a, Store).engine.clientId, Context.get(b, Store).engine.clientId)
       })
     )
   )

@@ -198,7 +198,7 @@ describe("two handles on one file", () => {
         const later = new DatabaseSync(file)
         const body = Uint8Array.of(2, 0)
         later
-          .prepare("INSERT INTO batches (seq, version, folded, body, sum) VALUES (3, 2, 1, ?, ?)")
+          .prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (3, 2, 1, ?, ?)")
           .run(body, rowSum(3, 2, 1, body))
         later.close()
         for (let i = 0; i < 2; i++) assert.match(String(yield* Effect.flip(contents(backend))), /Use a newer Weft/)

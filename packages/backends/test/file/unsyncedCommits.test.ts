@@ -98,7 +98,7 @@ describe("relaxed commits", () => {
       assert.deepStrictEqual(begun.splice(0), [true, true])
       store.commit([[relaxed(), durable()]])
       store.commit([[relaxed()], [durable()]])
-      store.commit([[relaxed(), sealRequest(request([]).id!, store.horizon)]])
+      store.commit([[relaxed(), sealRequest(request([]).id!, store.versionWatermark)]])
       assert.deepStrictEqual(begun.splice(0), [false, false, false])
       store.close()
       begun.length = 0

@@ -201,7 +201,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
-  it.live("of the sessions, the one that was used longest ago is forgotten first", () =>
+  it.live("of the clients, the one that was used longest ago is forgotten first", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const { store } = yield* open({ ...fresh(), limits: { sessions: 2 } })

@@ -191,7 +191,7 @@ const stream = <K, V>(
             if (deadline !== undefined && expiring !== undefined)
               tx.scheduleEviction(expiring, deadline, "foreignWrite")
             if (isHandled(record.version, index)) return []
-            return changeOf(source, tx, record, record.id.session === engine.session, change, index)
+            return changeOf(source, tx, record, record.id.session === engine.clientId, change, index)
           })
       )
     return engine.backend.changes({ from, ranges: [{ start, end }], values: true }).pipe(

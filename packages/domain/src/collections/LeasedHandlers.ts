@@ -232,12 +232,12 @@ export class LeasedHandlers<H extends LeasedItem> {
         return true
       }
       const millis = (yield* Clock.currentTimeMillis) - sinceMillis
-      const stillMillis = Math.round(yield* session.stoodStill)
+      const blockedMillis = Math.round(yield* session.longestBlock)
       yield* Effect.logWarning(
         `${this.#provider.label}: the handler of ${label} ran for ${millis} ms and lost its lease of ${session.leaseMillis} ms. ` +
           `What it did is not acknowledged, and ${label} will be delivered again. ` +
-          (stillMillis > session.leaseMillis / 4
-            ? `The event loop of this process stood still for ${stillMillis} ms. Split long computations, move them to a worker thread, or set a longer Sessions.Lease`
+          (blockedMillis > session.leaseMillis / 4
+            ? `The event loop of this process stood still for ${blockedMillis} ms. Split long computations, move them to a worker thread, or set a longer Sessions.Lease`
             : "The store did not acknowledge a heartbeat in time. If this happens often, set a longer Sessions.Lease")
       )
       return false

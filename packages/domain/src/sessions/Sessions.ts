@@ -71,9 +71,9 @@ export interface Session {
   /**
    * Returns the longest time for which the event loop of this process stood still during the session, in milliseconds.
    */
-  readonly stoodStill: Effect.Effect<number>
+  readonly longestBlock: Effect.Effect<number>
   /** Returns a key for a cleanup action, unique within the session. */
-  readonly nextPlace: () => Key
+  readonly nextSlot: () => Key
   /** Waits for the end of the session, then fails. */
   readonly lost: Effect.Effect<never, SessionLost>
   /**
@@ -113,7 +113,7 @@ class OpenSession implements Session {
   sentMillis = 0
   /** Monotonic time at which the fiber of the heartbeats is due to go on, in milliseconds. */
   dueMillis = Number.POSITIVE_INFINITY
-  private stillMillis = 0
+  private blockedMillis = 0
   #lost = false
   readonly #lostListeners = new Set<() => void>()
 
@@ -127,19 +127,19 @@ class OpenSession implements Session {
 
   isLost = (): boolean => this.#lost
 
-  nextPlace = (): Key => encodePart(this.#places++)
+  nextSlot = (): Key => encodePart(this.#places++)
 
   /** Sleeps for a quarter of a lease, and notes how much later it woke. */
   readonly pause: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
-    this.stillMillis = yield* this.stoodStill
+    this.blockedMillis = yield* this.longestBlock
     this.dueMillis = (yield* monotonicMillis) + this.leaseMillis / 4
     yield* Effect.sleep(this.leaseMillis / 4)
-    this.stillMillis = yield* this.stoodStill
+    this.blockedMillis = yield* this.longestBlock
     this.dueMillis = Number.POSITIVE_INFINITY
   })
 
-  readonly stoodStill: Effect.Effect<number> = Effect.map(monotonicMillis, (now) =>
-    Math.max(this.stillMillis, now - this.dueMillis)
+  readonly longestBlock: Effect.Effect<number> = Effect.map(monotonicMillis, (now) =>
+    Math.max(this.blockedMillis, now - this.dueMillis)
   )
 
   get lost(): Effect.Effect<never, SessionLost> {

@@ -111,21 +111,21 @@ it("a session that nobody has removed goes on after its process was blocked for 
   Effect.gen(function* () {
     const { sync: _, ...memory } = MemoryBackend.make()
     const clock = yield* Clock.Clock
-    let stoodStillMillis = 0
-    const monotonic = () => clock.monotonicTimeNanosUnsafe() + BigInt(stoodStillMillis) * 1_000_000n
+    let blockedMillis = 0
+    const monotonic = () => clock.monotonicTimeNanosUnsafe() + BigInt(blockedMillis) * 1_000_000n
     const later: Clock.Clock = Object.assign(Object.create(clock) as Clock.Clock, {
       monotonicTimeNanosUnsafe: monotonic,
       monotonicTimeNanos: Effect.sync(monotonic)
     })
     // As long as over a network.
     const commit: typeof memory.commit = (requests) =>
-      stoodStillMillis === 0 ? memory.commit(requests) : Effect.delay(memory.commit(requests), 20)
+      blockedMillis === 0 ? memory.commit(requests) : Effect.delay(memory.commit(requests), 20)
     const program = Effect.gen(function* () {
       const session = yield* Sessions.current(Store)
-      stoodStillMillis = 60_000
+      blockedMillis = 60_000
       yield* Effect.sleep("5 seconds")
       expect(session.isLost()).toBe(false)
-      expect(yield* session.stoodStill).toBeGreaterThanOrEqual(60_000)
+      expect(yield* session.longestBlock).toBeGreaterThanOrEqual(60_000)
     })
     const store = Store.layer(Layer.succeed(Backend, { ...memory, commit }))
     const timePasses = Effect.forever(Effect.andThen(TestClock.adjust(100), waitTurns(20)))

@@ -95,8 +95,8 @@ const compare = (machine: Machine, model: Model, draw: Prng.Prng): void => {
   )
   for (const [key, cell] of model.cells) assert.deepEqual(cellToArray(machine.cell(key)), cellToArray(cell))
   const since = Math.max(0, model.version - draw.below(10))
-  assert.equal(machine.remembers(since), since >= model.floor)
-  if (since < model.floor) return
+  assert.equal(machine.remembers(since), since >= model.lowWatermark)
+  if (since < model.lowWatermark) return
   const feed = Reads.feed(machine, { from: since, values: true }, since, true)
   const kept = model.commits.filter(({ version }) => version > since)
   assert.deepEqual(feed.elements, kept)
@@ -146,7 +146,7 @@ const compareAt = (
 
 /** A view that knows what `needs` named and dies when it is asked for more. */
 const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View => {
-  const { keys, ranges, sessions } = Apply.needs(batch)
+  const { keys, ranges, clients } = Apply.needs(batch)
   const isAppended = (key: Key): boolean =>
     batch.some(({ writes }) =>
       writes.some((write) => write._tag === "Append" && key.startsWith(write.prefix) && key.endsWith(write.suffix))
@@ -154,7 +154,7 @@ const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View 
   const isNamed = (start: Key, end: Key): boolean => ranges.some((range) => range.start === start && range.end === end)
   return {
     version: model.version,
-    horizon: model.horizon,
+    versionWatermark: model.versionWatermark,
     limits: model.limits,
     cell: (key) => {
       if (keys.includes(key) || ranges.some(({ end, start }) => start <= key && key < end)) return model.cell(key)
@@ -169,9 +169,9 @@ const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View 
       assert.ok(isNamed(start, end), `[${start}, ${end}) was not named by needs`)
       return model.changed(start, end, since)
     },
-    session: (name) => {
-      assert.ok(sessions.includes(name), `the session ${name} was not named by needs`)
-      return model.session(name)
+    client: (name) => {
+      assert.ok(clients.includes(name), `the client ${name} was not named by needs`)
+      return model.client(name)
     }
   }
 }

@@ -153,46 +153,46 @@ describe("OrderedKeys", () => {
 })
 
 describe("Outcomes", () => {
-  random("remember a window per session and the most recent sessions, and never more", (draw) => {
+  random("remember a window per client and the most recent clients, and never more", (draw) => {
     for (const window of [1, 5, 20, 64]) rememberWindow(draw, window)
   })
 
   const rememberWindow = (draw: Prng.Prng, window: number): void => {
     const outcomes = new Outcomes({ outcomesPerSession: window, sessions: 4 })
-    const model = new Map<string, { floor: number; top: number; readonly known: Map<number, number> }>()
-    const horizons = new Map<string, number>()
+    const model = new Map<string, { sequenceWatermark: number; top: number; readonly known: Map<number, number> }>()
+    const versionWatermarks = new Map<string, number>()
     let order: Array<string> = []
-    let horizon = 0
+    let versionWatermark = 0
     for (let version = 1; version < 2000; version++) {
-      // A few sessions live long enough for their windows to come round.
+      // A few clients live long enough for their windows to come round.
       const name = `s${draw.below(draw.chance(0.95) ? 3 : 7)}`
-      const isBack = horizon > 0 && !model.has(name)
-      const session = model.get(name) ?? { floor: 0, top: 0, known: new Map<number, number>() }
-      const sequence = Math.max(session.floor, session.top - draw.below(5)) + draw.below(3)
+      const isBack = versionWatermark > 0 && !model.has(name)
+      const client = model.get(name) ?? { sequenceWatermark: 0, top: 0, known: new Map<number, number>() }
+      const sequence = Math.max(client.sequenceWatermark, client.top - draw.below(5)) + draw.below(3)
       const resolved = draw.chance(0.3) ? Math.max(0, sequence - draw.below(4)) : 0
       const isCommitted = draw.chance(0.7)
       outcomes.record(name, sequence, resolved, isCommitted, version, isCommitted)
       outcomes.trim(version)
-      session.floor = Math.max(session.floor, resolved, sequence - window + 1)
-      session.top = Math.max(session.top, sequence + 1)
-      if (isBack) for (let s = session.floor; s < sequence; s++) session.known.set(s, forgotten)
-      session.known.set(sequence, isCommitted ? version + 1 : -(version + 1))
-      model.set(name, session)
-      horizons.set(name, Math.max(horizons.get(name) ?? 0, isCommitted ? version : version + 1))
+      client.sequenceWatermark = Math.max(client.sequenceWatermark, resolved, sequence - window + 1)
+      client.top = Math.max(client.top, sequence + 1)
+      if (isBack) for (let s = client.sequenceWatermark; s < sequence; s++) client.known.set(s, forgotten)
+      client.known.set(sequence, isCommitted ? version + 1 : -(version + 1))
+      model.set(name, client)
+      versionWatermarks.set(name, Math.max(versionWatermarks.get(name) ?? 0, isCommitted ? version : version + 1))
       order = [...order.filter((one) => one !== name), name]
       if (order.length > 4) {
         const gone = order.shift()!
-        horizon = Math.max(horizon, horizons.get(gone)!)
+        versionWatermark = Math.max(versionWatermark, versionWatermarks.get(gone)!)
         model.delete(gone)
-        horizons.delete(gone)
+        versionWatermarks.delete(gone)
       }
       assert.equal(outcomes.size, model.size)
-      assert.equal(outcomes.horizon, horizon)
-      for (const [one, { floor, known, top }] of model) {
-        const actual = outcomes.session(one)!
-        assert.equal(actual.floor, floor)
-        for (let s = Math.max(0, floor - 3); s < top + 3; s++) {
-          assert.equal(actual.mark(s), s < floor ? 0 : (known.get(s) ?? 0), `${one} ${s}`)
+      assert.equal(outcomes.versionWatermark, versionWatermark)
+      for (const [one, { sequenceWatermark, known, top }] of model) {
+        const actual = outcomes.client(one)!
+        assert.equal(actual.sequenceWatermark, sequenceWatermark)
+        for (let s = Math.max(0, sequenceWatermark - 3); s < top + 3; s++) {
+          assert.equal(actual.mark(s), s < sequenceWatermark ? 0 : (known.get(s) ?? 0), `${one} ${s}`)
         }
       }
     }
@@ -203,7 +203,7 @@ describe("Outcomes", () => {
     outcomes.record("a", 20, 20, true, 1, true)
     outcomes.record("a", 5, 0, true, 1, false)
     outcomes.record("a", 30, 20, true, 2, true)
-    for (let sequence = 21; sequence < 30; sequence++) assert.equal(outcomes.session("a")!.mark(sequence), 0)
+    for (let sequence = 21; sequence < 30; sequence++) assert.equal(outcomes.client("a")!.mark(sequence), 0)
   })
 
   it("a sequence number far ahead affects only its own session", () => {
@@ -211,10 +211,10 @@ describe("Outcomes", () => {
     outcomes.record("a", 0, 0, true, 1, true)
     outcomes.record("b", 0, 0, true, 2, true)
     outcomes.record("a", 2 ** 50, 0, true, 3, true)
-    assert.equal(outcomes.session("a")!.mark(0), 0)
-    assert.equal(outcomes.session("a")!.floor, 2 ** 50 - 63)
-    assert.equal(outcomes.session("a")!.mark(2 ** 50), 4)
-    assert.equal(outcomes.session("b")!.mark(0), 3)
+    assert.equal(outcomes.client("a")!.mark(0), 0)
+    assert.equal(outcomes.client("a")!.sequenceWatermark, 2 ** 50 - 63)
+    assert.equal(outcomes.client("a")!.mark(2 ** 50), 4)
+    assert.equal(outcomes.client("b")!.mark(0), 3)
   })
 })
 
@@ -314,12 +314,12 @@ describe("Machine", () => {
     const write = writer(machine)
     for (let i = 1; i <= 2000; i++) {
       write(set(`k${i % 7}`), ...(i % 3 === 0 ? [set("m")] : []))
-      const floor = Math.max(0, i - 300)
-      assert.equal(machine.remembers(floor), true)
-      if (floor > 0) assert.equal(machine.remembers(floor - 1), false)
-      const record = machine.record(floor + 1)
-      assert.equal(record.version, floor + 1)
-      assert.equal(record.changes[0]!.key, `k${(floor + 1) % 7}`)
+      const lowWatermark = Math.max(0, i - 300)
+      assert.equal(machine.remembers(lowWatermark), true)
+      if (lowWatermark > 0) assert.equal(machine.remembers(lowWatermark - 1), false)
+      const record = machine.record(lowWatermark + 1)
+      assert.equal(record.version, lowWatermark + 1)
+      assert.equal(record.changes[0]!.key, `k${(lowWatermark + 1) % 7}`)
     }
   })
 
@@ -393,7 +393,7 @@ describe("Machine", () => {
 describe("Limits", () => {
   it("are whole numbers of at least 1, by name", () => {
     for (const bad of [0, -1, 0.5, NaN, Infinity]) {
-      assert.throws(() => Limits.make({ sessions: bad }), /The limit sessions must be a whole number of at least 1/)
+      assert.throws(() => Limits.make({ sessions: bad }), /The limit clients must be a whole number of at least 1/)
     }
     assert.equal(Limits.make({ sessions: 7 }).sessions, 7)
   })

@@ -46,7 +46,7 @@ const rememberCommits = (random: Prng): void => {
     recent.push(id, 7 * version, changes)
     recent.trim()
     if (version % 10 > 0) continue
-    const since = random.between(recent.floor, version)
+    const since = random.between(recent.lowWatermark, version)
     const after = all.slice(since)
     if (after.length > 0) expect(recent.record(since + 1)).toEqual(after[0])
     const key = randomKey()

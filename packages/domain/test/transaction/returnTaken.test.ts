@@ -170,7 +170,7 @@ describe("work that is finished in the background", () => {
       const self: Effect.Effect<void, StoreError, Store> = Effect.suspend(() => {
         if (runs.count++ > 0) return count.increment
         const sequence = engine.sequence + 1
-        const unknown = storeError(new CommitUnknown({ message: "not answered", session: engine.session, sequence }))
+        const unknown = storeError(new CommitUnknown({ message: "not answered", session: engine.clientId, sequence }))
         if (takesEffect) return Effect.andThen(count.increment, unknown)
         engine.sequence++
         return unknown

@@ -17,20 +17,20 @@ import * as Limits from "../../src/core/commits/Limits.ts"
 import { sealRequest } from "../../src/core/machine/Machine.ts"
 import * as Version from "../../src/core/commits/Version.ts"
 
-interface Session {
+interface Client {
   /** Requests with a lower sequence number are forgotten. */
-  floor: number
+  sequenceWatermark: number
   readonly known: Map<number, Apply.Known>
 }
 
 export class Model implements Apply.View {
   readonly limits: Limits.Limits
-  /** No session is ever forgotten, so no base is too old. */
-  readonly horizon = Version.none
+  /** No client is ever forgotten, so no base is too old. */
+  readonly versionWatermark = Version.none
   version: Version.Version
   readonly cells = new Map<Key, Cell>()
   readonly commits: Array<CommitRecord> = []
-  private readonly sessions = new Map<string, Session>()
+  private readonly clients = new Map<string, Client>()
   /** Commits up to this version are forgotten. */
   private readonly firstVersion: Version.Version
 
@@ -52,20 +52,20 @@ export class Model implements Apply.View {
   }
 
   changed(start: Key, end: Key, since: Version.Version): boolean | undefined {
-    if (since > this.version || since < this.floor) return undefined
+    if (since > this.version || since < this.lowWatermark) return undefined
     return this.commits.some(
       ({ changes, version }) => version > since && changes.some(({ key }) => start <= key && key < end)
     )
   }
 
   /** The version before the oldest remembered commit. */
-  get floor(): Version.Version {
+  get lowWatermark(): Version.Version {
     return Math.max(this.firstVersion, this.version - this.limits.recentCommits)
   }
 
-  session(name: string): Apply.SessionView | undefined {
-    const session = this.sessions.get(name)
-    return session && { floor: session.floor, known: (sequence) => session.known.get(sequence) }
+  client(name: string): Apply.ClientView | undefined {
+    const client = this.clients.get(name)
+    return client && { sequenceWatermark: client.sequenceWatermark, known: (sequence) => client.known.get(sequence) }
   }
 
   commit(batch: ReadonlyArray<CommitRequest>): ReadonlyArray<Reply> {
@@ -77,10 +77,14 @@ export class Model implements Apply.View {
     }
     this.commits.push(...delta.commits)
     for (const { committed, id, resolvedBelow, version } of delta.outcomes) {
-      const session = this.sessions.get(id.session) ?? { floor: 0, known: new Map<number, Apply.Known>() }
-      session.floor = Math.max(session.floor, resolvedBelow, id.sequence - this.limits.outcomesPerSession + 1)
-      session.known.set(id.sequence, { committed, version })
-      this.sessions.set(id.session, session)
+      const client = this.clients.get(id.session) ?? { sequenceWatermark: 0, known: new Map<number, Apply.Known>() }
+      client.sequenceWatermark = Math.max(
+        client.sequenceWatermark,
+        resolvedBelow,
+        id.sequence - this.limits.outcomesPerSession + 1
+      )
+      client.known.set(id.sequence, { committed, version })
+      this.clients.set(id.session, client)
     }
     return replies
   }

@@ -68,7 +68,7 @@ const read = (model: Model, { at, keys, ranges }: ReadRequest): ReadReply => {
     ranges: ranges.map((range) => entriesOf(model, range))
   }
   if (at === undefined || at === version) return reply
-  if (at > version || at < model.floor) return { ...reply, changed: "unknown" }
+  if (at > version || at < model.lowWatermark) return { ...reply, changed: "unknown" }
   const since = model.commits.filter((commit) => commit.version > at)
   return { ...reply, changed: since.flatMap(({ changes }) => changes.map(({ key }) => key)) }
 }
@@ -82,7 +82,7 @@ const changesAfter = (model: Model, request: ChangesRequest, from: Version.Versi
   const to = model.version
   if (from === to) return []
   if (from > to || Version.epochOf(from) !== Version.epochOf(to)) return [{ _tag: "Gap", from, to, reason: "epoch" }]
-  if (from < model.floor) return [{ _tag: "Gap", from, to, reason: "trimmed" }]
+  if (from < model.lowWatermark) return [{ _tag: "Gap", from, to, reason: "trimmed" }]
   return model.commits
     .filter(({ version }) => version > from)
     .map((record) => select(record, request) ?? { _tag: "Progress", version: record.version })

@@ -174,7 +174,7 @@ export const idLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* contents(store, "n", "never"), [4, "1"])
     })
   ),
-  law("a rejected request also lets the store forget earlier ids of its session, for good", ({ store }) =>
+  law("a rejected request also lets the store forget earlier ids of its client, for good", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       const base = yield* versionOf(store)
@@ -190,7 +190,7 @@ export const idLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* contents(store, "n", "y"), [1, undefined])
     })
   ),
-  law("sessions are independent of each other", ({ store }) =>
+  law("clients are independent of each other", ({ store }) =>
     Effect.gen(function* () {
       const [a, b] = [new Client(store, "one"), new Client(store, "two")]
       const base = yield* versionOf(store)
@@ -202,7 +202,7 @@ export const idLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* contents(store, "n"), [3])
     })
   ),
-  law("the last outcomesPerSession ids of a session may arrive in any order", ({ store }) =>
+  law("the last outcomesPerSession ids of a client may arrive in any order", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       const base = yield* versionOf(store)
@@ -236,7 +236,7 @@ export const idLaws: ReadonlyArray<Law> = [
       })
   ),
   lawWithSmallLimit(
-    "a late duplicate from a forgotten session is never applied, and new sessions still work",
+    "a late duplicate from a forgotten client is never applied, and new clients still work",
     "sessions",
     ({ store }) =>
       Effect.gen(function* () {
@@ -258,7 +258,7 @@ export const idLaws: ReadonlyArray<Law> = [
       })
   ),
   lawWithSmallLimit(
-    "a forgotten session that comes back does not repeat its old requests",
+    "a forgotten client that comes back does not repeat its old requests",
     "sessions",
     ({ reopen, store }) =>
       Effect.gen(function* () {
@@ -290,7 +290,7 @@ export const idLaws: ReadonlyArray<Law> = [
       })
   ),
   lawWithSmallLimit(
-    "a new session can commit after any number of sessions that changed nothing",
+    "a new client can commit after any number of clients that changed nothing",
     "sessions",
     ({ store }) =>
       Effect.gen(function* () {
@@ -319,9 +319,15 @@ export const epochLaws: ReadonlyArray<Law> = [
         for (const base of bad) {
           const [reply] = yield* store.commit([client.request(base, { writes: [set("b", "1")] })])
           expectTooOld(reply)
-          const { horizon, version: now } = reply as { readonly horizon: number; readonly version: number }
+          const { versionWatermark, version: now } = reply as {
+            readonly versionWatermark: number
+            readonly version: number
+          }
           assert.equal(now, version)
-          assert.ok(horizon <= version && Version.epochOf(horizon) === epoch, `horizon ${horizon}`)
+          assert.ok(
+            versionWatermark <= version && Version.epochOf(versionWatermark) === epoch,
+            `version watermark ${versionWatermark}`
+          )
         }
         assert.deepEqual(yield* keysIn(store), ["a"])
       })

@@ -22,7 +22,7 @@ export class ModelStore implements View {
   readonly version: Version
   /** In key order. */
   readonly cells: ReadonlyArray<Entry>
-  readonly horizon = 0
+  readonly versionWatermark = 0
   readonly limits = limits
 
   constructor(version: Version = 0, cells: ReadonlyArray<Entry> = []) {
@@ -51,7 +51,7 @@ export class ModelStore implements View {
   }
 
   /** No ids are kept, because a model never sends a request twice. */
-  session(): undefined {
+  client(): undefined {
     return undefined
   }
 

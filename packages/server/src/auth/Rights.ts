@@ -39,7 +39,7 @@ export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserve
 export const Commit = Schema.Struct({
   /** `undefined`: an administrator. */
   user: Schema.optionalKey(Schema.String),
-  /** The session and the number of the transaction, as in `Store.changes`. */
+  /** The client id and the number of the transaction, as in `Store.changes`. */
   session: Schema.String,
   sequence: Schema.Int,
   /** Names of the first 20 collections that it has written. `*`: it has deleted a range of keys of several. */

@@ -9,7 +9,7 @@ import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { Change, CommitId } from "@weft/domain/core/commits/Commit"
 
-/** Returns the store with sessions of its own for `user`. The user does not notice it. */
+/** Returns the store with client ids of its own for `user`. The user does not notice it. */
 export const withOwnIds = (backend: Backend["Service"], user: string): Backend["Service"] => {
   // All servers of a store must use the same, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)

@@ -122,7 +122,7 @@ const CommitReply = wire<Reply>(
       dependsOn: Schema.optional(Schema.Number),
       version: Version
     }),
-    Schema.TaggedStruct("TooOld", { horizon: Version, version: Version }),
+    Schema.TaggedStruct("TooOld", { versionWatermark: Version, version: Version }),
     Schema.TaggedStruct("Refused", {
       reason: Schema.Literals(["InvalidInput", "LimitExceeded", "Denied"]),
       key: Schema.optional(Key),

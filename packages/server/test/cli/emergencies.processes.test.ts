@@ -270,7 +270,7 @@ it("a commit that one server refused and the next finds too old is tried again, 
     Effect.gen(function* () {
       const store = MemoryBackend.make()
       const unavailable = StoreError.make(new StoreError.Unavailable({ message: "no way to the store" }))
-      const tooOld = { _tag: "TooOld", horizon: 0, version: 0 } as const
+      const tooOld = { _tag: "TooOld", versionWatermark: 0, version: 0 } as const
       const stores = [
         { ...store, commit: () => Effect.fail(unavailable) },
         { ...store, commit: () => Effect.succeed([tooOld]) }

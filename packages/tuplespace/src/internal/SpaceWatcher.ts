@@ -160,7 +160,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   /** Registers a waiting take. Returns its nonce. */
   addTake(template: Compiled, fail: WaitingTake["fail"]): string {
-    const nonce = `${this.store.engine.session}:${this.takeCount++}`
+    const nonce = `${this.store.engine.clientId}:${this.takeCount++}`
     this.waitingTakes.set(nonce, { key: undefined, fail })
     this.templates.add(nonce, template)
     return nonce

@@ -246,7 +246,7 @@ const takeUnderLease = <T extends ReadonlyArray<unknown>>(
   Effect.gen(function* () {
     const { name, cells, compiled, watcher } = context
     const session = yield* restore(Sessions.current(cells.base.store))
-    const cleanupKey = takesPrefix(session.id) + encodePart(session.nextPlace())
+    const cleanupKey = takesPrefix(session.id) + encodePart(session.nextSlot())
     const first = cells.base.operation("takeLeased", (tx): "taken" | "none" | "gone" => {
       if (!Sessions.exists(tx, session)) return "gone"
       const found = catchPredicateErrors(name, () => cells.oldestUnlessAwaited(tx, compiled, watcher.templates))

@@ -80,9 +80,9 @@ export class LocalState implements Apply.View {
     return this.head.seq
   }
 
-  /** A request of an unknown session that began before this version is refused as too old. */
-  get horizon(): Version.Version {
-    return this.outcomes.horizon
+  /** A request of an unknown client that began before this version is refused as too old. */
+  get versionWatermark(): Version.Version {
+    return this.outcomes.versionWatermark
   }
 
   // Reading -----------------------------------------------------------------------------------------------------------
@@ -113,8 +113,8 @@ export class LocalState implements Apply.View {
     return this.recent.remembers(since) ? this.recent.changed(start, end, since) : undefined
   }
 
-  session(session: string): Apply.SessionView | undefined {
-    return this.outcomes.session(session)
+  client(client: string): Apply.ClientView | undefined {
+    return this.outcomes.client(client)
   }
 
   remembers(since: Version.Version): boolean {

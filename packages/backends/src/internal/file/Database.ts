@@ -3,7 +3,7 @@
  * throws the error of `node:sqlite`, or a `StoreError` if a row is damaged.
  *
  * The file has two tables. `batches` is the log, with one row per batch of commits. Its last row has the current
- * version. `cells` has one row per key, but may be behind the log: the column `folded` of the last log row names the
+ * version. `cells` has one row per key, but may be behind the log: the column `flushedTo` of the last log row names the
  * batch that `cells` reflects. Later changes are only in the log until they are flushed to `cells`. The column `sum` is
  * a CRC-32 of the row.
  */
@@ -29,7 +29,7 @@ import * as SyncFailure from "./syncFailure.ts"
 export interface LogRow {
   readonly seq: number
   readonly version: Version
-  /** The batch that `cells` reflects once this row is written: this one, or an earlier one. Stored as `folded`. */
+  /** The batch that `cells` reflects once this row is written: this one, or an earlier one. */
   readonly flushedTo: number
   readonly body: Uint8Array
 }
@@ -161,8 +161,8 @@ export class Database {
 
   /** The batch that `cells` reflects. */
   flushedTo(): number {
-    const [folded = 0] = this.firstRow("SELECT folded FROM batches ORDER BY seq DESC LIMIT 1") ?? []
-    return Number(folded)
+    const [flushedTo = 0] = this.firstRow("SELECT flushedTo FROM batches ORDER BY seq DESC LIMIT 1") ?? []
+    return Number(flushedTo)
   }
 
   /**
@@ -170,13 +170,13 @@ export class Database {
    * statement with `LIMIT ?` again for each call.
    */
   logAfter(seq: number, limit: number): ReadonlyArray<LogRow> {
-    const sql = `SELECT seq, version, folded, body, sum FROM batches WHERE seq > ? ORDER BY seq LIMIT ${limit}`
+    const sql = `SELECT seq, version, flushedTo, body, sum FROM batches WHERE seq > ? ORDER BY seq LIMIT ${limit}`
     return this.rows(sql, seq).map((row) => this.verifiedLogRow(row))
   }
 
   /** The same rows, but each is read only when it is needed. */
   *logFrom(seq: number): Generator<LogRow> {
-    const sql = "SELECT seq, version, folded, body, sum FROM batches WHERE seq > ? ORDER BY seq"
+    const sql = "SELECT seq, version, flushedTo, body, sum FROM batches WHERE seq > ? ORDER BY seq"
     // As in `rows`.
     for (const row of this.prepare(sql).iterate(seq) as Iterable<unknown>) yield this.verifiedLogRow(row as Row)
   }
@@ -217,7 +217,7 @@ export class Database {
     const { body, flushedTo, seq, version } = row
     if (body.length > SqliteError.maxRowBytes) throw SqliteError.rowTooLarge(this.path, body.length)
     this.countLogRow(row)
-    this.prepare("INSERT INTO batches (seq, version, folded, body, sum) VALUES (?, ?, ?, ?, ?)").run(
+    this.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (?, ?, ?, ?, ?)").run(
       seq,
       version,
       flushedTo,
@@ -381,10 +381,13 @@ export class Database {
     )
   }
 
-  private verifiedLogRow([seq, version, folded, body, sum]: Row): LogRow {
+  private verifiedLogRow([seq, version, flushedTo, body, sum]: Row): LogRow {
     const isWhole =
-      typeof seq === "number" && typeof version === "number" && typeof folded === "number" && body instanceof Uint8Array
-    if (isWhole && rowSum(seq, version, folded, body) === sum) return { seq, version, flushedTo: folded, body }
+      typeof seq === "number" &&
+      typeof version === "number" &&
+      typeof flushedTo === "number" &&
+      body instanceof Uint8Array
+    if (isWhole && rowSum(seq, version, flushedTo, body) === sum) return { seq, version, flushedTo, body }
     throw StoreError.make(
       new StoreError.Corrupt({
         message: `The log row ${String(seq)} in ${this.path} is damaged: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`

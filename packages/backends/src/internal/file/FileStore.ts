@@ -87,13 +87,13 @@ export class FileStore implements Apply.View {
     if (database.mayHaveLost) this.raiseEpoch(() => database.mayHaveLost)
   }
 
-  /** A request of an unknown session that began before this version is refused as too old. */
-  get horizon(): Version.Version {
-    return this.outcomes.horizon
+  /** A request of an unknown client that began before this version is refused as too old. */
+  get versionWatermark(): Version.Version {
+    return this.outcomes.versionWatermark
   }
 
   /** Version before the oldest commit of the log. */
-  get floor(): Version.Version {
+  get lowWatermark(): Version.Version {
     return this.index.first.version
   }
 
@@ -137,8 +137,8 @@ export class FileStore implements Apply.View {
     return this.recent.remembers(since) ? this.recent.changed(start, end, since) : undefined
   }
 
-  session(session: string): Apply.SessionView | undefined {
-    return this.outcomes.session(session)
+  client(client: string): Apply.ClientView | undefined {
+    return this.outcomes.client(client)
   }
 
   /** Reads current cells and ranges. Checks the log first, and queries only what is not in memory. */

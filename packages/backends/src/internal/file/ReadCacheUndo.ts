@@ -10,7 +10,7 @@ export class ReadCacheUndo {
   private readonly unflushed: UnflushedCells
   private readonly outcomes: Outcomes
   private readonly steps: Array<() => void> = []
-  private readonly sessions = new Set<string>()
+  private readonly clients = new Set<string>()
 
   constructor(unflushed: UnflushedCells, outcomes: Outcomes) {
     this.unflushed = unflushed
@@ -27,8 +27,8 @@ export class ReadCacheUndo {
       }
     }
     for (const { id } of outcomes) {
-      if (this.sessions.has(id.session)) continue
-      this.sessions.add(id.session)
+      if (this.clients.has(id.session)) continue
+      this.clients.add(id.session)
       this.steps.push(this.outcomes.save(id.session))
     }
   }

@@ -265,12 +265,12 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
 const create = (db: DatabaseSync, version: Version): void => {
   db.exec(`
     CREATE TABLE cells (key BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL, sum INTEGER NOT NULL) WITHOUT ROWID;
-    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, folded INTEGER NOT NULL);
+    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, flushedTo INTEGER NOT NULL);
     PRAGMA application_id = ${applicationId};
     PRAGMA user_version = ${fileFormat};
   `)
   const empty = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0, 0])
-  db.prepare("INSERT INTO batches (seq, version, folded, body, sum) VALUES (1, ?, 1, ?, ?)").run(
+  db.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (1, ?, 1, ?, ?)").run(
     version,
     empty,
     rowSum(1, version, 1, empty)

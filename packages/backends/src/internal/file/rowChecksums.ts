@@ -8,12 +8,12 @@ export const cellSum = (key: Buffer, version: Version, value: Uint8Array): numbe
   return crc32(value, crc32(versionBytes, crc32(key)))
 }
 
-/** `folded` is a column of the log: the row up to which the table of cells is up to date. */
-export const rowSum = (seq: number, version: Version, folded: number, body: Uint8Array): number => {
+/** `flushedTo` is a column of the log: the row up to which the table of cells is up to date. */
+export const rowSum = (seq: number, version: Version, flushedTo: number, body: Uint8Array): number => {
   versionBytes.writeDoubleBE(version)
   let sum = crc32(versionBytes, crc32(body))
   versionBytes.writeDoubleBE(seq)
   sum = crc32(versionBytes, sum)
-  versionBytes.writeDoubleBE(folded)
+  versionBytes.writeDoubleBE(flushedTo)
   return crc32(versionBytes, sum)
 }

@@ -2,13 +2,13 @@
  * Encodes the whole state of a store on a Raft node as a snapshot, chunk by chunk, and restores it. The restored store
  * gives the same replies to all further batches.
  *
- * A snapshot is a list of parts in MessagePack. Each begins with its kind: the head, a session, a recent commit, or a
- * cell (a key with its value). Sessions and commits are copied at once. The cells are read while the store continues.
+ * A snapshot is a list of parts in MessagePack. Each begins with its kind: the head, a client, a recent commit, or a
+ * cell (a key with its value). Clients and commits are copied at once. The cells are read while the store continues.
  * Until the last one, it keeps the old value of each key that changes.
  */
 import type { CommitRecord } from "@weft/domain/core/commits/Commit"
 import { Machine, type Memory, type Options } from "@weft/domain/core/machine/Machine"
-import type { SessionState } from "@weft/domain/core/machine/Outcomes"
+import type { ClientState } from "@weft/domain/core/machine/Outcomes"
 import { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { type ChunkRestore, ProgramTooOld } from "@weft/raft"
@@ -25,7 +25,7 @@ export interface Settings extends Pick<Options, "limits" | "recentBytes"> {
 export const makeMachine = (settings: Settings): Machine =>
   new Machine({ ...settings, historyStates: Infinity, historyBytes: Infinity })
 
-const Part = { head: 0, session: 1, commit: 2, cell: 3 } as const
+const Part = { head: 0, client: 1, commit: 2, cell: 3 } as const
 
 const formatNumber = 1
 
@@ -53,9 +53,10 @@ export function* encode(settings: Settings, memory: Memory, machine: Machine, at
 type Write = (to: Writer) => void
 
 function* parts(settings: Settings, memory: Memory, machine: Machine, at: Version): Generator<Write> {
-  const { commits, horizon, sessions, version } = memory
-  yield (to) => to.number(Part.head).number(formatNumber).text(JSON.stringify(settings)).number(version).number(horizon)
-  for (const session of sessions) yield (to) => writeSession(to, session)
+  const { commits, versionWatermark, clients, version } = memory
+  yield (to) =>
+    to.number(Part.head).number(formatNumber).text(JSON.stringify(settings)).number(version).number(versionWatermark)
+  for (const client of clients) yield (to) => writeClient(to, client)
   const log = new LogWriter()
   for (const commit of commits) {
     yield (to) => to.number(Part.commit).bytes(log.encode([{ commits: [commit], outcomes: [outcomeOf(commit)] }]))
@@ -70,12 +71,12 @@ function* parts(settings: Settings, memory: Memory, machine: Machine, at: Versio
   }
 }
 
-const writeSession = (to: Writer, { floor, horizon, marks, name }: SessionState): void => {
-  to.number(Part.session).text(name).number(floor).number(horizon).array(marks.length)
+const writeClient = (to: Writer, { sequenceWatermark, versionWatermark, marks, name }: ClientState): void => {
+  to.number(Part.client).text(name).number(sequenceWatermark).number(versionWatermark).array(marks.length)
   for (const mark of marks) to.number(mark)
 }
 
-/** The log's format wants an outcome for each commit. Here the sessions have them. */
+/** The log's format wants an outcome for each commit. Here the clients have them. */
 const outcomeOf = ({ id, version }: CommitRecord) => ({
   id,
   version,
@@ -94,8 +95,8 @@ export class SnapshotRestore implements ChunkRestore {
   private readonly onDone: (restored: Restored) => void
   private restored: Restored | undefined
   private version: Version = 0
-  private horizon: Version = 0
-  private readonly sessions: Array<SessionState> = []
+  private versionWatermark: Version = 0
+  private readonly clients: Array<ClientState> = []
   private readonly commits: Array<CommitRecord> = []
 
   constructor(done: (restored: Restored) => void) {
@@ -112,10 +113,10 @@ export class SnapshotRestore implements ChunkRestore {
     switch (from.number()) {
       case Part.head:
         return this.readHead(from)
-      case Part.session: {
-        const session = { name: from.text(), floor: from.number(), horizon: from.number() }
-        return void this.sessions.push({
-          ...session,
+      case Part.client: {
+        const client = { name: from.text(), sequenceWatermark: from.number(), versionWatermark: from.number() }
+        return void this.clients.push({
+          ...client,
           marks: Array.from({ length: from.array() }, () => from.number())
         })
       }
@@ -136,14 +137,14 @@ export class SnapshotRestore implements ChunkRestore {
     const settings: Settings = JSON.parse(from.text())
     this.restored = { settings, machine: makeMachine(settings) }
     this.version = from.number()
-    this.horizon = from.number()
+    this.versionWatermark = from.number()
   }
 
   finish(): void {
-    const { commits, horizon, restored, sessions, version } = this
+    const { commits, versionWatermark, restored, clients, version } = this
     // Before the store is created, a snapshot is empty.
     if (restored === undefined) return
-    restored.machine.remember({ commits, horizon, sessions, version })
+    restored.machine.remember({ commits, versionWatermark, clients, version })
     this.onDone(restored)
   }
 }

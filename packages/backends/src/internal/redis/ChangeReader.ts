@@ -12,7 +12,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import type { Connection, StreamEntry } from "./Connection.ts"
 import { Reader } from "../shared/msgpack.ts"
 import { readCell } from "./ReadBatcher.ts"
-import type { Answer } from "./Server.ts"
+import type { ScriptResponse } from "./Server.ts"
 
 /** Commits and bytes that are kept in memory for subscribers. */
 const keptCommits = 4096
@@ -42,7 +42,7 @@ interface Batch {
 
 export class ChangeReader {
   private readonly connection: Connection
-  private readonly readStatus: () => Promise<Answer>
+  private readonly readStatus: () => Promise<ScriptResponse>
   private history = ""
   version: Version.Version = -1
   private recent = new RecentCommits(0, 0, 1)
@@ -52,7 +52,7 @@ export class ChangeReader {
   /** Number of batches to read in the next call. The first call reads one, because its size is unknown. */
   private batchesPerRead = 1
 
-  constructor(connection: Connection, readStatus: () => Promise<Answer>) {
+  constructor(connection: Connection, readStatus: () => Promise<ScriptResponse>) {
     this.connection = connection
     this.readStatus = readStatus
   }

@@ -34,8 +34,8 @@ const infoField = (info: string, name: string): string | undefined =>
 
 /** Reads a setting with CONFIG. Returns `undefined` if this user may not. */
 const readSetting = async (connection: Connection, name: string): Promise<string | undefined> => {
-  const answer = await connection.askPrimary(["CONFIG", "GET", name]).catch(() => "")
-  return answer.slice(name.length + 1) || undefined
+  const response = await connection.askPrimary(["CONFIG", "GET", name]).catch(() => "")
+  return response.slice(name.length + 1) || undefined
 }
 
 export class Health {

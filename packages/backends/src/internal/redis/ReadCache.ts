@@ -21,7 +21,7 @@ import { fromCounter, toCounter, Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { appendKey } from "@weft/domain/core/commits/Writes"
 import { CellCache } from "@weft/domain/core/machine/CellCache"
-import type { Answer, Server } from "./Server.ts"
+import type { ScriptResponse, Server } from "./Server.ts"
 
 /** Memory for cells, in bytes. */
 const cellBytes = 32 * 1024 * 1024
@@ -68,7 +68,7 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   /** Advances to the version of a read. `changed` has the keys that any process changed since version `since`. */
-  advance({ history, version }: Answer, since: Version, changed: ReadReply["changed"]): void {
+  advance({ history, version }: ScriptResponse, since: Version, changed: ReadReply["changed"]): void {
     if (history === this.history && version <= this.cachedVersion) return
     if (history !== this.history || since > this.cachedVersion || changed === undefined || changed === "unknown")
       this.clear()
@@ -94,7 +94,7 @@ export class ReadCache implements Backend.ReadCache {
   addCommits(
     requests: ReadonlyArray<CommitRequest>,
     replies: ReadonlyArray<Reply>,
-    { history }: Answer,
+    { history }: ScriptResponse,
     before: Version
   ): void {
     if (history !== this.history || before !== this.cachedVersion) return

@@ -44,7 +44,7 @@ export class CallFailed extends Error {
 }
 
 /** What the server reported about the store, and the rest of its reply. */
-export interface Answer {
+export interface ScriptResponse {
   /** A random name. It changes when acknowledged commits may have been lost. */
   readonly history: string
   readonly version: Version
@@ -74,7 +74,7 @@ export class Server {
   private lastAnswerMillis = -Infinity
   /** Whether a call has failed since the last answer. */
   private hasFailed = false
-  /** The current history (see `Answer`), and the highest version seen in it. */
+  /** The current history (see `ScriptResponse`), and the highest version seen in it. */
   history = ""
   highestVersion: Version = 0
   private callCount = 0
@@ -95,7 +95,7 @@ export class Server {
   }
 
   /** Runs a script until it is answered. Rejects with `CallFailed`, or with the signal's reason. */
-  async call(script: Script, write: (to: Writer) => void, signal?: AbortSignal): Promise<Answer> {
+  async call(script: Script, write: (to: Writer) => void, signal?: AbortSignal): Promise<ScriptResponse> {
     const until = performance.now() + this.options.patienceMillis
     let mayHaveRun = false
     let pause = minRetryMillis
@@ -104,8 +104,8 @@ export class Server {
       signal?.throwIfAborted()
       try {
         await this.refreshClock(signal)
-        const answer = await this.send(script, write, signal)
-        if (answer !== undefined) return { ...answer, isResent: mayHaveRun }
+        const response = await this.send(script, write, signal)
+        if (response !== undefined) return { ...response, isResent: mayHaveRun }
         continue
       } catch (error) {
         signal?.throwIfAborted()
@@ -151,11 +151,11 @@ export class Server {
     script: Script,
     write: (to: Writer) => void,
     signal: AbortSignal | undefined
-  ): Promise<Answer | undefined> {
+  ): Promise<ScriptResponse | undefined> {
     const server = this.id
     const deadline = this.clockMillis + Math.floor(this.options.failoverMillis / 2)
     const [code, rest] = await this.ask(script, write, deadline)
-    if (code === status.done) return this.readAnswer(rest)
+    if (code === status.done) return this.readResponse(rest)
     // The same server answers, but after so long a pause that another one may have replaced it.
     if (code === status.late && this.id === server) await sleepFor(settleMillis, signal)
     if (code === status.closed) await this.send(...this.openCall, signal)
@@ -194,7 +194,7 @@ export class Server {
     }
   }
 
-  private readAnswer(rest: Reader): Answer {
+  private readResponse(rest: Reader): ScriptResponse {
     const history = rest.text()
     const version = rest.number()
     const kept = rest.number()

@@ -161,7 +161,7 @@ export const stampType = stampBytes(0, 0).slice(0, 1)
 /** What replies contain besides the script's results. */
 interface ReplyContext {
   readonly limits: Limits.Limits
-  readonly horizon: Version
+  readonly versionWatermark: Version
 }
 
 /** Decodes the script's replies to `batch`. */
@@ -180,7 +180,7 @@ export const readReplies = (
       case 1:
         return readConflict(from, request)
       case 2:
-        return tooOld(context.horizon, from.number())
+        return tooOld(context.versionWatermark, from.number())
       default:
         return readRefusal(from, context.limits)
     }

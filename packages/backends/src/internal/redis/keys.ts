@@ -13,8 +13,8 @@ export const cellHashes = 16
  * - `changes`: a stream of recent commits, with the values before and after
  * - `touched`: a stream of the same commits, with only the keys that they changed
  * - `order`: a sorted set of all keys of the store, for ranges
- * - `sessions`: the outcomes of the latest commits of each client session
- * - `recency`: the sessions in the order of their last use
+ * - `clients`: the outcomes of the latest commits of each client
+ * - `recency`: the clients in the order of their last use
  * - `cells0` and on: hashes with the values
  *
  * The namespace is encoded, because an empty name, or one that begins with `}`, would be no hash tag. Then the keys
@@ -22,6 +22,6 @@ export const cellHashes = 16
  */
 export const keysOf = (namespace: string): ReadonlyArray<string> => {
   const tag = `{weft:${encodeURIComponent(namespace)}}`
-  const parts = ["meta", "changes", "touched", "order", "sessions", "recency"]
+  const parts = ["meta", "changes", "touched", "order", "clients", "recency"]
   return [...parts, ...Array.from({ length: cellHashes }, (_, i) => `cells${i}`)].map((part) => `${tag}${part}`)
 }

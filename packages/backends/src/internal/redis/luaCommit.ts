@@ -13,8 +13,8 @@ import { rangesLua } from "./luaRanges.ts"
 import { writeLua } from "./luaWrite.ts"
 
 /**
- * `ARGUMENT` is the decoded argument of the script. ARGUMENT[6] is the batch: { outcomes that a session keeps, maximum
- * number of sessions, recentCommits, recentBytes, deleteRangeKeys, stamp, endBytes, number of requests, ... }. Then
+ * `ARGUMENT` is the decoded argument of the script. ARGUMENT[6] is the batch: { outcomes that a client keeps, maximum
+ * number of clients, recentCommits, recentBytes, deleteRangeKeys, stamp, endBytes, number of requests, ... }. Then
  * come the requests, as `commitCodec.ts` writes them.
  *
  * The reply to a request is one of these:
@@ -28,13 +28,13 @@ export const commitScriptText = `${openLua}${String.raw`
 local BATCH = ARGUMENT[6]
 local WINDOW, MAX_CLIENTS, RECENT_COMMITS, RECENT_BYTES, MAX_DELETED = BATCH[1], BATCH[2], BATCH[3], BATCH[4], BATCH[5]
 local STAMP, END_BYTES = BATCH[6], BATCH[7]
-local versionBefore, horizon, kept, usesBefore, halfVersion, bytes = 0, 0, 0, 0, 0, 0
+local versionBefore, versionWatermark, kept, usesBefore, halfVersion, bytes = 0, 0, 0, 0, 0, 0
 local history = ARGUMENT[5]
 -- The store keeps the commits after version "kept". Whenever "bytes" reaches half of RECENT_BYTES, it forgets those up to
 -- "halfVersion", which is the version at which this happened before.
--- The session that was used last. While no other one is used, the order of sessions stays as it is.
-local latestSession, isReordered = nil, false
-if meta then horizon, usesBefore, latestSession = meta[4], meta[6], meta[9] end
+-- The client that was used last. While no other one is used, the order of clients stays as it is.
+local latestClient, isReordered = nil, false
+if meta then versionWatermark, usesBefore, latestClient = meta[4], meta[6], meta[9] end
 if isNewHistory then
   local top = max(meta and meta[3] or 0, seenVersion)
   if meta or top > 0 then versionBefore = (floor(top / EPOCH) + 1) * EPOCH end
@@ -144,77 +144,77 @@ local function planWrites(j, last)
   return newValues, keys
 end
 
--- A session is a series of commits by one client, and remembers the outcome of each. It is stored as floor, horizon, and a
--- mark for each sequence number from floor on: 0 nothing, v + 1 committed at version v, -(v + 1) rejected at v; all float64.
--- A session that comes back after it was forgotten has the mark -0.5 before its first sequence number: perhaps forgotten.
-local sessions, uses = {}, 0
-local function sessionOf(name, sequence)
-  local session = sessions[name]
-  if session then return session end
-  local stored = call('HGET', SESSIONS, name)
+-- The outcomes of a client's commits are stored as sequence watermark, version watermark, and a mark for each sequence
+-- number from the sequence watermark on: 0 nothing, v + 1 committed at version v, -(v + 1) rejected at v; all float64.
+-- A client that comes back after it was forgotten has the mark -0.5 before its first sequence number: perhaps forgotten.
+local clients, uses = {}, 0
+local function clientOf(name, sequence)
+  local client = clients[name]
+  if client then return client end
+  local stored = call('HGET', CLIENTS, name)
   -- "own" has the marks of this batch, by the distance from "start".
-  session = { own = {}, start = sequence - 1, stored = stored or '', count = 0, base = 0, top = -1, horizon = 0 }
+  client = { own = {}, start = sequence - 1, stored = stored or '', count = 0, base = 0, top = -1, versionWatermark = 0 }
   if stored then
-    session.floor, session.horizon = sunpack('>dd', stored)
-    session.base, session.count = session.floor, (#stored - 16) / 8
+    client.sequenceWatermark, client.versionWatermark = sunpack('>dd', stored)
+    client.base, client.count = client.sequenceWatermark, (#stored - 16) / 8
   end
-  sessions[name] = session
-  return session
+  clients[name] = client
+  return client
 end
-local function markOf(session, sequence)
-  if not session.floor or sequence < session.floor then return nil end
-  local mark = session.own[sequence - session.start]
+local function markOf(client, sequence)
+  if not client.sequenceWatermark or sequence < client.sequenceWatermark then return nil end
+  local mark = client.own[sequence - client.start]
   if mark then return mark end
-  local i = sequence - session.base
-  if i < 0 or i >= session.count then return nil end
-  mark = sunpack('>d', session.stored, 17 + 8 * i)
+  local i = sequence - client.base
+  if i < 0 or i >= client.count then return nil end
+  mark = sunpack('>d', client.stored, 17 + 8 * i)
   return mark ~= 0 and mark or nil
 end
-local function recordOutcome(session, position, mark, newHorizon)
-  if not session then return end
+local function recordOutcome(client, position, mark, newWatermark)
+  if not client then return end
   local name, sequence = BATCH[position], BATCH[position + 1]
-  if not session.floor and horizon > 0 then
-    session.base = max(BATCH[position + 2], sequence - WINDOW + 1)
-    session.count = sequence - session.base
-    session.stored = string.rep('\0', 16) .. string.rep(spack('>d', -0.5), session.count)
+  if not client.sequenceWatermark and versionWatermark > 0 then
+    client.base = max(BATCH[position + 2], sequence - WINDOW + 1)
+    client.count = sequence - client.base
+    client.stored = string.rep('\0', 16) .. string.rep(spack('>d', -0.5), client.count)
   end
-  session.floor = max(session.floor or 0, BATCH[position + 2], sequence - WINDOW + 1)
-  session.own[sequence - session.start] = mark
-  if not session.first or sequence < session.first then session.first = sequence end
-  if sequence > session.top then session.top = sequence end
-  if newHorizon > session.horizon then session.horizon = newHorizon end
+  client.sequenceWatermark = max(client.sequenceWatermark or 0, BATCH[position + 2], sequence - WINDOW + 1)
+  client.own[sequence - client.start] = mark
+  if not client.first or sequence < client.first then client.first = sequence end
+  if sequence > client.top then client.top = sequence end
+  if newWatermark > client.versionWatermark then client.versionWatermark = newWatermark end
   uses = uses + 1
-  session.lastUse = uses
-  if name ~= latestSession then latestSession, isReordered = name, true end
+  client.lastUse = uses
+  if name ~= latestClient then latestClient, isReordered = name, true end
 end
 
 local records = {}
 
--- Returns the reply to request i, and plans its writes. From BATCH[position] on, the request is { session or false, sequence,
--- resolvedBelow, base, atMillis, isSeal, number of reads' elements }, then the reads, the number of ranges, these, the number
--- of writes' elements, and the writes.
+-- Returns the reply to request i, and plans its writes. From BATCH[position] on, the request is { client or false,
+-- sequence, resolvedBelow, base, atMillis, isSeal, number of reads' elements }, then the reads, the number of ranges,
+-- these, the number of writes' elements, and the writes.
 local function decide(i, position, ranges, writes, last)
   local name, sequence, base = BATCH[position], BATCH[position + 1], BATCH[position + 3]
-  local session = name and sessionOf(name, sequence)
-  local mark = session and markOf(session, sequence)
+  local client = name and clientOf(name, sequence)
+  local mark = client and markOf(client, sequence)
   if mark and mark ~= -0.5 then return mark > 0 and mark - 1 or { 1, version, {}, {}, -1 } end
   if not BATCH[position + 5] and (base > version or floor(base / EPOCH) ~= floor(version / EPOCH)) then return { 2, version } end
-  if session then
-    if session.floor and sequence < session.floor then return { 2, version } end
-    if base < horizon and (mark or not session.floor) then return { 2, version } end
+  if client then
+    if client.sequenceWatermark and sequence < client.sequenceWatermark then return { 2, version } end
+    if base < versionWatermark and (mark or not client.sequenceWatermark) then return { 2, version } end
   end
   if BATCH[position + 5] then
-    recordOutcome(session, position, -(version + 1), version + 1)
+    recordOutcome(client, position, -(version + 1), version + 1)
     return { 1, version, {}, {}, -1 }
   end
   local conflict = validate(position + 7, ranges - 2)
   if conflict then
-    recordOutcome(session, position, -(version + 1), version + 1)
+    recordOutcome(client, position, -(version + 1), version + 1)
     return conflict
   end
   local newValues, keys = planWrites(writes, last)
   if not newValues then
-    recordOutcome(session, position, -(version + 1), version + 1)
+    recordOutcome(client, position, -(version + 1), version + 1)
     return keys
   end
   local next = version + 1
@@ -237,18 +237,18 @@ local function decide(i, position, ranges, writes, last)
     end
   end
   if n == 0 then
-    recordOutcome(session, position, version + 1, version + 1)
+    recordOutcome(client, position, version + 1, version + 1)
     return version
   end
   version = next
   commits[#commits + 1] = touched
   commitRequests[#commitRequests + 1] = i - 1
   records[#records + 1] = record
-  recordOutcome(session, position, version + 1, version)
+  recordOutcome(client, position, version + 1, version)
   return version
 end
 
-local horizonBefore = horizon
+local versionWatermarkBefore = versionWatermark
 local position = 9
 for i = 1, BATCH[8] do
   if BATCH[position] == 0 then

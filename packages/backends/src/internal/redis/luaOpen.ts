@@ -2,7 +2,7 @@
  * The first part of both Lua scripts of a store in Redis, which read and commit. It decides whether this server may
  * answer, and loads the state of the store.
  *
- * KEYS: 1 meta, 2 changes, 3 touched, 4 order, 5 sessions, 6 recency, 7 and on cells. `keys.ts` says what each
+ * KEYS: 1 meta, 2 changes, 3 touched, 4 order, 5 clients, 6 recency, 7 and on cells. `keys.ts` says what each
  * contains. All of them exist from the first commit on and are never deleted: a script with an absent key is refused
  * while its slot moves.
  *
@@ -18,7 +18,7 @@ export const openLua = String.raw`
 local call, spack, sunpack, floor, max = redis.call, struct.pack, struct.unpack, math.floor, math.max
 local sub, byte, format = string.sub, string.byte, string.format
 local mpack, munpack = cmsgpack.pack, cmsgpack.unpack
-local META, CHANGES, TOUCHED, ORDER, SESSIONS, RECENCY = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
+local META, CHANGES, TOUCHED, ORDER, CLIENTS, RECENCY = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
 local EPOCH = 8796093022208
 local ARGUMENT = munpack(ARGV[1])
 local seenVersion = ARGUMENT[4]
@@ -36,7 +36,7 @@ local keyCount = call('EXISTS', unpack(KEYS))
 if keyCount ~= 0 and keyCount ~= #KEYS then
   return redis.error_reply('WEFTCORRUPT ' .. keyCount .. ' of ' .. #KEYS .. ' keys are left')
 end
--- { server, history, version, horizon, kept, number of uses of all sessions, halfVersion, bytes, latest session }
+-- { server, history, version, version watermark, kept, uses of all clients, halfVersion, bytes, latest client }
 local meta = keyCount > 0 and munpack(call('GET', META)) or nil
 local isNewHistory = meta == nil or meta[1] ~= server or seenVersion > meta[3]
   or (ARGUMENT[3] ~= '' and ARGUMENT[3] ~= meta[2] and floor(seenVersion / EPOCH) == floor(meta[3] / EPOCH))

@@ -12,7 +12,7 @@ if #entry > ${maxEntryBytes} then return redis.error_reply('WEFTLARGE ' .. #entr
 if keyCount == 0 then
   for j = 7, #KEYS do call('HSET', KEYS[j], hashOf('\0') == KEYS[j] and '\1' or '\0', '') end
   call('ZADD', ORDER, 0, string.rep('\255', END_BYTES))
-  call('HSET', SESSIONS, '', '')
+  call('HSET', CLIENTS, '', '')
   call('ZADD', RECENCY, '+inf', '')
 end
 if isNewHistory then
@@ -72,39 +72,39 @@ if version > versionBefore then
   end
 end
 if uses > 0 then
-  for name, session in pairs(sessions) do
-    if session.lastUse then
-      local from = max(session.floor, session.first)
-      local parts = { spack('>dd', session.floor, session.horizon) }
-      local keptMarks = sub(session.stored, 17 + 8 * (session.floor - session.base), 16 + 8 * (from - session.base))
-      parts[2] = keptMarks .. string.rep('\0', 8 * (from - session.floor) - #keptMarks)
-      for sequence = from, max(session.top, session.base + session.count - 1) do
-        local mark = session.own[sequence - session.start]
+  for name, client in pairs(clients) do
+    if client.lastUse then
+      local from = max(client.sequenceWatermark, client.first)
+      local parts = { spack('>dd', client.sequenceWatermark, client.versionWatermark) }
+      local keptMarks = sub(client.stored, 17 + 8 * (client.sequenceWatermark - client.base), 16 + 8 * (from - client.base))
+      parts[2] = keptMarks .. string.rep('\0', 8 * (from - client.sequenceWatermark) - #keptMarks)
+      for sequence = from, max(client.top, client.base + client.count - 1) do
+        local mark = client.own[sequence - client.start]
         if mark then parts[#parts + 1] = spack('>d', mark)
         else
-          local i = sequence - session.base
-          parts[#parts + 1] = i < session.count and i >= 0 and sub(session.stored, 17 + 8 * i, 24 + 8 * i) or '\0\0\0\0\0\0\0\0'
+          local i = sequence - client.base
+          parts[#parts + 1] = i < client.count and i >= 0 and sub(client.stored, 17 + 8 * i, 24 + 8 * i) or '\0\0\0\0\0\0\0\0'
         end
       end
-      call('HSET', SESSIONS, name, table.concat(parts))
-      if isReordered then call('ZADD', RECENCY, usesBefore + session.lastUse, name) end
+      call('HSET', CLIENTS, name, table.concat(parts))
+      if isReordered then call('ZADD', RECENCY, usesBefore + client.lastUse, name) end
     end
   end
   usesBefore = usesBefore + uses
   local excess = isReordered and call('ZCARD', RECENCY) - 1 - MAX_CLIENTS or 0
   if excess > 0 then
     for _, name in ipairs(call('ZRANGE', RECENCY, 0, excess - 1)) do
-      local _, h = sunpack('>dd', call('HGET', SESSIONS, name))
-      -- The horizon must not exceed the version, or new sessions could not commit at all.
+      local _, h = sunpack('>dd', call('HGET', CLIENTS, name))
+      -- The version watermark must not exceed the version, or new clients could not commit at all.
       if h > version then break end
-      horizon = max(horizon, h)
-      call('HDEL', SESSIONS, name)
+      versionWatermark = max(versionWatermark, h)
+      call('HDEL', CLIENTS, name)
       call('ZREM', RECENCY, name)
     end
   end
 end
 if isNewHistory or uses > 0 or version > versionBefore then
-  call('SET', META, mpack({ server, history, version, horizon, kept, usesBefore, halfVersion, bytes, latestSession }))
+  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient }))
 end
-return mpack({ 0, now, server, history, version, kept, horizonBefore, versionBefore, replies })
+return mpack({ 0, now, server, history, version, kept, versionWatermarkBefore, versionBefore, replies })
 `

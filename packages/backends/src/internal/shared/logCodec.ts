@@ -4,10 +4,10 @@
  *
  * Layout (big endian): format byte 1, count of commits (u32), commits, count of outcomes (u32), outcomes.
  *
- * - Commit: version, atMillis, session (u8 length), sequence, resolvedBelow, count of changes (u32), changes.
+ * - Commit: version, atMillis, client (u8 length), sequence, resolvedBelow, count of changes (u32), changes.
  * - Change: key (u16 length), flags (1: before, 2: after), before as version, length (u32) and bytes, after as length
  *   (u32) and bytes. The version of `after` is the commit's.
- * - Outcome: session, sequence, resolvedBelow, committed (u8), version.
+ * - Outcome: client, sequence, resolvedBelow, committed (u8), version.
  *
  * Numbers without a width are float64, which holds every safe integer exactly.
  */

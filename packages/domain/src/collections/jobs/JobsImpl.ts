@@ -153,7 +153,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     if (jobs.length === 0) {
       const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
       if (next !== undefined) tx.wakeAt(next)
-      tx.waitInLine(cells)
+      tx.waitInQueue(cells)
     }
     const activeList = cells.lists.active
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {

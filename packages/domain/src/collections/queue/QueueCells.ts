@@ -268,14 +268,14 @@ export class QueueCells {
   }
 
   /**
-   * Waits for an offer, for the next delayed item to become due, or for an item of a process that has died. `line`: for
+   * Waits for an offer, for the next delayed item to become due, or for an item of a process that has died. `waitsFor`: for
    * all who wait for one item.
    */
-  wait(tx: TxView, line?: object): never {
+  wait(tx: TxView, waitsFor?: object): never {
     const item = tx.range({ start: this.dueEnd(tx), end: prefixEnd(this.delayed), limit: 1 })[0]
     if (item !== undefined) tx.wakeAt(this.dueMillis(item.key))
     tx.scheduleEviction(this.observing!, Number.POSITIVE_INFINITY, "foreignWrite")
-    if (line !== undefined) tx.waitInLine(line)
+    if (waitsFor !== undefined) tx.waitInQueue(waitsFor)
     throw retry
   }
 

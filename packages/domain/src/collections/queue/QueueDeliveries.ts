@@ -62,7 +62,7 @@ const startDelivery = <A>(
   }
   const deliveries = deliveriesOf(item.value) + 1
   const cleanup = cells.cleanupFor(item.key, deliveries)
-  const cleanupKey = session.nextPlace()
+  const cleanupKey = session.nextSlot()
   tx.delete(item.key)
   tx.add(cells.taken, 1)
   tx.set(cleanup.inFlight, withDeliveries(item.value, deliveries))

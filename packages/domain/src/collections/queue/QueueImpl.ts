@@ -101,7 +101,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     let reserved = cells.reserve(tx, encoded.length)
     if (reserved < encoded.length && strategy === "suspend") {
       if (encoded.length > cells.capacity.max) throw this.#neverFits(encoded.length)
-      if (encoded.length === 1) tx.waitInLine(this.offer)
+      if (encoded.length === 1) tx.waitInQueue(this.offer)
       throw retry
     }
     let first = 0

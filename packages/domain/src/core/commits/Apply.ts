@@ -7,9 +7,10 @@
  * Each request sees the requests before it in the batch. The first of these rules that applies gives the reply:
  * 1. `Refused`: the request itself is invalid, or exceeds a limit. Its id is not recorded.
  * 2. The id is known: `Committed` at its version, or `Conflict` without keys if it was rejected.
- * 3. `TooOld`: the request may be a duplicate whose outcome is forgotten. Its sequence is below its session's `floor`.
- *    Or the session is unknown, or was until a later sequence came, and `base`, the version that was read, is below the
- *    `horizon`. Or `base` is newer than the store or from another epoch: commits may be lost (a `seal` passes).
+ * 3. `TooOld`: the request may be a duplicate whose outcome is forgotten. Its sequence is below its client's
+ *    `sequenceWatermark`. Or the client is unknown, or was until a later sequence came, and `base`, the version that
+ *    was read, is below the `versionWatermark`. Or `base` is newer than the store or from another epoch: commits may be
+ *    lost (a `seal` passes).
  * 4. The request is a `seal`: the id is rejected from now on.
  * 5. `Conflict`: lists every read and range that has changed, and the first request that it depends on and that failed.
  * 6. `Refused`: an `Add` to a cell that is not a counter, or with a result outside the safe integers; a `DeleteRange`
@@ -36,7 +37,7 @@ import type {
 } from "./Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import * as Limits from "./Limits.ts"
-import { type Known, Session, type SessionView } from "./SessionInBatch.ts"
+import { type Known, Client, type ClientView } from "./ClientInBatch.ts"
 import type { Value } from "../values/Value.ts"
 import * as Version from "./Version.ts"
 import { plan } from "./Plan.ts"
@@ -48,23 +49,23 @@ import * as Writes from "./Writes.ts"
  */
 export const rules = 1
 
-export type { Known, SessionView }
+export type { Known, ClientView }
 
 /** The state of a store before the batch. It must answer at least for `needs(batch)`. */
 export interface View {
   readonly version: Version.Version
-  /** Lowest base that is accepted from an unknown session. */
-  readonly horizon: Version.Version
+  /** Lowest base that is accepted from an unknown client. */
+  readonly versionWatermark: Version.Version
   readonly limits: Limits.Limits
   readonly cell: (key: Key) => Cell | undefined
   /** Returns all entries of [start, end) in key order, or at least the first `limit`. */
   readonly entries: (start: Key, end: Key, limit?: number) => ReadonlyArray<Entry>
   /** Whether a commit after `since` changed a key in [start, end), or `undefined` if some of them are forgotten. */
   readonly changed: (start: Key, end: Key, since: Version.Version) => boolean | undefined
-  readonly session: (session: string) => SessionView | undefined
+  readonly client: (client: string) => ClientView | undefined
 }
 
-/** An outcome to record, in order. Raises the floor of its session to `resolvedBelow`. */
+/** An outcome to record, in order. Raises the sequence watermark of its client to `resolvedBelow`. */
 export interface OutcomeRecord {
   readonly id: CommitId
   readonly resolvedBelow: number
@@ -90,19 +91,19 @@ export interface Needs {
   readonly keys: ReadonlyArray<Key>
   /** Ranges to be deleted, and ranges to be checked for which the recent commits don't suffice. */
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
-  readonly sessions: ReadonlyArray<string>
+  readonly clients: ReadonlyArray<string>
 }
 
 /**
- * Returns the keys, ranges and sessions that `apply(view, batch)` may read. Cost: O(batch). The keys of appends are not
+ * Returns the keys, ranges and clients that `apply(view, batch)` may read. Cost: O(batch). The keys of appends are not
  * included: they are always new, so a partial view reports them as absent.
  */
 export const needs = (batch: ReadonlyArray<CommitRequest>): Needs => {
   const keys = new Set<Key>()
   const ranges: Array<{ readonly start: Key; readonly end: Key }> = []
-  const sessions = new Set<string>()
+  const clients = new Set<string>()
   for (const request of batch) {
-    if (request.id !== undefined) sessions.add(request.id.session)
+    if (request.id !== undefined) clients.add(request.id.session)
     for (const read of request.reads) keys.add(read.key)
     for (const { end, start } of request.ranges) ranges.push({ start, end })
     for (const write of request.writes) {
@@ -110,7 +111,7 @@ export const needs = (batch: ReadonlyArray<CommitRequest>): Needs => {
       else if (write._tag !== "Append") keys.add(write.key)
     }
   }
-  return { keys: [...keys], ranges, sessions: [...sessions] }
+  return { keys: [...keys], ranges, clients: [...clients] }
 }
 
 /**
@@ -146,9 +147,9 @@ class BatchState {
   readonly withoutEffect: Array<number> = []
   readonly outcomes: Array<OutcomeRecord> = []
   readonly cells = new Map<Key, Cell | undefined>()
-  private readonly sessions = new Map<string, Session>()
-  /** The session of the last request. The next one usually has the same. */
-  private session: Session | undefined = undefined
+  private readonly clients = new Map<string, Client>()
+  /** The client of the last request. The next one usually has the same. */
+  private client: Client | undefined = undefined
 
   constructor(view: View) {
     this.view = view
@@ -185,16 +186,16 @@ class BatchState {
     return false
   }
 
-  sessionOf({ session: name }: CommitId): Session {
-    let { session } = this
-    if (session?.name === name) return session
-    session = this.sessions.get(name)
-    if (session === undefined) {
-      session = new Session(name, this.view.session(name))
-      this.sessions.set(name, session)
+  clientOf({ session: name }: CommitId): Client {
+    let { client } = this
+    if (client?.name === name) return client
+    client = this.clients.get(name)
+    if (client === undefined) {
+      client = new Client(name, this.view.client(name))
+      this.clients.set(name, client)
     }
-    this.session = session
-    return session
+    this.client = client
+    return client
   }
 
   recordOutcome(request: CommitRequest, committed: boolean, tookNumber: boolean): void {
@@ -202,8 +203,8 @@ class BatchState {
     const { id, resolvedBelow } = request
     if (id === undefined) return
     this.outcomes.push({ id, resolvedBelow, committed, tookNumber, version })
-    const floor = Math.max(resolvedBelow, id.sequence - this.view.limits.outcomesPerSession + 1)
-    this.sessionOf(id).recordOutcome(id.sequence, floor, { committed, version })
+    const sequenceWatermark = Math.max(resolvedBelow, id.sequence - this.view.limits.outcomesPerSession + 1)
+    this.clientOf(id).recordOutcome(id.sequence, sequenceWatermark, { committed, version })
   }
 }
 
@@ -213,10 +214,10 @@ const applyRequest = (state: BatchState, batch: ReadonlyArray<CommitRequest>, re
   const index = state.replies.length
   const malformed = Limits.check(view.limits, request, index)
   if (malformed !== undefined) return malformed
-  const known = request.id === undefined ? undefined : state.sessionOf(request.id).known(request.id.sequence)
+  const known = request.id === undefined ? undefined : state.clientOf(request.id).known(request.id.sequence)
   if (known !== undefined)
     return known.committed ? { _tag: "Committed", version: known.version } : rejected(state.version)
-  if (isTooOld(state, request)) return tooOld(view.horizon, state.version)
+  if (isTooOld(state, request)) return tooOld(view.versionWatermark, state.version)
   if (request.seal === true) {
     state.recordOutcome(request, false, false)
     return rejected(state.version)
@@ -240,14 +241,16 @@ const isTooOld = (state: BatchState, { base, id, seal }: CommitRequest): boolean
   const isOfThisEpoch = base <= state.version && Version.epochOf(base) === Version.epochOf(state.version)
   if (!isOfThisEpoch && seal !== true) return true
   if (id === undefined) return false
-  const session = state.sessionOf(id)
-  return id.sequence < session.floor || (base < state.view.horizon && session.mayBeForgotten(id.sequence))
+  const client = state.clientOf(id)
+  return (
+    id.sequence < client.sequenceWatermark || (base < state.view.versionWatermark && client.mayBeForgotten(id.sequence))
+  )
 }
 
 /** The reply to a request that may be a late duplicate. */
-export const tooOld = (horizon: Version.Version, version: Version.Version): TooOld => ({
+export const tooOld = (versionWatermark: Version.Version, version: Version.Version): TooOld => ({
   _tag: "TooOld",
-  horizon: Math.max(horizon, Version.make(Version.epochOf(version), 0)),
+  versionWatermark: Math.max(versionWatermark, Version.make(Version.epochOf(version), 0)),
   version
 })
 

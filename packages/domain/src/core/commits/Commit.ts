@@ -48,9 +48,10 @@ export interface ReadReply {
   readonly changed?: ReadonlyArray<Key> | "unknown" | undefined
 }
 
-/** Identifies one commit. `sequence` rises within a session. A request that is sent again keeps its id. */
+/** Identifies one commit. `sequence` rises for each client. A request that is sent again keeps its id. */
 export interface CommitId {
   /** Identifies one engine in one run of a process: 22 random latin1 characters. */
+  /** The client id: a random name of the opened store. It has nothing to do with the leases of `Sessions`. */
   readonly session: string
   readonly sequence: number
 }
@@ -133,7 +134,7 @@ export interface CommitRequest {
   /** `undefined` only if there are no writes. */
   readonly id: CommitId | undefined
   /**
-   * The outcomes of lower sequences of this session have been received. The store may forget them, and refuses them
+   * The outcomes of lower sequences of this client have been received. The store may forget them, and refuses them
    * from then on.
    */
   readonly resolvedBelow: number
@@ -183,12 +184,12 @@ export interface Conflict {
 
 /**
  * The request may be a duplicate of one whose outcome is forgotten, so it is refused. Its base is from another epoch or
- * too old, or its sequence is below the session's `resolvedBelow`.
+ * too old, or its sequence is below the client's `resolvedBelow`.
  */
 export interface TooOld {
   readonly _tag: "TooOld"
   /** Lowest base that is accepted now. */
-  readonly horizon: Version
+  readonly versionWatermark: Version
   readonly version: Version
 }
 

@@ -71,7 +71,7 @@ export class Footprint {
     )
   }
 
-  /** Encodes the read set and its session for a cell. */
+  /** Encodes the read set and its client for a cell. */
   toValue(session: string): Value {
     const isAll = this.coversAll || this.keys.size + this.ranges.length > maxStoredKeys
     const stored = isAll

@@ -20,9 +20,9 @@ export interface Limits {
   readonly batchRequests: number
   /** Keys that one `DeleteRange` may remove. */
   readonly deleteRangeKeys: number
-  /** Recorded outcomes per session, counted back from its highest sequence. */
+  /** Recorded outcomes per client, counted back from its highest sequence. */
   readonly outcomesPerSession: number
-  /** Sessions with recorded outcomes. */
+  /** Client ids with recorded outcomes. */
   readonly sessions: number
   /** Commits kept for `changes`, for checks of ranges, and for reads at older versions. */
   readonly recentCommits: number
@@ -54,8 +54,8 @@ export const make = (given: Partial<Limits> = {}): Limits => {
   return limits
 }
 
-/** Longest name of a session, in latin1 characters. */
-const maxSessionBytes = 255
+/** Longest client id, in latin1 characters. */
+const maxClientIdBytes = 255
 
 /** Highest `index` of an append. */
 export const maxAppendIndex = 0xffff
@@ -118,8 +118,8 @@ export const check = (limits: Limits, request: CommitRequest, index: number): Re
       return invalid("A request that writes or seals needs an id, so that it takes effect at most once")
   } else if (!isValidId(id)) {
     return invalid(
-      `("${id.session.slice(0, maxSessionBytes)}", ${id.sequence}) is not a valid id. It needs the name of a session ` +
-        `(1 to ${maxSessionBytes} bytes) and a sequence of at least 0`
+      `("${id.session.slice(0, maxClientIdBytes)}", ${id.sequence}) is not a valid id. It needs a client id ` +
+        `(1 to ${maxClientIdBytes} bytes) and a sequence of at least 0`
     )
   } else if (id.sequence < request.resolvedBelow) {
     return invalid(
@@ -130,7 +130,7 @@ export const check = (limits: Limits, request: CommitRequest, index: number): Re
 }
 
 const isValidId = ({ sequence, session }: CommitId): boolean =>
-  Number.isSafeInteger(sequence) && sequence >= 0 && session.length > 0 && session.length <= maxSessionBytes
+  Number.isSafeInteger(sequence) && sequence >= 0 && session.length > 0 && session.length <= maxClientIdBytes
 
 const isEarlier = (after: number, index: number): boolean => Number.isInteger(after) && after >= 0 && after < index
 

@@ -78,17 +78,18 @@ export const commit = (
   const isOfThisEpoch = base <= machine.version && isSameEpoch(base, machine.version)
   let isKnown = false
   if (id !== undefined) {
-    const session = machine.outcomes.session(id.session)
-    if (session !== undefined) {
-      const mark = session.mark(id.sequence)
+    const client = machine.outcomes.client(id.session)
+    if (client !== undefined) {
+      const mark = client.mark(id.sequence)
       if (mark > 0) return { _tag: "Committed", version: mark - 1 }
       if (mark < 0 && mark !== forgotten) return { _tag: "Conflict", keys: [], ranges: [], version: machine.version }
-      if (id.sequence < session.floor) return Apply.tooOld(machine.horizon, machine.version)
+      if (id.sequence < client.sequenceWatermark) return Apply.tooOld(machine.versionWatermark, machine.version)
       isKnown = mark === 0
     }
   }
-  if (!isOfThisEpoch && request.seal !== true) return Apply.tooOld(machine.horizon, machine.version)
-  if (!isKnown && id !== undefined && base < machine.horizon) return Apply.tooOld(machine.horizon, machine.version)
+  if (!isOfThisEpoch && request.seal !== true) return Apply.tooOld(machine.versionWatermark, machine.version)
+  if (!isKnown && id !== undefined && base < machine.versionWatermark)
+    return Apply.tooOld(machine.versionWatermark, machine.version)
   if (request.seal === true)
     return reject(machine, request, { _tag: "Conflict", keys: [], ranges: [], version: machine.version })
   const { ranges, reads } = request

@@ -23,7 +23,7 @@ import * as Apply from "../commits/Apply.ts"
 import { Cells, historyBytesDefault, historyStatesDefault } from "./Cells.ts"
 import { cellAt } from "./History.ts"
 import * as Limits from "../commits/Limits.ts"
-import { Outcomes, type SessionState } from "./Outcomes.ts"
+import { Outcomes, type ClientState } from "./Outcomes.ts"
 import { RecentCommits, recentBytesDefault } from "./RecentCommits.ts"
 import * as FastPath from "./FastPath.ts"
 import * as Version from "../commits/Version.ts"
@@ -46,9 +46,9 @@ export interface Options {
  */
 export interface Memory {
   readonly version: Version.Version
-  readonly horizon: Version.Version
-  /** The least recently used session first. */
-  readonly sessions: ReadonlyArray<SessionState>
+  readonly versionWatermark: Version.Version
+  /** The least recently used client first. */
+  readonly clients: ReadonlyArray<ClientState>
   /** The recent commits in order. The last one is at `version`. */
   readonly commits: ReadonlyArray<CommitRecord>
 }
@@ -79,8 +79,8 @@ export class Machine implements Apply.View {
     this.recent = this.makeRecent()
   }
 
-  get horizon(): Version.Version {
-    return this.outcomes.horizon
+  get versionWatermark(): Version.Version {
+    return this.outcomes.versionWatermark
   }
 
   /** Number of present keys. */
@@ -116,8 +116,8 @@ export class Machine implements Apply.View {
     return left > 0 ? recent.deleted(start, end, since) : recent.changed(start, end, since)
   }
 
-  session(session: string): Apply.SessionView | undefined {
-    return this.outcomes.session(session)
+  client(client: string): Apply.ClientView | undefined {
+    return this.outcomes.client(client)
   }
 
   /** Applies a batch. */
@@ -157,21 +157,23 @@ export class Machine implements Apply.View {
     this.endBatch()
   }
 
-  /** Cost: O(recent commits + outcomes of all sessions). */
+  /** Cost: O(recent commits + outcomes of all clients). */
   get memory(): Memory {
     const { outcomes, recent, version } = this
-    const commits = Array.from({ length: version - recent.floor }, (_, i) => recent.record(recent.floor + 1 + i))
-    return { version, horizon: outcomes.horizon, sessions: outcomes.states, commits }
+    const commits = Array.from({ length: version - recent.lowWatermark }, (_, i) =>
+      recent.record(recent.lowWatermark + 1 + i)
+    )
+    return { version, versionWatermark: outcomes.versionWatermark, clients: outcomes.states, commits }
   }
 
   /** Continues from another machine's memory. This machine must be new, and have that machine's limits and cells. */
-  remember({ commits, horizon, sessions, version }: Memory): void {
+  remember({ commits, versionWatermark, clients, version }: Memory): void {
     this.version = version - commits.length
     this.recent = this.makeRecent()
     for (const { atMillis, changes, id } of commits) this.recent.push(id, atMillis, changes)
     this.version = version
-    this.outcomes.horizon = horizon
-    for (const session of sessions) this.outcomes.restore(session)
+    this.outcomes.versionWatermark = versionWatermark
+    for (const client of clients) this.outcomes.restore(client)
   }
 
   /** Returns the outcome of an id. If it was never seen, it is rejected from now on. */
@@ -298,7 +300,7 @@ const none: ReadonlyArray<never> = []
 
 /**
  * Makes a request that finalises the outcome of an id without writing. `base` is that of the original request, or
- * `Version.none` if unknown. In that case a store that has forgotten sessions answers `TooOld` for an unknown one.
+ * `Version.none` if unknown. In that case a store that has forgotten clients answers `TooOld` for an unknown one.
  */
 export const sealRequest = (id: CommitId, base: Version.Version): CommitRequest => ({
   id,

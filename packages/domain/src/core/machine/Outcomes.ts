@@ -1,52 +1,53 @@
 /**
  * Records the outcome of each commit request, so that a request that is sent again takes effect only once.
  *
- * Each session has a window of sequences [floor, floor + window). Lower sequences are forgotten and refused.
+ * Each client has a window of sequences, which begins at its *sequence watermark*. Lower sequences are forgotten and
+ * refused.
  *
- * If there are too many sessions, the least recently used are forgotten. This raises the *horizon*. An unknown session
- * may only send requests whose base is at or above it, because those can't be duplicates from a forgotten session. When
- * a session is back, this still applies to the sequences before its first one. The horizon never exceeds the store's
- * version, or new sessions could not commit at all.
+ * If there are too many clients, the least recently used are forgotten. This raises the *version watermark*. An unknown
+ * client may only send requests whose base is at or above it, because those can't be duplicates from a forgotten
+ * client. When a client is back, this still applies to the sequences before its first one. The version watermark never
+ * exceeds the store's version, or new clients could not commit at all.
  *
  * Cost: O(1) per outcome, and 8 bytes per sequence of the window in use.
  */
-import type { Known, SessionView } from "../commits/Apply.ts"
+import type { Known, ClientView } from "../commits/Apply.ts"
 import { none, type Version } from "../commits/Version.ts"
 
-/** What a store remembers of one session. */
-export interface SessionState {
+/** What a store remembers of one client. */
+export interface ClientState {
   readonly name: string
-  readonly floor: number
-  readonly horizon: Version
+  readonly sequenceWatermark: number
+  readonly versionWatermark: Version
   /**
-   * The outcomes of the sequences from `floor` on: 0 for none, v + 1 for committed at v, -(v + 1) for rejected at v, and
-   * `forgotten`.
+   * The outcomes of the sequences from `sequenceWatermark` on: 0 for none, v + 1 for committed at v, -(v + 1) for
+   * rejected at v, and `forgotten`.
    */
   readonly marks: ReadonlyArray<number>
 }
 
 /**
- * The mark of the sequences before the first one of a session that the store may have known before. If their base is
- * below the horizon, they may have had an outcome.
+ * The mark of the sequences before the first one of a client that the store may have known before. If their base is
+ * below the version watermark, they may have had an outcome.
  */
 export const forgotten = -0.5
 
 /** Initial size of a window, a power of 2. It doubles while sequences stay unresolved. */
 const minWindow = 16
 
-class Session implements SessionView {
+class Client implements ClientView {
   readonly name: string
-  /** Whether the store may have known this session before. Only until the first outcome is recorded. */
+  /** Whether the store may have known this client before. Only until the first outcome is recorded. */
   private mayBeBack: boolean
-  floor = 0
-  /** At sequence & mask: a mark as in `SessionState`. */
+  sequenceWatermark = 0
+  /** At sequence & mask: a mark as in `ClientState`. */
   private marks = new Float64Array(minWindow)
   /** One above the highest recorded sequence. */
   private nextSequence = 0
-  /** Above the base of every recorded request of this session. */
-  horizon: Version = 0
-  older: Session | undefined
-  newer: Session | undefined
+  /** Above the base of every recorded request of this client. */
+  versionWatermark: Version = 0
+  older: Client | undefined
+  newer: Client | undefined
 
   constructor(name: string, mayBeBack: boolean) {
     this.name = name
@@ -65,17 +66,19 @@ class Session implements SessionView {
 
   /** Returns the raw mark of a sequence (see `marks`). */
   mark(sequence: number): number {
-    return sequence < this.floor || sequence >= this.nextSequence ? 0 : this.marks[sequence & (this.marks.length - 1)]!
+    return sequence < this.sequenceWatermark || sequence >= this.nextSequence
+      ? 0
+      : this.marks[sequence & (this.marks.length - 1)]!
   }
 
   record(sequence: number, resolvedBelow: number, mark: number, window: number): void {
-    const floor = Math.max(this.floor, resolvedBelow, sequence - window + 1)
-    if (floor > this.floor) this.raiseFloor(floor)
-    if (sequence < this.floor) return
-    while (sequence - this.floor >= this.marks.length) this.grow()
+    const sequenceWatermark = Math.max(this.sequenceWatermark, resolvedBelow, sequence - window + 1)
+    if (sequenceWatermark > this.sequenceWatermark) this.raiseWatermark(sequenceWatermark)
+    if (sequence < this.sequenceWatermark) return
+    while (sequence - this.sequenceWatermark >= this.marks.length) this.grow()
     if (this.mayBeBack) {
       this.mayBeBack = false
-      for (let s = this.floor; s < sequence; s++) this.marks[s & (this.marks.length - 1)] = forgotten
+      for (let s = this.sequenceWatermark; s < sequence; s++) this.marks[s & (this.marks.length - 1)] = forgotten
     }
     this.marks[sequence & (this.marks.length - 1)] = mark
     if (sequence >= this.nextSequence) this.nextSequence = sequence + 1
@@ -83,67 +86,72 @@ class Session implements SessionView {
 
   /** Returns a function that sets everything back to what it is now. */
   save(): () => void {
-    const { floor, horizon, mayBeBack, nextSequence } = this
+    const { sequenceWatermark, versionWatermark, mayBeBack, nextSequence } = this
     const marks = this.marks.slice()
-    return () => void Object.assign(this, { floor, horizon, marks, mayBeBack, nextSequence })
+    return () => void Object.assign(this, { sequenceWatermark, versionWatermark, marks, mayBeBack, nextSequence })
   }
 
-  get state(): SessionState {
-    const { floor, horizon, name, nextSequence } = this
-    return { name, floor, horizon, marks: Array.from({ length: nextSequence - floor }, (_, i) => this.mark(floor + i)) }
+  get state(): ClientState {
+    const { sequenceWatermark, versionWatermark, name, nextSequence } = this
+    return {
+      name,
+      sequenceWatermark,
+      versionWatermark,
+      marks: Array.from({ length: nextSequence - sequenceWatermark }, (_, i) => this.mark(sequenceWatermark + i))
+    }
   }
 
-  restore({ floor, horizon, marks }: SessionState): void {
+  restore({ sequenceWatermark, versionWatermark, marks }: ClientState): void {
     this.mayBeBack = false
-    this.floor = floor
-    this.nextSequence = floor
-    this.horizon = horizon
+    this.sequenceWatermark = sequenceWatermark
+    this.nextSequence = sequenceWatermark
+    this.versionWatermark = versionWatermark
     for (const mark of marks) {
-      while (this.nextSequence - floor >= this.marks.length) this.grow()
+      while (this.nextSequence - sequenceWatermark >= this.marks.length) this.grow()
       this.marks[this.nextSequence++ & (this.marks.length - 1)] = mark
     }
   }
 
-  private raiseFloor(floor: number): void {
-    const end = Math.min(floor, this.nextSequence)
-    if (end - this.floor >= this.marks.length) this.marks.fill(0)
-    else for (let s = this.floor; s < end; s++) this.marks[s % this.marks.length] = 0
-    this.floor = floor
-    if (this.nextSequence < floor) this.nextSequence = floor
+  private raiseWatermark(sequenceWatermark: number): void {
+    const end = Math.min(sequenceWatermark, this.nextSequence)
+    if (end - this.sequenceWatermark >= this.marks.length) this.marks.fill(0)
+    else for (let s = this.sequenceWatermark; s < end; s++) this.marks[s % this.marks.length] = 0
+    this.sequenceWatermark = sequenceWatermark
+    if (this.nextSequence < sequenceWatermark) this.nextSequence = sequenceWatermark
   }
 
   private grow(): void {
     const old = this.marks
     const grown = new Float64Array(old.length * 2)
-    for (let s = this.floor; s < this.nextSequence; s++) grown[s % grown.length] = old[s % old.length]!
+    for (let s = this.sequenceWatermark; s < this.nextSequence; s++) grown[s % grown.length] = old[s % old.length]!
     this.marks = grown
   }
 }
 
-/** The outcomes of all sessions of a store. */
+/** The outcomes of all clients of a store. */
 export class Outcomes {
   private readonly window: number
-  private readonly maxSessions: number
-  private readonly sessions = new Map<string, Session>()
-  private oldest: Session | undefined
-  private newest: Session | undefined
-  /** Lowest base accepted from an unknown session. `none` until the first session is forgotten. */
-  horizon: Version
+  private readonly maxClients: number
+  private readonly clients = new Map<string, Client>()
+  private oldest: Client | undefined
+  private newest: Client | undefined
+  /** Lowest base accepted from an unknown client. `none` until the first client is forgotten. */
+  versionWatermark: Version
 
   /** `since`: the version from which on outcomes will be recorded, if there were commits before. */
   constructor(limits: { readonly outcomesPerSession: number; readonly sessions: number }, since: Version = 0) {
-    this.horizon = since
+    this.versionWatermark = since
     this.window = limits.outcomesPerSession
-    this.maxSessions = limits.sessions
+    this.maxClients = limits.sessions
   }
 
   get size(): number {
-    return this.sessions.size
+    return this.clients.size
   }
 
-  session(name: string): Session | undefined {
+  client(name: string): Client | undefined {
     const { newest } = this
-    return newest !== undefined && newest.name === name ? newest : this.sessions.get(name)
+    return newest !== undefined && newest.name === name ? newest : this.clients.get(name)
   }
 
   /**
@@ -159,77 +167,77 @@ export class Outcomes {
     version: Version,
     tookNumber: boolean
   ): void {
-    const session = this.useSession(name)
-    session.record(sequence, resolvedBelow, committed ? version + 1 : -(version + 1), this.window)
-    const horizon = tookNumber ? version : version + 1
-    if (horizon > session.horizon) session.horizon = horizon
+    const client = this.useClient(name)
+    client.record(sequence, resolvedBelow, committed ? version + 1 : -(version + 1), this.window)
+    const versionWatermark = tookNumber ? version : version + 1
+    if (versionWatermark > client.versionWatermark) client.versionWatermark = versionWatermark
   }
 
   /**
-   * Forgets the least recently used sessions beyond the limit. Call it at the end of a batch, with the store's version.
-   * A session whose last request changed nothing stays until the next commit.
+   * Forgets the least recently used clients beyond the limit. Call it at the end of a batch, with the store's version.
+   * A client whose last request changed nothing stays until the next commit.
    */
   trim(version: Version): void {
-    while (this.sessions.size > this.maxSessions && this.oldest!.horizon <= version) {
-      const session = this.oldest!
-      this.forget(session)
-      if (session.horizon > this.horizon) this.horizon = session.horizon
+    while (this.clients.size > this.maxClients && this.oldest!.versionWatermark <= version) {
+      const client = this.oldest!
+      this.forget(client)
+      if (client.versionWatermark > this.versionWatermark) this.versionWatermark = client.versionWatermark
     }
   }
 
   /**
-   * Returns a function that takes back what is recorded for a session from now on. Call it before the next `trim`.
+   * Returns a function that takes back what is recorded for a client from now on. Call it before the next `trim`.
    * Cost: O(window in use).
    */
   save(name: string): () => void {
-    const known = this.sessions.get(name)
+    const known = this.clients.get(name)
     if (known !== undefined) return known.save()
     return () => {
-      const session = this.sessions.get(name)
-      if (session !== undefined) this.forget(session)
+      const client = this.clients.get(name)
+      if (client !== undefined) this.forget(client)
     }
   }
 
-  private forget(session: Session): void {
-    this.sessions.delete(session.name)
-    this.unlink(session)
+  private forget(client: Client): void {
+    this.clients.delete(client.name)
+    this.unlink(client)
   }
 
-  /** All sessions, the least recently used first. */
-  get states(): ReadonlyArray<SessionState> {
-    const states: Array<SessionState> = []
-    for (let session = this.oldest; session !== undefined; session = session.newer) states.push(session.state)
+  /** All clients, the least recently used first. */
+  get states(): ReadonlyArray<ClientState> {
+    const states: Array<ClientState> = []
+    for (let client = this.oldest; client !== undefined; client = client.newer) states.push(client.state)
     return states
   }
 
-  /** Adds a session of another store as the most recently used one. */
-  restore(state: SessionState): void {
-    this.useSession(state.name).restore(state)
+  /** Adds a client of another store as the most recently used one. */
+  restore(state: ClientState): void {
+    this.useClient(state.name).restore(state)
   }
 
-  private useSession(name: string): Session {
+  private useClient(name: string): Client {
     const { newest } = this
     if (newest !== undefined && newest.name === name) return newest
-    let session = this.sessions.get(name)
-    if (session === undefined) {
-      session = new Session(name, this.horizon > none)
-      this.sessions.set(name, session)
+    let client = this.clients.get(name)
+    if (client === undefined) {
+      client = new Client(name, this.versionWatermark > none)
+      this.clients.set(name, client)
     } else {
-      this.unlink(session)
+      this.unlink(client)
     }
-    session.older = this.newest
-    if (this.newest !== undefined) this.newest.newer = session
-    this.newest = session
-    this.oldest ??= session
-    return session
+    client.older = this.newest
+    if (this.newest !== undefined) this.newest.newer = client
+    this.newest = client
+    this.oldest ??= client
+    return client
   }
 
-  private unlink(session: Session): void {
-    if (session.older === undefined) this.oldest = session.newer
-    else session.older.newer = session.newer
-    if (session.newer === undefined) this.newest = session.older
-    else session.newer.older = session.older
-    session.older = undefined
-    session.newer = undefined
+  private unlink(client: Client): void {
+    if (client.older === undefined) this.oldest = client.newer
+    else client.older.newer = client.newer
+    if (client.newer === undefined) this.newest = client.older
+    else client.newer.older = client.older
+    client.older = undefined
+    client.newer = undefined
   }
 }

@@ -3,8 +3,8 @@
  * use it.
  *
  * The data is kept in columns, so that a commit of one key allocates no object that lives as long as the ring. The
- * versions are contiguous. `floor` is the version before the oldest commit kept, so all changes after `floor` are
- * known. When the store may have lost commits (a new epoch), the ring starts empty.
+ * versions are contiguous. `lowWatermark` is the version before the oldest commit kept, so all changes after
+ * `lowWatermark` are known. When the store may have lost commits (a new epoch), the ring starts empty.
  *
  * The number of commits is limited, and so are the bytes of their keys and values, before and after each change.
  */
@@ -38,8 +38,8 @@ export class RecentCommits {
   /** Index of the next commit. */
   private next = 0
   version: Version
-  floor: Version
-  private sessions: Array<string> = []
+  lowWatermark: Version
+  private clients: Array<string> = []
   private sequences: Array<number> = []
   private atMillis: Array<number> = []
   /**
@@ -59,7 +59,7 @@ export class RecentCommits {
   /** `slack`: commits that may arrive between two trims. */
   constructor(version: Version, kept: number, slack: number, maxBytes: number = recentBytesDefault) {
     this.version = version
-    this.floor = version
+    this.lowWatermark = version
     this.maxCommits = kept
     this.maxBytes = maxBytes
     this.maxDeletions = 2 * kept
@@ -154,21 +154,24 @@ export class RecentCommits {
 
   /** Forgets commits beyond the limits, but none after `until`. Call it at the end of a batch. */
   trim(until: Version = this.version): void {
-    while ((this.version - this.floor > this.maxCommits || this.bytes > this.maxBytes) && this.floor < until)
+    while (
+      (this.version - this.lowWatermark > this.maxCommits || this.bytes > this.maxBytes) &&
+      this.lowWatermark < until
+    )
       this.forgetOldest()
     if (this.deletedAt.length > this.maxDeletions) this.trimDeletions()
   }
 
   /** Forgets the oldest commit. */
   private forgetOldest(): void {
-    this.floor++
-    const i = this.indexOf(this.floor)
+    this.lowWatermark++
+    const i = this.indexOf(this.lowWatermark)
     this.bytes -= this.sizes[i]!
     this.setRow(i, undefined, undefined, undefined)
   }
 
   private trimDeletions(): void {
-    const first = this.firstDeletionAfter(this.floor)
+    const first = this.firstDeletionAfter(this.lowWatermark)
     this.deletedKeys = this.deletedKeys.slice(first)
     this.deletedAt = this.deletedAt.slice(first)
     // One commit may delete many keys. Scan again only after that many more.
@@ -205,7 +208,7 @@ export class RecentCommits {
 
   /** Whether every commit after `since` is kept. */
   remembers(since: Version): boolean {
-    return since >= this.floor && since <= this.version
+    return since >= this.lowWatermark && since <= this.version
   }
 
   /**
@@ -246,7 +249,7 @@ export class RecentCommits {
   /** Returns the commit at a version that is still kept. */
   record(version: Version): CommitRecord {
     const i = this.indexOf(version)
-    const id = { session: this.sessions[i]!, sequence: this.sequences[i]! }
+    const id = { session: this.clients[i]!, sequence: this.sequences[i]! }
     return { _tag: "Commit", version, id, atMillis: this.atMillis[i]!, changes: this.changes(version) }
   }
 
@@ -273,12 +276,12 @@ export class RecentCommits {
   }
 
   private addRow(id: CommitId, atMillis: number, bytes: number): number {
-    if (this.version - this.floor >= this.size) this.makeRoom()
+    if (this.version - this.lowWatermark >= this.size) this.makeRoom()
     this.bytes += bytes
     const i = this.next
     this.next = i + 1 === this.size ? 0 : i + 1
     this.version++
-    this.sessions[i] = id.session
+    this.clients[i] = id.session
     this.sequences[i] = id.sequence
     this.atMillis[i] = atMillis
     this.sizes[i] = bytes
@@ -293,7 +296,7 @@ export class RecentCommits {
     }
     // The ring is full, so the oldest commit is at `next`. Rotates a column so that it is at 0.
     const rotate = <A>(column: Array<A>): Array<A> => column.slice(this.next).concat(column.slice(0, this.next))
-    this.sessions = rotate(this.sessions)
+    this.clients = rotate(this.clients)
     this.sequences = rotate(this.sequences)
     this.atMillis = rotate(this.atMillis)
     this.sizes = rotate(this.sizes)

@@ -132,7 +132,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       const conflict = ownConflict(others, this.target.prefix, changed)
       if (conflict !== undefined) return Effect.fail(conflict)
       const before = this.nodes
-      const nonce = (this.latestUpgrade = `${this.session.nextPlace()}`)
+      const nonce = (this.latestUpgrade = `${this.session.nextSlot()}`)
       const holding = [this.stamp, ...others.map(({ stamp }) => stamp)]
       const cleanup: Unlock = {
         kind: "unlock",

@@ -118,8 +118,8 @@ export const make = (
   Effect.gen(function* () {
     const scope = yield* Effect.scope
     const context = yield* Effect.context<never>()
-    const session = yield* yield* SessionNames
-    const engine = new Engine(backend, { ...defaultOptions, ...options }, scope, context, session)
+    const clientId = yield* yield* SessionNames
+    const engine = new Engine(backend, { ...defaultOptions, ...options }, scope, context, clientId)
     // Registered first, so it runs last.
     yield* Effect.addFinalizer(() => engine.close)
     const { sync } = backend

@@ -236,7 +236,7 @@ export class GroupCommit {
       pending.batchIndex = batch.length
       batch.push(pending)
       requests.push({
-        id: writes.length > 0 ? { session: engine.session, sequence: pending.sequence } : undefined,
+        id: writes.length > 0 ? { session: engine.clientId, sequence: pending.sequence } : undefined,
         resolvedBelow,
         base: base >= 0 ? base : Math.max(engine.lastVersion, 0),
         atMillis: atMillis < 0 ? nowMillis : atMillis,
@@ -290,18 +290,18 @@ export class GroupCommit {
     const cause = Exit.isFailure(exit) ? { cause: Cause.squash(exit.cause) } : {}
     if (pending.sequence < 0) return unconfirmedReads(cause)
     this.unknownSequences.add(pending.sequence)
-    return unknownCommit(this.engine.session, pending.sequence, cause)
+    return unknownCommit(this.engine.clientId, pending.sequence, cause)
   }
 
   /** Like `recordOutcomes`, but after `TooOld` asks for the outcome, because the first copy may have taken effect. */
   private recordResent(batch: ReadonlyArray<PendingCommit>, replies: ReadonlyArray<Reply>): Effect.Effect<void> {
-    const { backend, session } = this.engine
+    const { backend, clientId } = this.engine
     return Effect.flatMap(
       Effect.forEach(batch, (pending, i) => {
         const reply = replies[i]!
         if (reply._tag !== "TooOld" || pending.sequence < 0) return Effect.succeed(reply)
         return Effect.map(
-          Effect.exit(backend.outcome({ session, sequence: pending.sequence })),
+          Effect.exit(backend.outcome({ session: clientId, sequence: pending.sequence })),
           (exit): Reply | StoreError.StoreError => {
             if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return exit.value
             if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return reply

@@ -226,7 +226,7 @@ export const isBatchRefused = ({ reason }: StoreError.StoreError): boolean =>
   reason._tag === "Corrupt" || reason._tag === "LimitExceeded"
 
 /** The reply to a commit of a refused batch that was sent before. The first copy may have taken effect. */
-export const refusedCopy: Reply = { _tag: "TooOld", horizon: 0, version: 0 }
+export const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
 
 /**
  * Prepares the commits of a batch that the store has refused as a whole to be sent again, each alone. Returns false if

@@ -122,13 +122,13 @@ export class SharedPriority {
   }
 
   private publishFootprints(): void {
-    const foreign = [...this.seen.values()].filter(({ session }) => session !== this.engine.session)
+    const foreign = [...this.seen.values()].filter(({ session }) => session !== this.engine.clientId)
     this.localPriority.setForeignFootprints(foreign.map(({ footprint }) => footprint))
   }
 
   /** Writes a cell and waits until no earlier one overlaps it. Returns its key, for `release`. */
   acquire(footprint: Footprint): Effect.Effect<Key, StoreError> {
-    return Effect.flatMap(this.write(footprint.toValue(this.engine.session)), (key) =>
+    return Effect.flatMap(this.write(footprint.toValue(this.engine.clientId)), (key) =>
       Effect.onInterrupt(this.waitForEarlier(key, footprint), () => Effect.sync(() => this.release(key)))
     )
   }

@@ -53,7 +53,8 @@ export class StoreClient {
   /** The clock with which the store was opened. */
   readonly clock: Clock.Clock
   /** Identifies this engine in commit ids. */
-  readonly session: string
+  /** The `session` of the ids of its commits. */
+  readonly clientId: string
   /** Sequence of the newest commit id. */
   sequence = 0
   readonly stats: EngineStats = makeStats()
@@ -79,7 +80,7 @@ export class StoreClient {
     options: EngineOptions,
     scope: Scope.Scope,
     context: Context.Context<never>,
-    session: string
+    clientId: string
   ) {
     this.backend = backend
     this.sync = backend.sync
@@ -88,7 +89,7 @@ export class StoreClient {
     this.scope = scope
     this.context = context
     this.clock = Context.get(context, Clock.Clock)
-    this.session = session
+    this.clientId = clientId
     this.metrics = new EngineMetrics(this.stats, context)
     this.contended = contendedOn(backend.capabilities)
   }

@@ -369,8 +369,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.root.suspend(Effect.void)
   }
 
-  waitInLine(line: object): never {
-    this.transaction.line = line
+  waitInQueue(waitsFor: object): never {
+    this.transaction.waitsFor = waitsFor
     throw retry
   }
 

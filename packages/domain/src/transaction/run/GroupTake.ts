@@ -95,7 +95,7 @@ export class GroupTake<A> {
     this.waiting.push(continueWith)
     return Effect.suspend(() => {
       const index = this.waiting.indexOf(continueWith)
-      // A fiber that is about to receive an error of the store is no longer in line.
+      // A fiber that is about to receive an error of the store is no longer in the wait queue.
       if (index < 0) return Effect.void
       this.waiting.splice(index, 1)
       return index + 1 < this.taken ? this.allDelivered : Effect.void
@@ -155,13 +155,13 @@ export class GroupTake<A> {
     )
   }
 
-  /** Lets the next fiber in line go on. */
+  /** Lets the next fiber of the wait queue go on. */
   private startNext(): void {
     this.taken = 0
     const first = this.waiting.shift()
     this.isTaking = first !== undefined
     first?.("first")
-    // They may come back at once, because there is a first in line again.
+    // They may come back at once, because the wait queue has a first one again.
     this.notifyInterrupted()
   }
 

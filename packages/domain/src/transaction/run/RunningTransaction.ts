@@ -76,7 +76,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   /** What it read in failed attempts. With priority, also what it reads now. */
   footprint: Footprint | undefined = undefined
   /** What its only operation waits for, together with others (`WaitQueues`). */
-  line: object | undefined = undefined
+  waitsFor: object | undefined = undefined
   /** Whether it has local priority or waits for it. */
   isPrioritized = false
   /** Key of its priority cell, which makes other processes wait. */
@@ -158,7 +158,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
 
   /** Lets the next transaction look for what this one has waited for. */
   leaveLine(): void {
-    if (this.line !== undefined) this.engine.waitQueues.leave(this)
+    if (this.waitsFor !== undefined) this.engine.waitQueues.leave(this)
   }
 
   /** Ends the current attempt. Its view can't be used any more, and its snapshot is closed. */

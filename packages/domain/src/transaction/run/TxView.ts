@@ -63,10 +63,10 @@ export interface TxView {
    */
   readonly wakeAt: (millis: number) => void
   /**
-   * Waits like `retry`, for one of the things that all operations with the same `line` wait for. If the operation is a
+   * Waits like `retry`, for one of the things that all operations with the same `waitsFor` wait for. If the operation is a
    * transaction of its own, a change wakes only the first of them. The next one follows when that has succeeded.
    */
-  readonly waitInLine: (line: object) => never
+  readonly waitInQueue: (waitsFor: object) => never
   /**
    * Something expires at this wall time, in milliseconds since 1970. This process removes it soon after. `cause` tells
    * whether this transaction writes it, or another process may have written it.

@@ -121,7 +121,7 @@ const awaitAbandoned = (
   const unknown = Effect.suspend(() => {
     // The store must remember the outcome until the caller asks for it.
     engine.groupCommit!.unknownSequences.add(pending.sequence)
-    return Effect.fail(unknownCommit(engine.session, pending.sequence))
+    return Effect.fail(unknownCommit(engine.clientId, pending.sequence))
   }) as Effect.Effect<never>
   return Effect.flatMap(
     Effect.timeoutOrElse(outcome, { duration: engine.options.commitGraceMillis, orElse: () => unknown }),

@@ -1,4 +1,4 @@
-/** Fibers that wait for items of one queue stand in a line. Whatever happens to some of them, the others get theirs. */
+/** Fibers that wait for items of one queue form a wait queue. Whatever happens to some, the others get theirs. */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -10,7 +10,7 @@ import { Store } from "../../../src/transaction/Store.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { setups } from "../support.ts"
 
-describe.each(setups)("a line of takers, $name", ({ layer }) => {
+describe.each(setups)("a wait queue of takers, $name", ({ layer }) => {
   it("goes on if any of them are interrupted", async () => {
     const seed = Prng.chooseSeed()
     const random = Prng.make(seed)
