@@ -4,6 +4,7 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import * as TestClock from "effect/testing/TestClock"
 import { describe, expect, it } from "vitest"
 import { DMap, DQueue, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
@@ -16,7 +17,7 @@ const collections = {
 }
 const client = Collections.remote(collections)
 
-/** Runs a program of a client in the scope of a server and its store. */
+/** Runs a program of a client in the scope of a server and its store. The clock stands still, so no backoff ends. */
 const connected = <A, E>(
   run: () => Effect.Effect<A, E, Collections.Remote | Store>,
   { format }: { readonly format?: Format } = {}
@@ -25,7 +26,7 @@ const connected = <A, E>(
     const port = yield* serve(Collections.rpcs(collections), Collections.layerHandlers(collections), format)
     const remote = Collections.layerRemote(collections).pipe(Layer.provide(protocol(port, format)))
     return yield* Effect.provide(run(), remote)
-  }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise)
+  }).pipe(Effect.provide(Layer.provideMerge(Store.layerMemory, TestClock.layer())), Effect.scoped, Effect.runPromise)
 
 describe("items that are not delivered", () => {
   for (const format of ["ndjson", "binary"] as const) {
