@@ -34,7 +34,6 @@ import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
 import * as WeftRateLimiter from "@weft/domain/effect/WeftRateLimiter"
 import * as Make from "@weft/domain/testing/effect/clusterMessages"
-import * as JsonCodec from "../../packages/domain/src/collections/json/JsonCodec.ts"
 import { inBoth, stores } from "./stores.ts"
 import { chooseSeed } from "@weft/domain/testing/Prng"
 
@@ -99,7 +98,7 @@ describe("PersistedQueue", () => {
     Effect.gen(function* () {
       const queue = yield* mails
       yield* queue.offer("old news", { id: "a" })
-      const job = DJobs.make("effect/queue/mails", { value: Schema.fromJsonString(JsonCodec.of(Schema.Unknown)) })
+      const job = DJobs.make("effect/queue/mails", { value: Schema.fromJsonString(Schema.Unknown) })
       assert.isTrue(yield* queue.take(() => job.remove("a")))
     }).pipe(Effect.provide(onStore(queues())))
   )
