@@ -36,7 +36,8 @@ type Collections = ReadonlyArray<{ readonly name: string }>
  * program can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
  *
  * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, or with `Unavailable` if the
- * store forgets the version of the export. Then the last line, `{"end":true}`, is missing, and an import fails.
+ * store forgets the version of the export or is being restored. Then the last line, `{"end":true}`, is missing, and an
+ * import fails.
  */
 const exportLines = <const C extends Collections>(
   collections: C

@@ -5,8 +5,12 @@ import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as Archive from "../../src/collections/Archive.ts"
+import * as Catalog from "../../src/collections/Catalog.ts"
+import { presenceMarker } from "../../src/collections/Collection.ts"
 import * as DMap from "../../src/collections/DMap.ts"
 import * as DQueue from "../../src/collections/DQueue.ts"
+import { restoreMarker } from "../../src/core/SystemKeys.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import { checkGeneratedExports } from "../../testing/collections/exactExportLaws.ts"
 
@@ -41,6 +45,14 @@ describe("an export", () => {
       '{"end":true}',
       ""
     ])
+  })
+
+  it("fails while the store is being restored", async () => {
+    const restoring = Operation.make(Store, "restore", (tx) => tx.set(restoreMarker, presenceMarker))
+    const error = await run(
+      Effect.andThen(Effect.andThen(text, restoring), Effect.flip(Stream.runHead(Archive.export(collections))))
+    )
+    expect(error.message).toContain("is being restored")
   })
 
   it("can be changed", async () => {
@@ -162,6 +174,12 @@ it("an import keeps values of an old Schema for the migrations of the collection
     Effect.andThen(Stream.runDrain(Archive.import([people, inbox], Stream.succeed(content))), people.values())
   )
   expect(values).toEqual([{ first: "Ada" }, { first: "Bob" }])
+
+  // The command line must not write under the old Schema, although that now has the highest number.
+  const replace = Stream.runDrain(Archive.import([people, inbox], Stream.succeed(content), { replace: true }))
+  const imported = Effect.andThen(people.set("eve", { first: "Eve" }), replace)
+  const [, entry] = await run(Effect.andThen(imported, Catalog.list))
+  expect(Schema.is(entry!.value!)({ first: "Eve" })).toBe(true)
 })
 
 it("values of many generated Schemas come back the same", { timeout: 3_600_000 }, () =>

@@ -3,10 +3,12 @@
  * first line is of the same version as the others.
  */
 import { Corrupt, make as storeError, StoreError, Undecodable } from "../../backend/StoreError.ts"
+import { restoreNotComplete } from "../../backup/restoreMarker.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { isExpired } from "../../core/values/ValueMetadata.ts"
@@ -16,13 +18,13 @@ import { mismatchOf } from "../schema/Comparison.ts"
 import * as Records from "../schema/SchemaRecords.ts"
 import { ExportedSchemas } from "./ExportedSchemas.ts"
 import { firstLine, lineCodecOf, type PreparedCollection } from "./exportFormat.ts"
-import type { Line } from "./Layout.ts"
+import { type Line, onlyKey } from "./Layout.ts"
 
 /** A collection whose schemas were read. */
 type Source = PreparedCollection & ReturnType<typeof ExportedSchemas.from>
 
 export class Exporter {
-  /** What to scan. */
+  /** What to scan: the marker of a restore, the schemas of each collection, and then their content. */
   readonly ranges: ReadonlyArray<KeySpan>
   readonly #collections: ReadonlyArray<PreparedCollection>
   /** For each range of content: its collection, and whether it is the first or the last range of it. */
@@ -33,6 +35,7 @@ export class Exporter {
   constructor(collections: ReadonlyArray<PreparedCollection>) {
     this.#collections = collections
     this.ranges = [
+      onlyKey(restoreMarker),
       ...collections.map(({ base }) => Records.keysBelow(Records.schemasPrefix + encodePart(base.name))),
       ...collections.flatMap(({ layout }) => layout.ranges)
     ]
@@ -41,10 +44,14 @@ export class Exporter {
     )
   }
 
-  /** The lines of the next page. Throws `StoreError` (`SchemaMismatch`, `Undecodable`, `Corrupt`). */
+  /** The lines of the next page. Throws `StoreError` (`SchemaMismatch`, `Undecodable`, `Corrupt`, `Unavailable`). */
   linesOf(page: Page, nowMillis: number): ReadonlyArray<string> {
-    if (page.range < this.#collections.length) return this.#readSchemas(page)
-    const { index, isFirst, isLast } = this.#sections[page.range - this.#collections.length]!
+    if (page.range === 0) {
+      if (page.entries.length > 0) throw restoreNotComplete()
+      return []
+    }
+    if (page.range <= this.#collections.length) return this.#readSchemas(page)
+    const { index, isFirst, isLast } = this.#sections[page.range - 1 - this.#collections.length]!
     const source = this.#sources[index]!
     const { base, layout } = source
     const found = page.entries.flatMap((entry) => readLine(source, entry, nowMillis) ?? [])
@@ -52,10 +59,10 @@ export class Exporter {
     return isFirst && page.isFirst ? [JSON.stringify({ collection: base.name }), ...texts] : texts
   }
 
-  #readSchemas({ entries, isLast, range }: Page): ReadonlyArray<string> {
+  #readSchemas({ entries, isLast }: Page): ReadonlyArray<string> {
     this.#schemaCells.push(...entries.map(({ cell, key }) => ({ key, value: cell.value })))
     if (!isLast) return []
-    const collection = this.#collections[range]!
+    const collection = this.#collections[this.#sources.length]!
     this.#sources.push(sourceOf(collection, this.#schemaCells))
     this.#schemaCells = []
     if (this.#sources.length < this.#collections.length) return []

@@ -11,7 +11,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { checkLength, encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode as decodeKey, format } from "../../core/keys/KeyDecode.ts"
 import * as SystemKeys from "../../core/SystemKeys.ts"
-import type { Shape } from "../../core/values/Shape.ts"
+import { equal, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import * as Bytes from "../../core/values/ValueCodec.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
@@ -98,14 +98,26 @@ export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchema
 
 /**
  * Reads the schemas below a key, without those that were dropped. The last one of a collection is its current one:
- * retired schemas come first, and otherwise the numbers rise.
+ * retired schemas come first, then those that a migration converts from, and otherwise the numbers rise.
  */
 export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
-  [...readByName(tx, prefix).values()].flatMap(({ history: { dropped, retired }, records }) =>
+  [...readByName(tx, prefix).values()].flatMap(({ history, records }) =>
     records
-      .filter(({ number }) => !dropped.includes(number))
-      .sort((a, b) => Number(retired.includes(b.number)) - Number(retired.includes(a.number)))
+      .filter(({ number }) => !history.dropped.includes(number))
+      .sort((a, b) => rankOf(a, history) - rankOf(b, history))
   )
+
+/** An import of old values may give an old schema the highest number. */
+const rankOf = (record: SchemaRecord, { migrations, retired }: History): number => {
+  if (retired.includes(record.number)) return 0
+  try {
+    const { value } = JSON.parse(record.text) as Description
+    return migrations.some(({ from }) => equal(from, value!)) ? 1 : 2
+  } catch {
+    // Whoever uses the schema reports that it is corrupt.
+    return 2
+  }
+}
 
 export const writeHistory = (tx: TxView, name: string, history: History): void =>
   tx.set(historyKey(name), jsonValue(JSON.stringify(history)))
