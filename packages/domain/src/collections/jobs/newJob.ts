@@ -3,6 +3,7 @@ import * as DateTime from "effect/DateTime"
 import * as Option from "effect/Option"
 import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
+import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { finiteMillis } from "./JobCells.ts"
 import type { AddOptions } from "./JobTypes.ts"
@@ -87,10 +88,10 @@ const nextFraction = (added: AddedJobs, now: number): number => {
 }
 
 const addedJobsOf = ({ store }: TxView): AddedJobs => {
-  const engine = store as { readonly session: string }
+  const engine = store as StoreClient
   let added = byEngine.get(engine)
   if (added === undefined) {
-    added = { prefix: engine.session.slice(0, prefixCharacters), count: 0, millis: 0, step: 0 }
+    added = { prefix: engine.clientId.slice(0, prefixCharacters), count: 0, millis: 0, step: 0 }
     byEngine.set(engine, added)
   }
   return added
