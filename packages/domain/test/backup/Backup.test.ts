@@ -1,6 +1,6 @@
 /** Backups that are corrupt, too large or too slow, and restores that meet each other. `backupLaws.ts` has the rest. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Schema, Stream } from "effect"
+import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
@@ -137,6 +137,26 @@ it.live("ends although more changes come during one page than it keeps in memory
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
+it.live("ends although a writer commits a large batch in each round trip of the change stream", () =>
+  Effect.gen(function* () {
+    const backend = MemoryBackend.make({ limits: { recentCommits: 1_500 } })
+    const writer = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))
+    const batch = Effect.provide(Effect.replicateEffect(notes.set(0, "new"), 600, { discard: true }), writer)
+    yield* Effect.provide(fill(100), writer)
+    const remote = Layer.succeed(Backend, {
+      ...backend,
+      read: (request) => Effect.andThen(Effect.sleep(1), backend.read(request)),
+      changes: (request) =>
+        Stream.concat(
+          Stream.drain(Stream.fromEffect(batch)),
+          Stream.mapArrayEffect(backend.changes(request), (some) => Effect.as(Effect.delay(batch, 1), some))
+        )
+    })
+    const chunks = yield* Effect.provide(backup, Store.layer(remote))
+    assert.isAbove((yield* Backup.verify(Stream.fromIterable(chunks))).version, 1_500)
+  })
+)
+
 it.live("fails without its last frame if the store forgets commits, or begins an epoch", () =>
   Effect.gen(function* () {
     const queue = DQueue.make("burst", { value: Schema.Int })
@@ -193,11 +213,16 @@ it.live("a write that waits to be sent during a restore does not keep its schema
     })
     const replace = Effect.provide(restore(chunks, { replace: true }), Store.layer(Layer.succeed(Backend, backend)))
     const write = Effect.gen(function* () {
-      yield* newer.offer(0)
-      yield* newer.offer(0)
-      beforeCommit = yield* Effect.cached(Effect.orDie(replace))
+      // From the third write on, a process knows its schema number and reads nothing.
+      for (let i = 0; i < 3; i++) yield* newer.offer(0)
       // The first offer is in flight during the restore, and the second one waits for it.
-      yield* Effect.all([newer.offer(2), Effect.delay(newer.offer(3), 0)], { concurrency: 2 })
+      const [isSent, isRestored] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+      beforeCommit = Effect.andThen(isSent.open, isRestored.await)
+      const first = yield* Effect.forkChild(newer.offer(2))
+      yield* isSent.await
+      const second = yield* Effect.forkChild(newer.offer(3), { startImmediately: true })
+      yield* Effect.andThen(replace, isRestored.open)
+      yield* Fiber.joinAll([first, second])
       return yield* newer.values()
     })
     assert.sameMembers([...(yield* Effect.provide(write, Store.layer(slow)))], [1, 2, 3])

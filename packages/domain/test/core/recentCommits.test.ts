@@ -27,6 +27,21 @@ it("a stream that waits has no gap where nobody wrote its keys, although a large
   expect(wokenAt).toEqual([3])
 })
 
+it("all streams wake, although the first one reads newer commits at once and the store forgets the old ones", () => {
+  const recent = new RecentCommits(0, 2, 10, 1_000)
+  const commit = (key: string): void => {
+    recent.pushKeys({ session: "s", sequence: recent.version + 1 }, 0, [{ key }])
+    recent.trim()
+  }
+  const streams = new WaitingStreams()
+  const wokenAt: Array<number> = []
+  streams.add(0, undefined, () => Array.from({ length: 100 }, () => commit("other")))
+  streams.add(0, { ranges: [{ start: "own", end: "own\0" }] }, (from) => wokenAt.push(from))
+  commit("own")
+  streams.notify(recent)
+  expect(wokenAt).toEqual([0])
+})
+
 const rememberCommits = (random: Prng): void => {
   const recent = new RecentCommits(0, 300, 10, 20_000)
   const all: Array<CommitRecord> = []

@@ -69,6 +69,12 @@ const rangeAsOf = (machine: Machine, older: ReadonlyMap<Key, Cell | undefined>, 
 /** Commits examined in one step of a change stream. */
 export const maxFeedCommits = 256
 
+/**
+ * The same for a stream that waits for a version, such as that of a backup. Over a network each step takes a round trip,
+ * in which a writer can commit a whole batch. With shorter steps the stream would never catch up.
+ */
+const maxCatchUpCommits = 16_384
+
 /** Elements of a change stream, and the version to resume from. No elements if there is nothing new. */
 export interface Feed {
   readonly elements: ReadonlyArray<Change>
@@ -76,7 +82,7 @@ export interface Feed {
 }
 
 /**
- * Returns the next part of a change stream, from at most `maxFeedCommits` commits. Adds a `Progress` if the last commit
+ * Returns the next part of a change stream, from a limited number of commits. Adds a `Progress` if the last commit
  * did not match. Returns a `Gap` if commits after `from` are no longer kept. `started`: whether the stream has already
  * reached the kept commits.
  */
@@ -95,7 +101,7 @@ export const feed = (
       resume: to
     }
   }
-  const resume = Math.min(to, from + maxFeedCommits)
+  const resume = Math.min(to, from + (request.progress === true ? maxCatchUpCommits : maxFeedCommits))
   const elements: Array<Change> = []
   let matched = from
   for (let version = from + 1; version <= resume; version++) {

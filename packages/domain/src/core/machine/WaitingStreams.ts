@@ -63,18 +63,22 @@ export class WaitingStreams {
     this.version = version
     // The streams find out why. Perhaps the store has a new epoch.
     if (!recent.remembers(since)) return this.wakeAll(since)
-    // A stream that wakes may wait again at once. It waits for the next commit then.
-    for (const stream of Array.from(this.unfiltered)) if (stream.from < version) this.wake(stream, stream.from)
-    for (let at = since + 1; at <= version && this.all.size > 0; at++) {
-      for (const { key } of recent.changes(at)) {
-        this.byRange.forEachAt(key, (stream) => at > stream.from && this.wake(stream, at - 1))
-      }
+    // Decides first, and wakes afterwards. A stream that wakes may read the store at once, which changes `recent`.
+    const due = new Map<WaitingStream, Version>()
+    const wakeAt = (stream: WaitingStream, from: Version): void => {
+      if (stream.from <= from && stream.from < version && !due.has(stream)) due.set(stream, from)
+    }
+    for (const stream of this.unfiltered) wakeAt(stream, stream.from)
+    for (let at = since + 1; at <= version && due.size < this.all.size; at++) {
+      for (const { key } of recent.changes(at)) this.byRange.forEachAt(key, (stream) => wakeAt(stream, at - 1))
     }
     this.skippedCommits += version - since
-    if (this.skippedCommits < maxSkippedCommits) return
-    this.skippedCommits = 0
-    // The last commit shows each of them how far it has come.
-    for (const stream of Array.from(this.all)) if (stream.from < version) this.wake(stream, version - 1)
+    if (this.skippedCommits >= maxSkippedCommits) {
+      this.skippedCommits = 0
+      // The last commit shows each of them how far it has come.
+      for (const stream of this.all) wakeAt(stream, version - 1)
+    }
+    for (const [stream, from] of due) this.wake(stream, from)
   }
 
   /** Wakes all streams where they are. They want nothing up to `since`. */
