@@ -1,5 +1,5 @@
 /**
- * Mutation testing: applies the mutants of `scripts/mutants`, one at a time, and checks that a test kills each. Works on a
+ * Mutation testing: applies the mutants of `test/mutants`, one at a time, and checks that a test kills each. Works on a
  * copy in a temporary folder.
  *
  *   npm run mutations -- [--only NAME,NAME] [--list | --check]
@@ -13,7 +13,7 @@ import * as Os from "node:os"
 import * as Path from "node:path"
 import { parseArgs } from "node:util"
 import { root } from "./files.ts"
-import { changedFiles, load, type Mutant, testFiles } from "./mutants/load.ts"
+import { changedFiles, load, type Mutant, testFiles } from "./mutants.ts"
 
 /** Time limit for tests without a mutant. With one, they may take three times as long as they did, plus `slackMillis`. */
 const maxBaselineMillis = 600_000

@@ -1,10 +1,10 @@
 /**
- * Reads the tables of mutants in this folder, and finds the code and the tests that they name. A table names files without
+ * Reads the tables of mutants in `test/mutants`, and finds the code and the tests that they name. A table names files without
  * their folders, so it stays valid when they move. CONTRIBUTING.md describes the fields.
  */
 import * as Fs from "node:fs"
 import * as Path from "node:path"
-import { root } from "../files.ts"
+import { root } from "./files.ts"
 
 interface Edit {
   readonly file: string
@@ -32,7 +32,7 @@ const tests = Fs.globSync("{packages/*/test,test}/**/*.test.ts", { cwd: root })
 const named = (paths: ReadonlyArray<string>, name: string) => paths.filter((path) => path.endsWith(`/${name}`))
 
 export const load = (): ReadonlyArray<Mutant> =>
-  Fs.globSync(Path.join(import.meta.dirname, "*.json"))
+  Fs.globSync(Path.join(root, "test/mutants/*.json"))
     .sort()
     .flatMap((path) =>
       (JSON.parse(Fs.readFileSync(path, "utf8")) as ReadonlyArray<Entry>).map((entry) => ({
