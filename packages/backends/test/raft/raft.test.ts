@@ -360,7 +360,7 @@ describe("the store on Raft", () => {
       })
       const [a, b, c] = yield* RaftBackend.makeCluster(ids, optionsOf)
       yield* Context.get(c!, Replica).node.stop
-      yield* Effect.retry(Context.get(a!, Replica).node.remove("c"), { times: 10 })
+      yield* Effect.retry(Context.get(a!, Replica).node.remove("c"), Schedule.spaced(10))
       if (when === "long ago") yield* forgotten([a!, b!], "c")
       const error = yield* Effect.flip(
         RaftBackend.make({ ...optionsOf("c"), id: "c", leaderWaitMillis: 100, openMillis: 100 })

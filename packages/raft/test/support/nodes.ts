@@ -1,5 +1,5 @@
 /** Real nodes in one process: with their own timers, on a `LocalNetwork` or on TCP. */
-import { Effect, type Scope, Stream } from "effect"
+import { Effect, Schedule, type Scope, Stream } from "effect"
 import type { NodeId, StateMachine } from "../../src/core/Types.ts"
 import type { LogStorageError } from "../../src/LogStorage.ts"
 import * as MemoryLogStorage from "../../src/MemoryLogStorage.ts"
@@ -53,7 +53,13 @@ export const startNode = (
     })
     const add = (number: number) =>
       Effect.map(node.propose(Buffer.from(String(number))), (bytes) => Number(Buffer.from(bytes).toString()))
-    return { ...node, sum, disk, add }
+    // After a stall of the machine, the leader has not heard from the others recently, and refuses until it has.
+    const remove = (id: NodeId) =>
+      Effect.retry(node.remove(id), {
+        while: ({ reason }) => reason._tag === "Refused" && reason.because === "NoQuorum",
+        schedule: Schedule.spaced(tickMillis)
+      })
+    return { ...node, sum, disk, add, remove }
   })
 
 /** Waits for an event that is now or later. */
