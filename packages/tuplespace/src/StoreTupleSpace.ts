@@ -199,9 +199,12 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     }
     const target: StoreTupleSpace<T, any, any> = into
     const found = this.readOperation("collect", template, (tx, compiled, watcher) => {
-      if (!isTake) return Array.from(this.cells.matches(tx, compiled))
-      const all = this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
-      for (const each of all) this.cells.take(tx, each)
+      const all = isTake
+        ? this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
+        : Array.from(this.cells.matches(tx, compiled))
+      // The other space would get them without the fields of a newer program.
+      this.base.convertAll(all, ({ key, value }) => this.base.checkComplete(tx, value, key))
+      if (isTake) for (const each of all) this.cells.take(tx, each)
       return all
     })
     const put = (all: ReadonlyArray<Found<T>>) => {

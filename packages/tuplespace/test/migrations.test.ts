@@ -55,3 +55,15 @@ for (const [what, kind] of [
     }).pipe(Effect.provide(Store.layerMemory))
   )
 }
+
+it.live("an older program does not move a tuple to another space without its new field", () =>
+  Effect.gen(function* () {
+    const fields = { id: Schema.Int }
+    const older = { tuple: Schema.Tuple([Schema.Struct(fields)]) }
+    const newer = { tuple: Schema.Tuple([Schema.Struct({ ...fields, note: Schema.optionalKey(Schema.String) })]) }
+    const [from, into] = [StoreTupleSpace.make("from", older), StoreTupleSpace.make("into", older)]
+    yield* StoreTupleSpace.make("from", newer).out([{ id: 1, note: "new" }])
+    assert.include((yield* Effect.flip(from.collect([any], into))).message, "would lose")
+    assert.deepEqual(yield* from.takeAll([any]), [[{ id: 1 }]])
+  }).pipe(Effect.provide(Store.layerMemory))
+)

@@ -193,11 +193,15 @@ export class Collection<A> {
       if (isUnchanged) return new Value(withoutMetadata(origin.value.bytes))
     }
     const stored = newerReads.hasKey(tx, key) ? tx.get(key) : undefined
-    if (stored === undefined) return encoded
-    const number = schemaNumberOf(stored.bytes)
-    if (this.readingOf(tx, number)?.how !== "newer") return encoded
-    if (hasSameContent(this.#knownPart(stored, key, codec), stored)) return encoded
-    throw wouldLoseFields(key, number)
+    if (stored !== undefined) this.checkComplete(tx, stored, key, codec)
+    return encoded
+  }
+
+  /** Throws `StoreError` (`Undecodable`) if a value that this program has read has a field that it could not see. */
+  checkComplete(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): void {
+    const number = schemaNumberOf(value.bytes)
+    if (this.readingOf(tx, number)?.how !== "newer") return
+    if (!hasSameContent(this.#knownPart(value, key, codec), value)) throw wouldLoseFields(key, number)
   }
 
   /** What is left of a newer value if this program reads and writes it. */

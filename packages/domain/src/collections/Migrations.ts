@@ -4,7 +4,12 @@
  *
  * A value reads back as it was written, or as a migration says, or the read fails with a typed error.
  *
- * A new optional field needs nothing from this module. For any other change of a Schema:
+ * A new optional field takes one deploy, and nothing from this module. An older program reads such a value without the
+ * field, and can overwrite or remove it. If it writes the value back unchanged, under any key of that collection, the
+ * field stays. An update that would lose the field fails with `Undecodable`: `modify` and its like, `compareAndSet`, and
+ * a `set` of a key that the same transaction has read. A `set` in another transaction is an overwrite.
+ *
+ * For any other change of a Schema:
  * 1. Give the collection a `migration`, and deploy. Old values are converted when they are read.
  * 2. When no old process runs any more, call `migrate`.
  * 3. Delete the migration from the code.
@@ -111,9 +116,9 @@ export interface DropOptions<E, R, Id> {
  * It removes 512 cells in each transaction. Until the end, opening the collection fails with `SchemaMismatch`. If it is
  * interrupted or killed, call it again. A few bytes remain for each Schema, so that its number is never used again.
  *
- * **Stop other processes that use the collection first.** One that has it open can still write to it. A new collection
- * of that name with another Schema never returns such a value: reading it fails with `Undecodable`. Its key and
- * additions to counters do show.
+ * **Stop other processes that use the collection first.** One that has it open can still write and remove entries, also
+ * those of a new collection with that name. Its values are never misread: if they don't fit the new collection, reading
+ * them fails with `Undecodable`. It fails with `SchemaMismatch` once it meets a value that does not fit its own Schema.
  *
  * Fails with `InvalidInput` inside a transaction.
  */
@@ -149,13 +154,17 @@ export interface Mismatch {
 
 const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
   const { name, registration } = yield* baseOf(collection)
-  const { mismatches, warnings } = yield* registration.inspect()
+  const { mismatches, unusedMigrations, warnings } = yield* registration.inspect()
   // A map that can't be opened can't look at its indexes.
   const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
   const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems
   return [
     ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
-    ...warnings.map((message): Mismatch => ({ collection: name, severity: "warning", message })),
+    ...[...warnings, ...unusedMigrations].map((message): Mismatch => ({
+      collection: name,
+      severity: "warning",
+      message
+    })),
     ...indexProblems.map(({ kind, message }): Mismatch => ({
       collection: name,
       severity: kind === "changed" ? "error" : "warning",

@@ -35,6 +35,19 @@ it.live("a process that has a dropped collection open and a new one of that name
   }).pipe(Effect.scoped)
 )
 
+it.live("what a process writes after its collection was dropped is not lost to its next version", () =>
+  Effect.gen(function* () {
+    const [inStale, inOther] = yield* twoProcesses
+    const old = DMap.make("m", { key, value: Schema.Int })
+    yield* inStale(Effect.forEach(["a", "b"], (each) => old.set(each, 1)))
+    yield* inOther(Migrations.drop("m"))
+    yield* inStale(old.set("late", 2))
+    const next = DMap.make("m", { key, value: Schema.String, migrations: [Migrations.migration(Schema.Int, String)] })
+    yield* inOther(Migrations.migrate(next))
+    yield* inOther(gives(DMap.make("m", { key, value: Schema.String }).entries(), [["late", "2"]]))
+  }).pipe(Effect.scoped)
+)
+
 it.live("an old program that starts after migrate makes its schema count again", () =>
   Effect.gen(function* () {
     const migrations = [Migrations.migration(Schema.Int, String)]

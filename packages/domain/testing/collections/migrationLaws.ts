@@ -97,6 +97,14 @@ const choiceLaws: ReadonlyArray<Law> = [
       yield* fails(unused.set("b", cents(1)), "SchemaMismatch", /never run[^]*value\.price: the field is gone/)
       const other = DMap.make(name, { key, value: Schema.Int, migrations: [Migrations.migration(typo, () => 1)] })
       yield* fails(other.get("a"), "SchemaMismatch", /migration from \{ prize \} does not match[^]*value\.prize/)
+      const spare = DMap.make(name, {
+        key,
+        value: Cents,
+        migrations: [toCents, Migrations.migration(typo, () => cents(1))]
+      })
+      const [found, ...others] = yield* Migrations.check([spare])
+      assert.deepEqual([found?.severity, others], ["warning", []])
+      assert.match(found!.message, /from \{ prize \} does not match/)
     })
   },
   {

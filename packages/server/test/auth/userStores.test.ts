@@ -5,7 +5,7 @@ import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
-import { Archive, DMap, Store } from "@weft/domain"
+import { Archive, DMap, Migrations, Store, Transaction } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { Change, CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
@@ -85,6 +85,31 @@ describe("a user of a store", () => {
         expect(lines).toContain('{"key":"tea","value":3}\n')
         const error = yield* Effect.flip(Stream.runHead(Archive.export([secrets!]))).pipe(on(adaOn({})))
         expect(error.reason._tag).toBe("Denied")
+      })
+    ))
+
+  it("checks a collection with the right to read it, and migrates or drops it with the right to write", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, backend, mayRead } = yield* served
+        const on = (used: Backend["Service"]) => Effect.provide(Store.layer(Layer.succeed(Backend, used)))
+        const allowed = adaOn({})
+        // A server checks rights outside its client's transaction.
+        const outside = <A, E>(self: Effect.Effect<A, E>) =>
+          Effect.updateContext(self, (context: Context.Context<never>) => Context.omit(Transaction)(context))
+        const ada = Backend.of({ ...allowed, read: (asked) => outside(allowed.read(asked)) })
+        const migrations = [Migrations.migration(Schema.Int, String)]
+        const prices = DMap.make("prices", { key: Schema.String, value: Schema.String, migrations })
+        yield* DMap.make("prices", { key: Schema.String, value: Schema.Int }).set("tea", 3).pipe(on(backend))
+        yield* mayRead("prices")
+        expect(yield* Migrations.check([prices]).pipe(on(ada))).toEqual([])
+        const changes = [Effect.asVoid(Migrations.migrate(prices)), Effect.asVoid(Migrations.drop("prices"))]
+        for (const change of changes) {
+          expect((yield* Effect.flip(change).pipe(on(ada))).reason._tag).toBe("Denied")
+        }
+        yield* rights.set("ada", { read: [], write: ["prices"] }).pipe(on(backend))
+        yield* Effect.all(changes).pipe(on(ada))
+        expect(yield* prices.size.pipe(on(backend))).toBe(0)
       })
     ))
 

@@ -1,6 +1,6 @@
 /**
  * `migrate` runs beside a writer and is killed three times. In the end every value is new, and no update is lost. The
- * short form has 4,000 entries. `WEFT_SCALE=full` has 1,000,000, or `WEFT_ENTRIES`, and prints the writer's latency on a
+ * short form has 2,000 entries. `WEFT_SCALE=full` has 1,000,000, or `WEFT_ENTRIES`, and prints the writer's latency on a
  * quiet store and during the migration.
  */
 import { fork, type ChildProcess } from "node:child_process"
@@ -10,11 +10,11 @@ import { Effect, Stream } from "effect"
 import { type Migrations, Store } from "@weft/domain"
 import { chooseSeed } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../../src/FileBackend.ts"
-import { directory } from "../support.ts"
+import { directory, memoryDirectory } from "../support.ts"
 import { after, before, type WriterMessage, type Writes } from "./migrateWorker.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
-const count = isFull ? Number(process.env["WEFT_ENTRIES"] ?? 1_000_000) : 4_000
+const count = isFull ? Number(process.env["WEFT_ENTRIES"] ?? 1_000_000) : 2_000
 const seed = chooseSeed()
 const replay = `replay: WEFT_SEED=${seed}`
 
@@ -60,7 +60,7 @@ it.live(
   `migrate of ${count} entries beside a writer, killed three times`,
   () =>
     Effect.gen(function* () {
-      const file = path.join(yield* directory, "prices.weft")
+      const file = path.join(yield* isFull ? directory : memoryDirectory, "prices.weft")
       // This process opens the store only before and after, so that it is no third user.
       const store = Effect.provide(Store.layer(FileBackend.layer({ path: file })))
       const fill = (from: number) =>

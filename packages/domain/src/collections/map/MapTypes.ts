@@ -75,8 +75,8 @@ export interface DMap<in out K, in out V, out R = Store> {
     options?: SetOptions
   ) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Removes a key and returns its value. If this program cannot read the value, fails with `Undecodable` and removes
-   * nothing. `removeMany` removes it.
+   * Removes a key and returns its value, or `None` if there was none or this program cannot read it. To remove only
+   * what you can read, call `get` first in the same transaction.
    */
   readonly remove: (key: K) => Effect.Effect<Option.Option<V>, StoreError, R>
   /** Removes keys, including those whose values this program cannot read. Returns how many there were. */

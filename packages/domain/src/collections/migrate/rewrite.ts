@@ -125,9 +125,9 @@ export class Rewriter<E, R> {
     const others = records.filter(
       ({ number, text }) => text !== this.#base.registration.text && this.#judge(tx, number)
     )
+    if (others.length === 0) return undefined
     const numbers = others.map(({ number }) => number).filter((number) => !history.dropped.includes(number))
-    if (numbers.length === 0) return undefined
-    this.#base.registerSchema(tx)
+    if (numbers.length > 0) this.#base.registerSchema(tx)
     return numbers.filter((number) => !history.retired.includes(number))
   }
 

@@ -42,6 +42,12 @@ export interface Verdict {
   readonly warning?: string | undefined
 }
 
+export interface UnusedMigration {
+  readonly report: string
+  /** Whether old values are read without any migration. It was probably meant for them. */
+  readonly isSuspect: boolean
+}
+
 /** A collection as a program declares it. */
 export interface Declared {
   readonly name: string
@@ -123,7 +129,7 @@ export class Comparison {
   verdictOn(record: SchemaRecord): Verdict {
     const { number } = record
     if (record === this.own) return { number, reading: undefined }
-    if (!this.#records.includes(record)) return { number, reading: droppedReading }
+    if (!this.#records.includes(record)) return { number, reading: this.#readingOfDropped(record) }
     const own = this.#declared.description
     const stored = descriptionOf(record)
     if (stored.format !== 1 || stored.kind !== own.kind) {
@@ -144,6 +150,16 @@ export class Comparison {
     const verdict = stored.value === undefined ? { number, reading: undefined } : this.#onValues(number, stored)
     if (keys.length === 0) return verdict
     return { ...verdict, warning: `${this.#label} may have keys that this program cannot read:\n${listOf(keys)}` }
+  }
+
+  /** A process that had the collection open has written these values after the drop. */
+  #readingOfDropped(record: SchemaRecord): Reading | undefined {
+    const { key, kind, value } = descriptionOf(record)
+    const own = this.#declared.description
+    if (kind !== own.kind || incompatibilities(key, own.key, "key").length > 0) return droppedReading
+    if (value === undefined) return undefined
+    const { reading } = this.#onValues(record.number, descriptionOf(record))
+    return reading === undefined || reading.how === "migrate" ? reading : droppedReading
   }
 
   #fatal(number: number, message: string): Verdict {
@@ -211,23 +227,26 @@ export class Comparison {
   }
 
   /**
-   * Reports the migrations that match no stored schema, while values of another schema are read without one. The
-   * migration was probably meant for these values, and skipping it would give wrong ones.
+   * Reports the migrations that match no stored schema, with their differences. Leaves out those that the store is past:
+   * a program that had them has written its values.
    */
-  unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<string> {
+  unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<UnusedMigration> {
     const { description, migrations } = this.#declared
     if (migrations.length === 0) return []
     const used = verdicts.flatMap(({ reading }) => (reading?.how === "migrate" ? reading.migrations : []))
-    const readAsTheyAre = this.#records
-      .filter(({ number }) => verdicts.some((each) => each.number === number && isUnconverted(each)))
-      .filter(({ number }) => !this.stored.history.retired.includes(number))
-      .map((record) => ({ shape: descriptionOf(record).value!, number: record.number }))
-      .filter(({ shape }) => !Lineage.isSame(shape, description.value!))
+    const inUse = verdicts.flatMap(({ mismatch, number, reading }) => {
+      const record = this.#records.find((each) => each.number === number)
+      if (record === undefined || mismatch !== undefined || this.stored.history.retired.includes(number)) return []
+      return [{ shape: descriptionOf(record).value!, number, reading }]
+    })
+    const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
+      (reading === undefined || reading.how === "newer") && !Lineage.isSame(shape, description.value!)
     return migrations.flatMap((migration) => {
-      const suspects = readAsTheyAre.filter((each) => !Lineage.isPast(each, migration.shape, this.#recordedSteps))
-      if (used.includes(migration) || suspects.length === 0) return []
-      const details = suspects.map((each) => this.#unmatched(each, migration)).join("")
-      return [`${this.#label} has a migration that matches no stored schema, so it would never run.\n${details}`]
+      const others = inUse.filter((each) => !Lineage.isPast(each, migration.shape, this.#recordedSteps))
+      if (used.includes(migration) || others.length === 0) return []
+      const details = others.map((each) => this.#unmatched(each, migration)).join("")
+      const report = `${this.#label} has a migration that matches no stored schema, so it would never run.\n${details}`
+      return [{ report, isSuspect: others.some(isReadUnconverted) }]
     })
   }
 
@@ -236,8 +255,6 @@ export class Comparison {
     return Number.isFinite(this.#ownNumber)
   }
 }
-
-const isUnconverted = ({ reading }: Verdict): boolean => reading === undefined || reading.how === "newer"
 
 /** Whether the stored schema can read everything that this program writes. */
 const isSuccessor = (own: Description, stored: Description): boolean =>
@@ -273,7 +290,7 @@ const droppedReading: Reading = {
       new Undecodable({
         message:
           `The value of ${format(key)} belongs to a dropped collection of the same name, which a process still had open. ` +
-          "It is unchanged. Stop that process, then overwrite or remove the value",
+          "It is unchanged. Stop that process, then overwrite or remove the value, or add a migration from its Schema",
         key: format(key)
       })
     )

@@ -23,6 +23,7 @@ export interface Migration<in out From, out To> {
  * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new
  *   ones. To turn euros into cents, also rename the field or add one.
  * - The migration matches no stored Schema, and old values would be read without it. The error lists the differences.
+ *   If no values would, or once the current Schema has values, this is only a warning in the log and in `check`.
  */
 export const migration = <S extends Schema.Constraint, B>(
   from: S,

@@ -60,8 +60,10 @@ export interface Findings {
   readonly schemas: KnownSchemas
   /** Why the program must not use the collection. */
   readonly mismatches: ReadonlyArray<StoreError>
-  /** Why single values may fail, or why a migration does not run. */
+  /** Why single values may fail. */
   readonly warnings: ReadonlyArray<string>
+  /** Why a migration never runs, unless that is among the mismatches. */
+  readonly unusedMigrations: ReadonlyArray<string>
 }
 
 /** The schemas of one collection. Reads them once per store. */
@@ -101,12 +103,12 @@ export class Registration {
   }
 
   #open(isToMigrate: boolean): Effect.Effect<void, StoreError, any> {
-    return Effect.flatMap(this.inspect(isToMigrate), ({ mismatches: [first], schemas, store }) => {
+    return Effect.flatMap(this.inspect(isToMigrate), ({ mismatches: [first], schemas, store, unusedMigrations }) => {
       if (first !== undefined) return Effect.fail(first)
       this.#schemasByStore.set(store, schemas)
       // Opened again, for example after the store was restored. Earlier results are no longer valid.
       this.#lastStore = undefined
-      return Effect.void
+      return Effect.forEach(unusedMigrations, (report) => Effect.logWarning(report), { discard: true })
     })
   }
 
@@ -196,18 +198,20 @@ export class Registration {
     const advice = "Give it exactly the old Schema, or remove it"
     const unused = comparison.unusedMigrations(verdicts)
     // Once the schema has values, this is no longer the deploy that brought the migration. Refusing would be an outage.
-    const refusedUnused = comparison.isRegistered ? [] : unused
+    const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
     const mismatches = [
       ...(stored.history.isDropping ? [beingDropped(this.name)] : []),
       ...this.#ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
       ...refused.map(({ mismatch }) => mismatch!),
-      ...refusedUnused.map((text) => mismatchOf(this.name, `${text}Nothing was read or written. ${advice}`))
+      ...refusedUnused.map(({ report }) => mismatchOf(this.name, `${report}Nothing was read or written. ${advice}`))
     ]
-    const warnings = [
-      ...verdicts.flatMap(({ warning }) => (warning === undefined ? [] : [warning.trimEnd()])),
-      ...(comparison.isRegistered ? unused.map((text) => text + advice) : [])
-    ]
-    return { store, schemas: { number: isComplete ? own.number : undefined, readings }, mismatches, warnings }
+    return {
+      store,
+      schemas: { number: isComplete ? own.number : undefined, readings },
+      mismatches,
+      warnings: verdicts.flatMap(({ warning }) => (warning === undefined ? [] : [warning.trimEnd()])),
+      unusedMigrations: unused.filter((each) => !refusedUnused.includes(each)).map(({ report }) => report + advice)
+    }
   }
 
   #ambiguousMigrations(): ReadonlyArray<string> {
