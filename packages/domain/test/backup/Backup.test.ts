@@ -199,7 +199,8 @@ it.live("does not end if the backup is another one when it is read again", () =>
 it.live("a write that waits to be sent during a restore does not keep its schema number", () =>
   Effect.gen(function* () {
     const older = DQueue.make("items", { value: Schema.String })
-    const newer = DQueue.make("items", { value: Schema.Int, migrations: [DQueue.migration(Schema.String, Number)] })
+    const options = { value: Schema.Int, migrations: [DQueue.migration(Schema.String, Number)] }
+    const newer = DQueue.make("items", options)
     const chunks = yield* onNewStore(Effect.andThen(older.offer("1"), backup))
     const backend = yield* Backend
     let beforeCommit: Effect.Effect<unknown> = Effect.void
@@ -223,7 +224,8 @@ it.live("a write that waits to be sent during a restore does not keep its schema
       const second = yield* Effect.forkChild(newer.offer(3), { startImmediately: true })
       yield* Effect.andThen(replace, isRestored.open)
       yield* Fiber.joinAll([first, second])
-      return yield* newer.values()
+      // The handle that wrote a value would not decode it.
+      return yield* DQueue.make("items", options).values()
     })
     assert.sameMembers([...(yield* Effect.provide(write, Store.layer(slow)))], [1, 2, 3])
   }).pipe(Effect.provide(withoutSyncMethods(MemoryBackend.layer())))

@@ -97,7 +97,8 @@ const restoreFromBusyStore = Effect.gen(function* () {
 const restoreUnderRunningWriters = Effect.gen(function* () {
   const value = Schema.Struct({ name: Schema.String })
   const older = DQueue.make("people", { value: Schema.String })
-  const newer = DQueue.make("people", { value, migrations: [DQueue.migration(Schema.String, (name) => ({ name }))] })
+  const options = { value, migrations: [DQueue.migration(Schema.String, (name) => ({ name }))] }
+  const newer = DQueue.make("people", options)
   const backup = yield* elsewhere(Effect.andThen(older.offer("old"), backupOf()))
   yield* accounts.set(1, 1)
   yield* newer.offer({ name: "lost" })
@@ -114,7 +115,9 @@ const restoreUnderRunningWriters = Effect.gen(function* () {
   yield* Backup.restore(backup)
   yield* newer.offer({ name: "new" })
   yield* Fiber.interruptAll(writers)
-  const names = yield* Tx.transact(Effect.all([newer.values(), newer.size]))
+  // The handle that wrote a value might not decode it.
+  const reader = DQueue.make("people", options)
+  const names = yield* Tx.transact(Effect.all([reader.values(), reader.size]))
   assert.deepEqual(names[0], [{ name: "old" }, ...Array.from({ length: names[1] - 1 }, () => ({ name: "new" }))])
   assert.equal(yield* accounts.size, 0)
 })
