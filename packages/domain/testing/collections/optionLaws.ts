@@ -90,6 +90,15 @@ export const optionLaws: ReadonlyArray<Law> = [
   retentionLaw(Duration.infinity),
   retentionLaw("7 days"),
   {
+    name: "options: a queue gets a capacity, also together with a migration that changes nothing",
+    run: Effect.gen(function* () {
+      yield* DQueue.make("mails", { value }).offer(1)
+      const migrations = [DQueue.migration(value, (mail) => mail)]
+      const bounded = DQueue.make("mails", { value, capacity: 2, strategy: "dropping", migrations })
+      assert.deepEqual(yield* bounded.offerAll([2, 3]), [3])
+    })
+  },
+  {
     name: "options: a priority queue refuses another order, and says what to do",
     run: Effect.gen(function* () {
       const lowest = DPriorityQueue.make("order", { value })

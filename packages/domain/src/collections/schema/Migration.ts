@@ -21,7 +21,8 @@ export interface Migration<in out From, out To> {
  *
  * Every operation fails with `SchemaMismatch`, and changes nothing, in these cases:
  * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new
- *   ones. To turn euros into cents, also rename the field or add one.
+ *   ones. To turn euros into cents, also rename the field or add one. Only `(value) => value` from the current Schema
+ *   is ignored, because it would change nothing.
  * - The migration matches no stored Schema, and old values would be read without it. The error lists the differences.
  *   If no values would, or once the current Schema has values, this is only a warning in the log and in `check`.
  */
@@ -32,6 +33,10 @@ export const migration = <S extends Schema.Constraint, B>(
   from,
   up
 })
+
+/** Whether a function is `(value) => value`. Only its source can prove that for all values. */
+export const isIdentity = (up: Migration<never, unknown>["up"]): boolean =>
+  /^\(?\s*([\w$]+)\s*\)?\s*=>\s*\1\s*$/.test(Function.prototype.toString.call(up))
 
 /** A migration with the codec of its old Schema. */
 export interface PreparedMigration extends Migration<any, unknown> {

@@ -22,7 +22,7 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { hasValueOf } from "../migrate/valueCells.ts"
 import { Codec } from "./Codec.ts"
 import { Comparison, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
-import type { Migration, PreparedMigration } from "./Migration.ts"
+import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
 import type { ValueReader } from "./newerValues.ts"
 import * as Records from "./SchemaRecords.ts"
 
@@ -95,9 +95,10 @@ export class Registration {
     this.#historyKey = Records.historyKey(name)
     this.description = { format: 1, kind, key, value: currentCodec?.shape }
     this.text = JSON.stringify(this.description)
-    this.migrations = (options.migrations ?? []).map(({ from, up }) => {
+    this.migrations = (options.migrations ?? []).flatMap(({ from, up }) => {
       const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false, currentCodec?.cellsOf)
-      return { from, up, shape: codec.shape, codec }
+      const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
+      return isWithoutEffect ? [] : [{ from, up, shape: codec.shape, codec }]
     })
     this.open = this.#open(false)
   }
