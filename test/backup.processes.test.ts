@@ -110,7 +110,7 @@ onRedis("weft backup and weft restore", ({ address }) => {
           }
           for (const store of stores.slice(1)) {
             yield* on(store, Effect.scoped(checkSample))
-            // This program no longer has the migration.
+            // This process no longer has the migration.
             expect(yield* on(store, names.get(1))).toEqual(Option.some({ first: "Ada", last: "Lovelace" }))
           }
         })

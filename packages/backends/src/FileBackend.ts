@@ -124,8 +124,8 @@ export const integrity = (
   Maintainer.runTask({ _tag: "integrity", path: options.path, journal: options.journal ?? "wal" })
 
 /**
- * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `damages` says
- * what was left out. No process may have the store open, and it stays as it is.
+ * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `corruptions`
+ * says what was left out. No process may have the store open, and it stays as it is.
  */
 export const salvage = (options: {
   readonly path: string

@@ -45,7 +45,7 @@ import { codeVersion, encodeCreate, encodeRaiseEpoch, StoreMachine } from "./int
 export { Replica } from "./Replica.ts"
 
 /**
- * What an answer promises.
+ * What a response promises.
  *
  * - `linearizable` (the default): a read sees every commit that was acknowledged before it, on any node.
  * - `quorum`: a read is answered from this node's memory, without a message. It sees all commits of this node, but may
@@ -98,7 +98,7 @@ export const make = Effect.fnUntraced(function* (
       : SqliteLogStorage.layer({ path })
   const node = yield* Effect.mapError(
     RaftNode.make({
-      // Programs on other nodes wait for changes, for example of a lock or a queue.
+      // Processes on other nodes wait for changes, for example of a lock or a queue.
       announceCommits: true,
       ...rest,
       ...(members && { members }),
@@ -121,7 +121,7 @@ export const make = Effect.fnUntraced(function* (
   return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(Context.add(Replica, { node }))
 })
 
-/** Repeats a request until there is a leader that answers it. Its repetition must do no harm. */
+/** Retries a request until there is a leader that answers it. It must be idempotent. */
 const whileOpening = <A>({ openMillis = openMillisDefault }: Options, request: Effect.Effect<A, RaftError>) =>
   Effect.mapError(
     Effect.retry(request, {
@@ -152,8 +152,8 @@ const isMember = ({ driver, id }: RaftNode.RaftNode) => membersOf(driver.raft.co
 const votersOf = ({ driver }: RaftNode.RaftNode) => driver.raft.configuration.configuration.voters
 
 /**
- * Lets all nodes validate commits by the rules of this program. Refused while a node is missing or has an older program. Then
- * the next node that starts tries again.
+ * Lets all nodes validate commits by the rules of this version of Weft. Refused while a node is missing or has an older
+ * version. Then the next node that starts tries again.
  */
 const useLatestRules = (node: RaftNode.RaftNode) =>
   Effect.flatMap(

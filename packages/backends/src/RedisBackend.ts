@@ -43,10 +43,10 @@ export interface Options {
   readonly tls?: Certificates | undefined
   /** Stores with different names on the same server are independent. Default: "default". */
   readonly namespace?: string | undefined
-  /** Longest wait for one answer before the call is sent again, in milliseconds. 3,000 by default. */
+  /** Longest wait for one response before the call is sent again, in milliseconds. 3,000 by default. */
   readonly replyMillis?: number | undefined
   /**
-   * How long a call is repeated before it fails, in milliseconds. Must be longer than a failover takes. 30,000 by
+   * How long a call is retried before it fails, in milliseconds. Must be longer than a failover takes. 30,000 by
    * default.
    */
   readonly patienceMillis?: number | undefined
@@ -184,7 +184,7 @@ const checkSettings = Effect.fnUntraced(function* (health: Health, storeLabel: s
 /** Default of `recentBytes`. */
 export const recentBytesDefault = 64 * 1024 * 1024
 
-/** How long to try to reach the server when the store is opened, in milliseconds. A failover may be under way. */
+/** How long to try to reach the server when the store is opened, in milliseconds. A failover may be in progress. */
 const maxOpenMillis = 10_000
 
 const retryWhileUnreachable = <A>(
@@ -271,12 +271,12 @@ const commitBatch = (
 const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): StoreError.StoreError => {
   const id = requests.find((request) => request.id !== undefined)?.id
   const cause = error instanceof CallFailed ? error.error : error
-  // After any other error, such as an answer that this program cannot read, the script may have run.
+  // After any other error, such as a response that this process cannot read, the script may have run.
   if (id === undefined || (error instanceof CallFailed && !error.mayHaveRun)) return asStoreError(error)
   return StoreError.make(
     new StoreError.CommitUnknown({
       message:
-        "The commit was sent, and Redis gave no answer in time or none that this program can read. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.",
+        "The commit was sent, and Redis gave no response in time or none that this process can read. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.",
       session: id.session,
       sequence: id.sequence,
       cause
@@ -286,7 +286,9 @@ const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): 
 
 const outcomeForgotten = (storeLabel: string): StoreError.StoreError =>
   StoreError.make(
-    new StoreError.Unavailable({ message: `${storeLabel} does not remember a commit whose first answer was lost.` })
+    new StoreError.Unavailable({
+      message: `${storeLabel} no longer knows the outcome of a commit whose first response was lost.`
+    })
   )
 
 const changes = (changeReader: ChangeReader, request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>

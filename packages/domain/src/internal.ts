@@ -4,7 +4,7 @@ export * as JsonCodec from "./collections/json/JsonCodec.ts"
 export { toJsonBy } from "./collections/json/toJson.ts"
 export { DocNode } from "./collections/doc/DocNode.ts"
 export { cronOf, storedCron, StoredCron } from "./collections/jobs/StoredCron.ts"
-export { buildingValue, entryValue, putBack, readyValue } from "./sessions/tupleCleanup.ts"
+export { buildingValue, entryValue, requeueTuple, readyValue } from "./sessions/tupleCleanup.ts"
 export * as sessionOps from "./sessions/sessionOps.ts"
 export {
   type ContendedTransaction,

@@ -1,5 +1,6 @@
 /**
- * Locks that programs on different machines share. A Raft cluster stores them, and releases them if their holder is gone.
+ * Locks that processes on different machines share. A Raft cluster stores them, and releases them if their holder is
+ * gone.
  *
  * ```ts
  * const { objects } = yield* Replicated.make({ ...nodeOptions, objects: { locks: Locks.table } })
@@ -10,10 +11,10 @@
  * }
  * ```
  *
- * A lease is the time for which a holder may rely on its locks without renewing them. Each program renews its own locks
+ * A lease is the time for which a holder may rely on its locks without renewing them. Each process renews its own locks
  * four times per lease, and looks at the renewals of the others as often. It releases the locks of a holder that it has
  * seen six times in a row without a new renewal, or more often if that one has a longer lease. So the clocks of the
- * machines are never compared, and a program that was paused itself does not take others for gone. A holder counts its
+ * machines are never compared, and a process that was paused itself does not take others for gone. A holder counts its
  * lease from before it asked for the renewal, so it stops relying on its locks before others release them.
  */
 import * as Clock from "effect/Clock"
@@ -54,7 +55,7 @@ const releaseExcept = (table: Table, holder: string, kept: ReadonlyArray<string>
   return released.reduce((locks, [lock]) => locks.without(lock), table.locks)
 }
 
-/** The replicated object. Programs use it through `make`. */
+/** The replicated object. Processes use it through `make`. */
 export const table = define({
   state: {
     encode: function* ({ holders, locks }: Table) {
@@ -105,28 +106,28 @@ export const table = define({
   }
 })
 
-/** The locks of one program. Its fibers are one holder. */
+/** The locks of one process. Its fibers are one holder. */
 export interface Locks {
   /**
-   * Acquires a lock, or returns nothing if another program has it. Returns a fencing token: each later holder gets a
-   * higher one. A program that has the lock already gets the same token again.
+   * Acquires a lock, or returns nothing if another process has it. Returns a fencing token: each later holder gets a
+   * higher one. A process that has the lock already gets the same token again.
    */
   readonly tryAcquire: (lock: string) => Effect.Effect<Option.Option<number>, RaftError>
-  /** Returns false if this program did not have the lock. */
+  /** Returns false if this process did not have the lock. */
   readonly release: (lock: string) => Effect.Effect<boolean, RaftError>
-  /** True if this program has the lock, and no other can have got it yet. Needs no other node. */
+  /** True if this process has the lock, and no other can have got it yet. Needs no other node. */
   readonly isAcquired: (lock: string) => Effect.Effect<boolean>
 }
 
 export interface MakeOptions {
-  /** The locks of a program are released when it has been gone for this time. Default 10 seconds. */
+  /** The locks of a process are released when it has been gone for this time. Default 10 seconds. */
   readonly lease?: Duration.Input
 }
 
-/** How often a program renews its locks in the time of one lease. */
+/** How often a process renews its locks in the time of one lease. */
 const RENEWALS_PER_LEASE = 4
 
-/** The name of a holder. It contains the lease, because programs may have different ones. */
+/** The name of a holder. It contains the lease, because processes may have different ones. */
 const newHolder = (leaseMillis: number): string => `${globalThis.crypto.randomUUID()}/${leaseMillis}`
 
 const leaseOf = (holder: string): number | undefined => {
@@ -134,7 +135,7 @@ const leaseOf = (holder: string): number | undefined => {
   return lease === undefined ? undefined : Number(lease)
 }
 
-/** The last renewal of each holder, and how often a program has seen it. */
+/** The last renewal of each holder, and how often a process has seen it. */
 type Seen = ReadonlyMap<string, { readonly renewal: number; readonly times: number }>
 
 const seeAgain = (before: Seen, holders: Table["holders"]): Seen =>
@@ -145,7 +146,7 @@ const seeAgain = (before: Seen, holders: Table["holders"]): Seen =>
     })
   )
 
-/** The requests of one program that may release a lock when they take effect. */
+/** The requests of one process that may release a lock when they take effect. */
 class OpenReleases {
   /** Each with the lock that it releases. `undefined`: a renewal, which releases all locks that it does not name. */
   private readonly open = new Map<Fiber.Fiber<unknown, unknown>, string | undefined>()
@@ -170,7 +171,7 @@ class OpenReleases {
   }
 }
 
-/** The holders that renewed nothing for longer than their lease. `leaseMillis`: of the program that has looked. */
+/** The holders that renewed nothing for longer than their lease. `leaseMillis`: of the process that has looked. */
 const holdersGone = (seen: Seen, leaseMillis: number) =>
   [...seen].filter(([holder, { times }]) => {
     const leases = (leaseOf(holder) ?? leaseMillis) / leaseMillis
@@ -193,24 +194,24 @@ export const make = Effect.fnUntraced(function* (
   const leaseMillis = Duration.toMillis(lease)
   const now = yield* makeClock
   const holder = newHolder(leaseMillis)
-  /** The locks that this program has. */
+  /** The locks that this process has. */
   const held = new Set<string>()
   /** Calls that ask for a lock. There may be several for one. */
   const asking = new Set<{ readonly lock: string }>()
   const releases = new OpenReleases()
-  /** Until this time, no other program releases the locks of this one. */
+  /** Until this time, no other process releases the locks of this one. */
   let safeUntil = 0
   let seen: Seen = new Map()
 
-  /** Sends a request that also renews the lease, if `renews` says so of its answer. */
+  /** Sends a request that also renews the lease, if `renews` says so of its response. */
   const countAsRenewal = Effect.fnUntraced(function* <A>(
     request: Effect.Effect<A, RaftError>,
-    renews: (answer: A) => boolean = () => true
+    renews: (response: A) => boolean = () => true
   ) {
     const sent = now()
-    const answer = yield* request
-    if (renews(answer)) safeUntil = Math.max(safeUntil, sent + leaseMillis)
-    return answer
+    const response = yield* request
+    if (renews(response)) safeUntil = Math.max(safeUntil, sent + leaseMillis)
+    return response
   })
 
   const isAcquired = Effect.fnUntraced(function* (lock: string) {
@@ -225,7 +226,8 @@ export const make = Effect.fnUntraced(function* (
     })
 
   const tryAcquire = Effect.fnUntraced(function* (lock: string) {
-    // If the program has lost the lock, and the answer to this call is lost, too, its next renewal must release the lock.
+    // If the process has lost the lock, and the response to this call is lost, too, its next renewal must release the
+    // lock.
     if ((yield* read("local")).locks.get(lock)?.holder !== holder) held.delete(lock)
     const call = { lock }
     // From now on, renewals name the lock. What was sent before must not release it after this call.
@@ -233,11 +235,11 @@ export const make = Effect.fnUntraced(function* (
     const token = yield* releases.awaitAll(lock).pipe(
       Effect.andThen(countAsRenewal(acquire({ holder, lock }), Option.isSome)),
       Effect.tap((token) => Effect.sync(() => Option.isSome(token) && held.add(lock))),
-      // If the answer is lost, the program may have the lock nevertheless. Then its next renewal releases it.
+      // If the response is lost, the process may have the lock nevertheless. Then its next renewal releases it.
       Effect.ensuring(Effect.sync(() => asking.delete(call)))
     )
     if (Option.isNone(token) || (yield* isAcquired(lock))) return token
-    // The answer took longer than a lease, so another program may have the lock soon.
+    // The response took longer than a lease, so another process may have the lock soon.
     yield* releaseOwn(lock)
     return Option.none()
   })
@@ -254,7 +256,7 @@ export const make = Effect.fnUntraced(function* (
     const locks = new Set([...held, ...Array.from(asking, ({ lock }) => lock)])
     return locks.size === 0 ? Effect.void : releases.run(countAsRenewal(renew({ holder, locks: [...locks] })))
   })
-  // A lost answer takes longer than a short lease, so the next renewal does not wait for the last one.
+  // A lost response takes longer than a short lease, so the next renewal does not wait for the last one.
   const renewAndRelease = Effect.forEach([renewOwn, releaseLocksOfOthers], (step) =>
     Effect.forkChild(Effect.ignore(step))
   )

@@ -1,5 +1,5 @@
 /**
- * Makes collections of a store available to other clients over RPC. Pass a record of the collections that your
+ * Makes collections of a store available to clients over RPC. Pass a record of the collections that your
  * application has: `rpcs` makes a typed group, `layerHandlers` serves it from their stores, and `remote` makes the same
  * handles for a client without a store.
  *
@@ -106,7 +106,7 @@ const handlerOf = ({ description, handle, tag }: NamedCollection, name: string, 
   const start = (payload: unknown, permit: Permit, id?: CallId) =>
     permit(run(handle, payload, id, identity) as Effect.Effect<any, StoreError, any>) // a stream only in the mode `feed`
   // Also after the end of the right. `run` asks for it only if no such call has come.
-  if (name === "giveBack") return (payload: unknown, _: Call, permit: Permit) => run(handle, payload, undefined, permit)
+  if (name === "requeue") return (payload: unknown, _: Call, permit: Permit) => run(handle, payload, undefined, permit)
   if (writes.has(mode)) {
     const once =
       description &&
@@ -148,7 +148,7 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
     const store = description === undefined ? undefined : (description.store ?? Store)
     return Object.entries(table).map(([name, operation]) => {
       const label = `${tag}.${name}`
-      const isWrite = writes.has(operation.mode) || name === "giveBack"
+      const isWrite = writes.has(operation.mode) || name === "requeue"
       const target = { name: handle.name, isWrite, store, waits: waitingModes.has(operation.mode) }
       const handler: (payload: unknown, call: Call, permit: any) => any = handlerOf(member, name, operation)
       return [label, guard[operation.mode === "feed" ? "stream" : "call"](label, target, handler)] as const

@@ -16,10 +16,10 @@ import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { protocolError } from "./protocol/protocolError.ts"
 import { defaultRetry, untilAnswered } from "./client/retry.ts"
 
-/** Changes the members of the cluster behind a server. Every call can be repeated without harm. */
+/** Changes the members of the cluster behind a server. Every call is idempotent. */
 export interface Members {
   readonly list: Effect.Effect<Cluster, StoreError.StoreError>
-  /** Removes a server for good. Stop its process, and never use its name again. */
+  /** Removes a server permanently. Stop its process, and never use its name again. */
   readonly remove: (id: string) => Effect.Effect<void, StoreError.StoreError>
   /** Lets that server lead, or the most up-to-date one. Returns the new leader. */
   readonly transfer: (to?: string) => Effect.Effect<string | undefined, StoreError.StoreError>
@@ -39,7 +39,7 @@ export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scop
     const list = ask(client["Members.list"]())
     return {
       list,
-      // Checked before the call, because a call that is repeated after a lost answer must find no error.
+      // Checked before the call, because a call that is retried after a lost response must find no error.
       remove: (id) => Effect.andThen(checkMember(list, id), ask(client["Members.remove"]({ id }))),
       transfer: (to) => ask(client["Members.transfer"](to === undefined ? {} : { to })),
       snapshot: ask(client["Members.snapshot"]())
@@ -47,7 +47,7 @@ export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scop
   }
 )
 
-/** How long a call is repeated, in milliseconds. */
+/** How long a call is retried, in milliseconds. */
 const answerMillis = 20_000
 
 const unknown = (loss: string) =>

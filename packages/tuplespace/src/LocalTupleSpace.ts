@@ -140,7 +140,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
           this.leased++
           return { entry, done: false }
         }),
-        (lease) => Effect.map(this.now(), (now) => lease.done || this.giveBack(lease.entry, now)),
+        (lease) => Effect.map(this.now(), (now) => lease.done || this.requeue(lease.entry, now)),
         { interruptible: true }
       ),
       (lease): Leased<Match<T, P>> => ({
@@ -174,12 +174,12 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   readonly takeFor = <A>(
     template: unknown,
     max: number | undefined,
-    taken: (tuples: ReadonlyArray<T>, putBack: () => void) => A
+    taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
   ): Effect.Effect<A, StoreError.StoreError> => {
     const toResult = (found: ReadonlyArray<Entry<T>>): A =>
       taken(
         found.map(({ tuple }) => tuple),
-        () => found.forEach((entry) => this.putBack(entry))
+        () => found.forEach((entry) => this.undoTake(entry))
       )
     return max === undefined
       ? this.match(template, true, (entry) => toResult([entry]))
@@ -187,8 +187,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   /** Requeues a tuple that its taker never saw. This doesn't count as a return. */
-  private putBack(entry: Entry<T>): void {
-    this.table.giveBack({ ...entry, returns: entry.returns - 1 })
+  private undoTake(entry: Entry<T>): void {
+    this.table.requeue({ ...entry, returns: entry.returns - 1 })
     this.resumeWaiters()
   }
 
@@ -217,11 +217,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     if (this.listeners.size > 0) for (const listener of Array.from(this.listeners)) notifyOne(listener, tuple)
   }
 
-  private giveBack(entry: Entry<T>, now: number): void {
+  private requeue(entry: Entry<T>, now: number): void {
     this.leased--
     if (entry.returns + 1 > this.limits.maxReturns) this.deadLetters.push(entry.tuple)
     // Otherwise it has expired. A waiting taker must not get it.
-    else if (entry.expiresAtMillis > now) this.table.giveBack(entry)
+    else if (entry.expiresAtMillis > now) this.table.requeue(entry)
     this.resumeWaiters()
   }
 
@@ -295,7 +295,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       Effect.sync(() => {
         if (Exit.isSuccess(exit)) return
         this.table.cancel(waiter)
-        if (isTake && delivered !== undefined) this.putBack(delivered)
+        if (isTake && delivered !== undefined) this.undoTake(delivered)
       })
     )
   }

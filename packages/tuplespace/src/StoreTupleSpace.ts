@@ -24,7 +24,7 @@ import {
   type StoreShape,
   type TxView
 } from "@weft/domain/extension"
-import { deadlineOf } from "@weft/domain/core/values/ValueMetadata"
+import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import type { Key, Stamp } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { transactWith } from "@weft/domain/Tx"
@@ -120,7 +120,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     Effect.suspend(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
       const put = this.base.operation("out", (tx) =>
-        this.cells.addTuple(tx, tuple, this.base.deadline(tx, options?.timeToLive))
+        this.cells.addTuple(tx, tuple, this.base.expiry(tx, options?.timeToLive))
       )
       return this.isBounded ? Effect.tapError(put, (error) => this.removeExpired(error)) : put
     })
@@ -202,7 +202,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       const all = isTake
         ? this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
         : Array.from(this.cells.matches(tx, compiled))
-      // The other space would get them without the fields of a newer program.
+      // The other space would get them without the fields of a newer version of the application.
       this.base.convertAll(all, ({ key, value }) => this.base.checkComplete(tx, value, key))
       if (isTake) for (const each of all) this.cells.take(tx, each)
       return all
@@ -211,7 +211,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       const invalid = all.find(({ tuple }) => !target.isTuple(tuple))
       if (invalid !== undefined) return Effect.fail(target.invalidTuple(invalid.tuple))
       return target.base.operation("collected", (tx) => {
-        const encode = ({ tuple, value }: Found<T>) => target.cells.encodeTuple(tx, tuple, deadlineOf(value))
+        const encode = ({ tuple, value }: Found<T>) => target.cells.encodeTuple(tx, tuple, expiryOf(value))
         for (const add of target.base.convertAll(all, encode)) add()
         return all.length
       })

@@ -140,7 +140,7 @@ interface ShareableSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates
   readonly takeFor: <A>(
     template: unknown,
     max: number | undefined,
-    taken: (tuples: ReadonlyArray<T>, putBack: () => void) => A
+    taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
   ) => Effect.Effect<A, StoreError>
 }
 

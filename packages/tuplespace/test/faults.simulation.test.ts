@@ -44,7 +44,7 @@ for (const isSync of [true, false]) {
             const processes = yield* twoProcesses(isSync)
             const random = Prng.make(seed + (isSync ? 0 : 1000))
             const consumed = new Map<number, number>()
-            const counts = { taken: 0, leased: 0, cancelled: 0, removed: 0, givenBack: 0 }
+            const counts = { taken: 0, leased: 0, cancelled: 0, removed: 0, requeued: 0 }
             let left = tuples
             const consume = (n: number) => {
               consumed.set(n, (consumed.get(n) ?? 0) + 1)
@@ -60,7 +60,7 @@ for (const isSync of [true, false]) {
               return Effect.scoped(
                 Effect.gen(function* () {
                   const { done, tuple } = yield* space.takeLeased(["job", any])
-                  if (random.below(3) === 0) return void counts.givenBack++
+                  if (random.below(3) === 0) return void counts.requeued++
                   // A lease that was lost is no consumption: the tuple comes again.
                   if (Exit.isFailure(yield* Effect.exit(done))) return
                   counts.leased++

@@ -56,7 +56,7 @@ for (const [what, kind] of [
   )
 }
 
-it.live("an older program does not move a tuple to another space without its new field", () =>
+it.live("an older version does not move a tuple to another space without its new field", () =>
   Effect.gen(function* () {
     const fields = { id: Schema.Int }
     const older = { tuple: Schema.Tuple([Schema.Struct(fields)]) }

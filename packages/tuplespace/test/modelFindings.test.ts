@@ -163,7 +163,7 @@ describe("known flaws of tuple space designs", () => {
       town.commit((tx) => cells.build(tx, jobs, at, 1))
     }
     build()
-    town.commit((tx) => cells.putBack(tx, taken))
+    town.commit((tx) => cells.requeue(tx, taken))
     for (build(); built !== undefined;) build()
     assert.isTrue(town.look((tx) => cells.isReady(tx, jobs)))
     const ids = town.look((tx) => [...cells.matches(tx, jobs)].map(({ tuple }) => tuple[1]))

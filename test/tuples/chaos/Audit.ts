@@ -40,7 +40,7 @@ export class Audit {
     out: 0,
     handedOver: 0,
     takenAtOnce: 0,
-    putBack: 0,
+    requeue: 0,
     tickets: 0,
     leftTheLine: 0,
     gaps: 0
@@ -100,7 +100,7 @@ export class Audit {
     for (const stamp of put) {
       this.tuples.add(stamp)
       if (this.seen.has(stamp)) {
-        this.counts.putBack++
+        this.counts.requeue++
         this.cameBack.add(stamp)
       } else this.counts.out++
       this.seen.add(stamp)

@@ -30,7 +30,7 @@ it.live(
       assert.isAbove(report.leasesDropped, 0)
       assert.isAbove(report.audit.handedOver, 0)
       assert.isAbove(report.audit.takenAtOnce, 0)
-      assert.isAbove(report.audit.putBack, 0)
+      assert.isAbove(report.audit.requeue, 0)
     }),
   isFull ? 3_600_000 : 240_000
 )

@@ -242,7 +242,7 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
     )
   )
 
-  it.live("an osd shows a write before its caller has the answer: this process does not know of it before", () =>
+  it.live("an osd shows a write before its caller has the response: this process does not know of it before", () =>
     Effect.promise(async () => {
       const limits = Limits.make(CephBackend.limitsDefault)
       const store = await CephStore.open({ ...fresh(), limits })

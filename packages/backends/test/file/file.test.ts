@@ -1,4 +1,4 @@
-/** The file store beyond the contract: invalid files, damage, and several handles on one file. */
+/** The file store beyond the contract: invalid files, corruption, and several handles on one file. */
 import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import * as path from "node:path"
@@ -262,7 +262,7 @@ describe("two handles on one file", () => {
 /** Size of SQLite's file header, in bytes. */
 const headBytes = 100
 
-describe("damage", () => {
+describe("corruption", () => {
   const flips = process.env["WEFT_SCALE"] === "full" ? 1000 : 60
 
   inDirectory(`a flipped bit in a closed store is reported or harmless, at ${flips} positions`, (file) =>
@@ -301,7 +301,7 @@ describe("damage", () => {
     })
   )
 
-  inDirectory("a damaged cell is reported and not returned, and does not stop the store", (file) =>
+  inDirectory("a corrupted cell is reported and not returned, and does not stop the store", (file) =>
     Effect.gen(function* () {
       yield* fill(file, 10)
       fs.rmSync(`${file}-sums`)
@@ -320,7 +320,7 @@ describe("damage", () => {
         })
       )
       const found = yield* FileBackend.integrity({ path: file })
-      assert.deepStrictEqual([found.cells, found.damages.length], [10, 1])
+      assert.deepStrictEqual([found.cells, found.corruptions.length], [10, 1])
     })
   )
 })

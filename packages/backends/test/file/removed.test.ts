@@ -1,4 +1,4 @@
-/** Somebody removes, replaces or damages the file of an open store. */
+/** Somebody removes, replaces or corrupts the file of an open store. */
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { DatabaseSync } from "node:sqlite"
@@ -63,7 +63,7 @@ for (const quietMillis of [0, 1100]) {
   )
 }
 
-const addDamagedCommit = (file: string): void => {
+const addCorruptedCommit = (file: string): void => {
   const other = new DatabaseSync(file)
   other.exec(
     "INSERT INTO batches (seq, version, flushedTo, body, sum) SELECT seq + 1, version, flushedTo, body, sum + 1 FROM batches ORDER BY seq DESC LIMIT 1"
@@ -73,7 +73,7 @@ const addDamagedCommit = (file: string): void => {
 
 for (const [what, stop] of [
   ["its file was removed", fs.rmSync],
-  ["another process has written what it cannot read", addDamagedCommit]
+  ["another process has written what it cannot read", addCorruptedCommit]
 ] as const) {
   inDirectory(`when the store stops because ${what}, nobody waits for it any more`, (file) =>
     using(file, (backend) =>

@@ -110,7 +110,7 @@ describe("relaxed commits", () => {
     })
   )
 
-  inDirectory("are saved from a store that is damaged", (file) =>
+  inDirectory("are saved from a store that is corrupted", (file) =>
     Effect.gen(function* () {
       yield* using(file, (backend) => client(backend).commit([...set("k0", "a"), ...set("k1", "a"), ...set("k2", "a")]))
       const died = `${file}.died`
@@ -129,9 +129,9 @@ describe("relaxed commits", () => {
       const saved = (from: string, lost: string) =>
         Effect.gen(function* () {
           const to = `${from}.${lost}`
-          const damaged = new DatabaseSync(from)
-          damaged.exec(`VACUUM INTO '${to}'`)
-          damaged.close()
+          const corrupted = new DatabaseSync(from)
+          corrupted.exec(`VACUUM INTO '${to}'`)
+          corrupted.close()
           const bytes = fs.readFileSync(to)
           const page = bytes.lastIndexOf(lost) & ~4095
           fs.writeFileSync(to, bytes.fill(0, page, page + 12))

@@ -145,7 +145,7 @@ describe("the store on Raft", () => {
     }).pipe(Effect.provideService(Sessions.Lease, "1 hour"))
   )
 
-  it.live(`nothing acknowledged is lost, and nothing happens twice, while nodes are cut off (seed ${seed})`, () =>
+  it.live(`nothing acknowledged is lost, and nothing happens twice, while nodes are partitioned (seed ${seed})`, () =>
     Effect.gen(function* () {
       const draw = Prng.make(seed)
       const { network, nodes } = yield* cluster()

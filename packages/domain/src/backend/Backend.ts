@@ -128,7 +128,7 @@ export class Backend extends Context.Service<
     readonly changes: (request: ChangesRequest) => Stream.Stream<Change, StoreError>
     /**
      * Returns the outcome of a commit. If the store has never seen the id, it rejects the id from then on. So every
-     * answer is final.
+     * result is final.
      */
     readonly outcome: (id: CommitId) => Effect.Effect<Outcome, StoreError>
     /**

@@ -7,7 +7,7 @@
 import * as Schema from "effect/Schema"
 
 /**
- * The cause of `Unavailable` if the store works again only when this program opens it again. Clients of a server get
+ * The cause of `Unavailable` if the store works again only when this process opens it again. Clients of a server get
  * another cause, because the server may start again without them.
  */
 export class Stopped extends Error {}
@@ -18,7 +18,7 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
   cause: Schema.optionalKey(Schema.Defect())
 }) {}
 
-/** The commit was sent, but no answer came. It took effect once or not at all. `Store.outcome(id)` tells which. */
+/** The commit was sent, but no response came. It took effect once or not at all. `Store.outcome(id)` tells which. */
 export class CommitUnknown extends Schema.TaggedError<CommitUnknown>()("CommitUnknown", {
   message: Schema.String,
   session: Schema.String,
@@ -55,13 +55,13 @@ export class Undecodable extends Schema.TaggedError<Undecodable>()("Undecodable"
   newerSchema: Schema.optionalKey(Schema.Int)
 }) {}
 
-/** Stored bytes are damaged: a checksum or a format is wrong. They are not returned. */
+/** Stored bytes are corrupted: a checksum or a format is wrong. They are not returned. */
 export class Corrupt extends Schema.TaggedError<Corrupt>()("Corrupt", {
   message: Schema.String,
   key: Schema.optionalKey(Schema.String)
 }) {}
 
-/** The collection was stored under a schema that is incompatible with this program's. Nothing was read or written. */
+/** The collection was stored under a schema that is incompatible with this process's. Nothing was read or written. */
 export class SchemaMismatch extends Schema.TaggedError<SchemaMismatch>()("SchemaMismatch", {
   message: Schema.String,
   collection: Schema.String
@@ -104,7 +104,7 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
     return this.reason._tag === "Unavailable" && !(this.reason.cause instanceof Stopped)
   }
 
-  /** Whether the store no longer serves this program, however often it asks. Then nothing can wait for a change. */
+  /** Whether the store no longer serves this process, however often it asks. Then nothing can wait for a change. */
   get endsWaits(): boolean {
     return this.reason._tag === "Denied" || (this.reason._tag === "Unavailable" && !this.isRetryable)
   }
@@ -118,6 +118,6 @@ export const closedError = (): StoreError =>
   make(
     new Unavailable({
       message:
-        "The store was closed while this program still used it. Nothing was written. Keep its Layer open until all fibers have ended."
+        "The store was closed while this process still used it. Nothing was written. Keep its Layer open until all fibers have ended."
     })
   )

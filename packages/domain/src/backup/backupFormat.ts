@@ -21,7 +21,7 @@ import type { Version } from "../core/commits/Version.ts"
 import { fromBytes, type Key, toBytes } from "../core/keys/Key.ts"
 import { Value } from "../core/values/Value.ts"
 
-/** The format that this program writes and reads. */
+/** The format that this version of Weft writes and reads. */
 const format = 1
 
 const magic = "WEFT BACKUP\n"

@@ -1,5 +1,5 @@
 /**
- * Exports collections as text and imports them again, into this store or another one. People and other programs can
+ * Exports collections as text and imports them again, into this store or another one. People and other tools can
  * read and change the text. Each line is JSON: an entry, an item or a job.
  *
  * ```ts
@@ -33,7 +33,7 @@ type Collections = ReadonlyArray<{ readonly name: string }>
 
 /**
  * Streams lines, each with its line end. Each value is exported under the Schema that it was written with, also if this
- * program can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
+ * process can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
  *
  * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, or with `Unavailable` if the
  * store forgets the version of the export or is being restored. Then the last line, `{"end":true}`, is missing, and an
@@ -67,7 +67,7 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
 /**
  * Stores the collections of an export. `text` can be cut anywhere. Runs while you read the stream, which says after
  * each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run when
- * you read them. Programs should not write to the collections meanwhile.
+ * you read them. Processes should not write to the collections meanwhile.
  *
  * Fails with `ImportError` at a line that is wrong, and if the last line is missing. Steps before it remain stored, so
  * check a text with `dryRun` before you `replace` something by it. Fails before it changes anything with `InvalidInput`

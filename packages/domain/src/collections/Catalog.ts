@@ -1,9 +1,9 @@
 /**
- * Lists the collections that a store contains, and opens them without the program that made them. Command lines, web
- * pages and exports use it.
+ * Lists the collections that a store contains, and opens them without the application that made them. Command lines,
+ * web pages and exports use it.
  *
  * The store keeps a description of each collection's Schemas, but no code. So values have their encoded form: a number
- * where the program's Schema gives a `DateTime`, a plain object for a class.
+ * where the application's Schema gives a `DateTime`, a plain object for a class.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -58,16 +58,16 @@ export type Entry = Handle & {
   /** Returns the JSON of a value that `handle` has returned, with all its fields, also if its Schema is an older one. */
   readonly toJson: (value: unknown) => Schema.Json
   /**
-   * Why you should only read it: something that the program checks is not stored. `undefined` if its other programs can
-   * use whatever you write.
+   * Why you should only read it: something that the application checks is not stored. `undefined` if its other
+   * applications can use whatever you write.
    */
   readonly readOnly: string | undefined
 }
 
-/** A collection that cannot be opened: its Schema has a type of the program's own, or is damaged. */
+/** A collection that cannot be opened: its Schema has a type of the application's own, or is corrupted. */
 export interface Unreadable {
   readonly kind: "unreadable"
-  /** The kind as it is stored, such as `TupleSpace()`. Empty if it is damaged. */
+  /** The kind as it is stored, such as `TupleSpace()`. Empty if it is corrupted. */
   readonly storedKind: string
   readonly name: string
   readonly reason: string
@@ -134,8 +134,8 @@ export const forArchive = (name: string, kind: string): { readonly name: string 
 const decodeFirstLine = Schema.decodeUnknownSync(FirstLine)
 
 /**
- * Returns the collections that an export contains, to import them without their programs (`Archive`). `line`: its first
- * line. Throws if this is another text.
+ * Returns the collections that an export contains, to import them without their applications (`Archive`). `line`: its
+ * first line. Throws if this is another text.
  */
 export const ofExport = (line: string): ReadonlyArray<{ readonly name: string }> =>
   decodeFirstLine(JSON.parse(line)).collections.map(({ name, schemas }) => forArchive(name, schemas[0].kind))
@@ -205,5 +205,5 @@ const readerOf = ({ value }: Registry.Description): Registry.ValueReader => {
 
 const readOnlyOf = (key: RestoredSchema | undefined, value: RestoredSchema | undefined): string | undefined =>
   key?.isExact === false || value?.isExact === false
-    ? "Its Schema has a check or a transformation that only its program knows"
+    ? "Its Schema has a check or a transformation that only its application knows"
     : undefined

@@ -9,7 +9,7 @@ import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import { type Collection, tryRead } from "./Collection.ts"
 import type { CommitId, CommitRecord, KeyChange } from "../core/commits/Commit.ts"
-import { deadlineOf, isExpired } from "../core/values/ValueMetadata.ts"
+import { expiryOf, isExpired } from "../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { toCounter, type Value } from "../core/values/Value.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -39,7 +39,7 @@ interface Base<out K> {
   readonly key: K
   /** Version of the commit. */
   readonly version: Version
-  /** Its place among the changes of this commit, from 0. */
+  /** Its position among the changes of this commit, from 0. */
   readonly index: number
   /** Id of the commit. */
   readonly origin: CommitId
@@ -84,14 +84,14 @@ export interface Gap {
   readonly reason: "trimmed" | "epoch" | "overrun"
 }
 
-/** An entry that this program cannot read. Perhaps a newer program wrote it. */
+/** An entry that this process cannot read. Perhaps a newer version of the application wrote it. */
 export interface UnreadableEntry<out K> {
-  /** `undefined` if the program cannot read the key either. The error contains it as text. */
+  /** `undefined` if the process cannot read the key either. The error contains it as text. */
   readonly key: K | undefined
   readonly error: StoreError
 }
 
-/** This program cannot read the key, the old value or the new value. The stream continues. */
+/** This process cannot read the key, the old value or the new value. The stream continues. */
 export interface Unreadable<out K> extends Omit<Base<K>, "key">, UnreadableEntry<K> {
   readonly _tag: "Unreadable"
   /** Whether there is a value now. */
@@ -106,7 +106,7 @@ export interface Snapshot<out K, out V> {
   readonly version: Version
   /** In key order. */
   readonly entries: ReadonlyArray<readonly [K, V]>
-  /** Entries that are there too, but that this program cannot read. Usually empty. */
+  /** Entries that are there too, but that this process cannot read. Usually empty. */
   readonly unreadable: ReadonlyArray<UnreadableEntry<K>>
 }
 
@@ -130,7 +130,7 @@ const changeOf = <K, V>(
   { after, before, key }: KeyChange,
   index: number
 ): ReadonlyArray<Change<K, V>> => {
-  const place = {
+  const position = {
     version: record.version,
     index,
     origin: record.id,
@@ -139,11 +139,11 @@ const changeOf = <K, V>(
   }
   const readKey = tryRead(() => source.keyOf(key))
   const read = Result.flatMap(readKey, (readKey) =>
-    tryRead(() => readChange(source, tx, record, { after, before, key }, { key: readKey, ...place }))
+    tryRead(() => readChange(source, tx, record, { after, before, key }, { key: readKey, ...position }))
   )
   if (Result.isSuccess(read)) return read.success
   const isPresent = after !== undefined
-  return [{ _tag: "Unreadable", key: Result.getOrUndefined(readKey), ...place, isPresent, error: read.failure }]
+  return [{ _tag: "Unreadable", key: Result.getOrUndefined(readKey), ...position, isPresent, error: read.failure }]
 }
 
 const readChange = <K, V>(
@@ -187,9 +187,8 @@ const stream = <K, V>(
         record.changes
           .filter(({ key }) => key >= start && key < end)
           .flatMap((change, index) => {
-            const deadline = change.after === undefined ? undefined : deadlineOf(change.after.value)
-            if (deadline !== undefined && expiring !== undefined)
-              tx.scheduleEviction(expiring, deadline, "foreignWrite")
+            const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
+            if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
             if (isHandled(record.version, index)) return []
             return changeOf(source, tx, record, record.id.session === engine.clientId, change, index)
           })

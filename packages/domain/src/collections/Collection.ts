@@ -12,13 +12,7 @@ import { CodecEffects } from "./schema/CodecEffects.ts"
 import type { Reading } from "./schema/Comparison.ts"
 import type { Migration, PreparedMigration } from "./schema/Migration.ts"
 import { newerReads, type ValueReader, wouldLoseFields } from "./schema/newerValues.ts"
-import {
-  deadlineOf,
-  hasSameContent,
-  withDeadline,
-  withMetadataOf,
-  withoutMetadata
-} from "../core/values/ValueMetadata.ts"
+import { expiryOf, hasSameContent, withExpiry, withMetadataOf, withoutMetadata } from "../core/values/ValueMetadata.ts"
 import { fromBytes, type Key } from "../core/keys/Key.ts"
 import { encode, encodePart } from "../core/keys/KeyCodec.ts"
 import { format } from "../core/keys/KeyDecode.ts"
@@ -51,7 +45,7 @@ export interface Options<Id> {
 export interface SetOptions {
   /**
    * How long the value lives. `Duration.infinity` means forever. With 0 or less the value expires at once. Default: the
-   * collection's time to live. An update keeps the deadline of the value that it replaces.
+   * collection's time to live. An update keeps the expiry time of the value that it replaces.
    */
   readonly timeToLive?: Duration.Input | undefined
 }
@@ -59,7 +53,7 @@ export interface SetOptions {
 /** Thrown if an operation must first index more entries than fit into one transaction. */
 export const outdatedIndex = storeError(
   new Unavailable({
-    message: "Other programs have changed more entries than this one has indexed. Nothing was written. Try again"
+    message: "Other processes have changed more entries than this one has indexed. Nothing was written. Try again"
   })
 )
 
@@ -174,7 +168,7 @@ export class Collection<A> {
 
   /**
    * Encodes a value to be written at `key`. Throws `StoreError`: `InvalidInput`, or `Undecodable` if it is an update that
-   * would lose a field of a newer program.
+   * would lose a field of a newer version of the application.
    */
   encode(tx: TxView, input: unknown, key: Key, codec: Codec<any> = this.codec!): Value {
     const encoded = this.#encodeAs(this.registerSchema(tx), input, key, codec)
@@ -183,7 +177,7 @@ export class Collection<A> {
 
   /**
    * A value that is written back unchanged keeps its bytes, also under another key. Any other write of a key that the
-   * transaction has read is an update, which must not lose what this program could not see.
+   * transaction has read is an update, which must not lose what this process could not see.
    */
   #keepNewFields(tx: TxView, input: unknown, encoded: Value, key: Key, codec: Codec<any>): Value {
     const origin = typeof input === "object" && input !== null ? newerReads.origins.get(input) : undefined
@@ -197,14 +191,14 @@ export class Collection<A> {
     return encoded
   }
 
-  /** Throws `StoreError` (`Undecodable`) if a value that this program has read has a field that it could not see. */
+  /** Throws `StoreError` (`Undecodable`) if a value that this process has read has a field that it could not see. */
   checkComplete(tx: TxView, value: Value, key: Key, codec: Codec<any> = this.codec!): void {
     const number = schemaNumberOf(value.bytes)
     if (this.readingOf(tx, number)?.how !== "newer") return
     if (!hasSameContent(this.#knownPart(value, key, codec), value)) throw wouldLoseFields(key, number)
   }
 
-  /** What is left of a newer value if this program reads and writes it. */
+  /** What is left of a newer value if this process reads and writes it. */
   #knownPart(value: Value, key: Key, codec: Codec<any>): Value {
     const decoded = this.#rememberFor(value, key, () => this.#decodeBy(undefined, new Value(value.bytes), key, codec))
     return this.#encodeAs(0, decoded, key, codec)
@@ -237,7 +231,7 @@ export class Collection<A> {
     return this.#decodeAs(tx, this.readingOf(tx, schemaNumberOf(value.bytes)), value, key, codec)
   }
 
-  /** How this program reads the values of a schema number. `undefined`: as they are. */
+  /** How this process reads the values of a schema number. `undefined`: as they are. */
   readingOf(tx: TxView, number: number): Reading | undefined {
     const schemas = this.registration.schemasIn(tx.store)
     return number === schemas.number ? undefined : this.registration.reading(tx, schemas, number)
@@ -295,10 +289,13 @@ export class Collection<A> {
     return this.#codecEffects === undefined ? make() : this.remember(`${key}\xff${fromBytes(value.bytes)}`, make)
   }
 
-  /** Decodes a field that has a codec of its own. Throws `StoreError` (`Undecodable`) if only a newer program has one. */
+  /**
+   * Decodes a field that has a codec of its own. Throws `StoreError` (`Undecodable`) if only a newer version of the
+   * application has one.
+   */
   decodeField(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined): any {
     if (codec !== undefined) return this.decode(tx, value, key, codec)
-    const message = `This program does not know ${format(key)}, which a newer one has written. It is unchanged`
+    const message = `This process does not know ${format(key)}, which a newer one has written. It is unchanged`
     throw storeError(new Undecodable({ message, key: format(key) }))
   }
 
@@ -316,7 +313,7 @@ export class Collection<A> {
     return this.#decodeBy(undefined, this.#encodeAs(0, initial, key, codec), key, codec)
   }
 
-  /** Like `peek`, or returns why this program cannot read the value. Throws all errors other than `Undecodable`. */
+  /** Like `peek`, or returns why this process cannot read the value. Throws all errors other than `Undecodable`. */
   tryDecode(tx: TxView, value: Value, key: Key): Result.Result<A, StoreError> {
     return tryRead(() => this.peek(tx, value, key))
   }
@@ -338,32 +335,32 @@ export class Collection<A> {
     const stored = tx.get(key)
     const value = this.encode(tx, input, key)
     const before = this.readable(tx, stored, key)
-    this.write(tx, key, stored, value, this.deadline(tx, timeToLive))
+    this.write(tx, key, stored, value, this.expiry(tx, timeToLive))
     return before
   }
 
   /**
-   * Writes an item of a map or set. `stored` is the current value of its cell, expired or not. An item with a deadline
-   * also has a cell in an index ordered by deadline. Writers add to the number of items without reading it, so they
-   * don't conflict.
+   * Writes an item of a map or set. `stored` is the current value of its cell, expired or not. An item with an expiry
+   * time also has a cell in an index ordered by expiry time. Writers add to the number of items without reading it, so
+   * they don't conflict.
    */
   write(
     tx: TxView,
     key: Key,
     stored: Value | undefined,
     value: Value,
-    deadline: number | undefined,
+    expiry: number | undefined,
     isImport = false
   ): void {
     this.beforeChange?.(tx, key, stored, value, isImport)
     if (stored === undefined) tx.add(this.sizeKey, 1)
-    tx.set(key, deadline === undefined ? value : withDeadline(value, deadline))
-    // An update that keeps the deadline leaves the index alone.
-    if (stored !== undefined && deadlineOf(stored) === deadline) return
+    tx.set(key, expiry === undefined ? value : withExpiry(value, expiry))
+    // An update that keeps the expiry time leaves the index alone.
+    if (stored !== undefined && expiryOf(stored) === expiry) return
     if (stored !== undefined) this.#removeExpiryEntry(tx, key, stored)
-    if (deadline === undefined) return
-    tx.set(this.expiryKey(deadline, key), presenceMarker)
-    tx.scheduleEviction(this.expiring!, deadline, "ownWrite")
+    if (expiry === undefined) return
+    tx.set(this.expiryKey(expiry, key), presenceMarker)
+    tx.scheduleEviction(this.expiring!, expiry, "ownWrite")
   }
 
   /** Removes an item of a map or set. */
@@ -375,8 +372,8 @@ export class Collection<A> {
   }
 
   #removeExpiryEntry(tx: TxView, key: Key, stored: Value): void {
-    const deadline = deadlineOf(stored)
-    if (deadline !== undefined) tx.delete(this.expiryKey(deadline, key), presenceMarker)
+    const expiry = expiryOf(stored)
+    if (expiry !== undefined) tx.delete(this.expiryKey(expiry, key), presenceMarker)
   }
 
   /** Decodes or encodes many values. Codecs that need effects run together. */
@@ -393,26 +390,22 @@ export class Collection<A> {
   }
 
   /**
-   * The deadline of a value set now, or `undefined` if it lives forever. Throws `StoreError` (`InvalidInput`) if the
+   * The expiry time of a value set now, or `undefined` if it lives forever. Throws `StoreError` (`InvalidInput`) if the
    * time to live is not a duration.
    */
-  deadline(tx: TxView, timeToLive: Duration.Input | undefined): number | undefined {
+  expiry(tx: TxView, timeToLive: Duration.Input | undefined): number | undefined {
     const millis = timeToLive === undefined ? this.timeToLiveMillis : timeToLiveMillisOf(timeToLive)
     return millis === Number.POSITIVE_INFINITY ? undefined : tx.nowMillis() + millis
   }
 
-  /** The deadline after an update: that of the replaced value, unless the update has a time to live. */
-  deadlineAfterUpdate(
-    tx: TxView,
-    before: Value | undefined,
-    timeToLive: Duration.Input | undefined
-  ): number | undefined {
-    return before === undefined || timeToLive !== undefined ? this.deadline(tx, timeToLive) : deadlineOf(before)
+  /** The expiry time after an update: that of the replaced value, unless the update has a time to live. */
+  expiryAfterUpdate(tx: TxView, before: Value | undefined, timeToLive: Duration.Input | undefined): number | undefined {
+    return before === undefined || timeToLive !== undefined ? this.expiry(tx, timeToLive) : expiryOf(before)
   }
 
-  /** The key of an item in the expiry index: `(name, false, deadline, key)`. */
-  expiryKey(deadline: number, key: Key): Key {
-    return this.index + encodePart(deadline) + key.slice(this.items.length)
+  /** The key of an item in the expiry index: `(name, false, expiry, key)`. */
+  expiryKey(expiry: number, key: Key): Key {
+    return this.index + encodePart(expiry) + key.slice(this.items.length)
   }
 
   /** The value of a key, or `undefined` if it is absent or expired. */
@@ -422,30 +415,30 @@ export class Collection<A> {
 
   /** The given value, or `undefined` if it has expired. */
   unlessExpired(tx: TxView, value: Value | undefined): Value | undefined {
-    return value === undefined || deadlineOf(value) === undefined || !this.isExpired(tx, value) ? value : undefined
+    return value === undefined || expiryOf(value) === undefined || !this.isExpired(tx, value) ? value : undefined
   }
 
   /** Whether a value has expired. If so, schedules its removal. */
   isExpired(tx: TxView, value: Value): boolean {
     if (!isExpiredNow(tx, value)) return false
-    if (this.expiring !== undefined) tx.scheduleEviction(this.expiring, deadlineOf(value)!, "foreignWrite")
+    if (this.expiring !== undefined) tx.scheduleEviction(this.expiring, expiryOf(value)!, "foreignWrite")
     return true
   }
 }
 
 /**
- * Whether a value has expired by the clock of this attempt. If not, a waiting attempt wakes at the deadline. Reads the
- * clock only for values with a deadline.
+ * Whether a value has expired by the clock of this attempt. If not, a waiting attempt wakes at the expiry time. Reads
+ * the clock only for values with an expiry time.
  */
 export const isExpiredNow = (tx: TxView, value: Value): boolean => {
-  const deadline = deadlineOf(value)
-  if (deadline === undefined) return false
-  if (deadline <= tx.nowMillis()) return true
-  tx.wakeAt(deadline)
+  const expiry = expiryOf(value)
+  if (expiry === undefined) return false
+  if (expiry <= tx.nowMillis()) return true
+  tx.wakeAt(expiry)
   return false
 }
 
-/** Returns the result, or why this program cannot read it. Throws all errors other than `Undecodable`. */
+/** Returns the result, or why this process cannot read it. Throws all errors other than `Undecodable`. */
 export const tryRead = <A>(read: () => A): Result.Result<A, StoreError> => {
   try {
     return Result.succeed(read())
@@ -458,9 +451,9 @@ export const tryRead = <A>(read: () => A): Result.Result<A, StoreError> => {
 const notMigrated = (key: Key, migrates: "onWhole" | "onRewrite"): StoreError => {
   const advice =
     migrates === "onRewrite"
-      ? "Stop the old program, and run Migrations.migrate"
+      ? "Stop the old process, and run Migrations.migrate"
       : "A migration converts only the whole object, not this part alone. Set the part again, or reset the object"
-  const message = `The value of ${format(key)} was written by an old program. It is unchanged. ${advice}`
+  const message = `The value of ${format(key)} was written by an old process. It is unchanged. ${advice}`
   return storeError(new Undecodable({ message, key: format(key) }))
 }
 

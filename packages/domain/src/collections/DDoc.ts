@@ -69,7 +69,7 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly initial: S["Type"]
   readonly store?: StoreKey<Id> | undefined
   /**
-   * Each converts the whole object. The first write stores the result. From then on an old program can only replace the
+   * Each converts the whole object. The first write stores the result. From then on an old process can only replace the
    * whole object.
    */
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
@@ -204,7 +204,7 @@ class Impl<A> implements DDoc<A, any> {
     )
   }
 
-  /** The leaf of a stored key. `undefined` if only a newer program knows it. */
+  /** The leaf of a stored key. `undefined` if only a newer version of the application knows it. */
   #leafAt(key: Key): DocNode | undefined {
     let { node }: { node: DocNode | undefined } = this.#location
     let offset = this.#location.prefix.length
@@ -295,7 +295,7 @@ class Impl<A> implements DDoc<A, any> {
       const { prefix, node } = this.#location
       if (this.#isReadInPart(tx)) return this.#update(tx, value)
       const next = this.#encode(tx, value)
-      // The whole object can be replaced even if this program cannot read it.
+      // The whole object can be replaced even if this process cannot read it.
       if (this.path.length === 0) this.#root.parts.mark(tx)
       else this.#prepare(tx)
       if (node.codec === undefined) tx.deleteRange(prefix, prefixEnd(prefix))
@@ -308,7 +308,10 @@ class Impl<A> implements DDoc<A, any> {
     return this.#base.operation("update", (tx) => this.#update(tx, this.#base.callOnce(f, this.#read(tx))))
   }
 
-  /** Whether the transaction has read this part, or one around it, without the leaves of a newer program. */
+  /**
+   * Whether the transaction has read this part, or one around it, without the leaves of a newer version of the
+   * application.
+   */
   #isReadInPart(tx: TxView): boolean {
     if (!newerReads.isAny) return false
     const above = this.path.map((_, i) => this.#base.items + encode(this.path.slice(0, i)))
@@ -326,7 +329,7 @@ class Impl<A> implements DDoc<A, any> {
     for (const [key, leaf] of next) tx.set(key, leaf)
   }
 
-  /** A leaf that only a newer program knows stays, unless `value` removes the object around it. */
+  /** A leaf that only a newer version of the application knows stays, unless `value` removes the object around it. */
   #isKept(key: Key, value: unknown): boolean {
     let { node } = this.#location
     let around = value

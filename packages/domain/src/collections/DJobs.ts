@@ -35,7 +35,7 @@ import { prepareJobRewrite } from "./migrate/jobs.ts"
 import { JobLimits } from "./jobs/JobLimits.ts"
 import { JobsImpl } from "./jobs/JobsImpl.ts"
 import type { DJobs } from "./jobs/JobTypes.ts"
-import { defaultRetry } from "./jobs/pauseAfter.ts"
+import { defaultRetry } from "./jobs/backoffAfter.ts"
 import { reportCodec } from "./jobs/reportCodec.ts"
 import { KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
@@ -57,10 +57,10 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id> {
   readonly result?: Schema.Codec<B, unknown> | undefined
   readonly store?: StoreKey<Id> | undefined
   /**
-   * The pauses after failed attempts. When the schedule ends, the job is dead. Its state is not stored: it is replayed
+   * The backoff after failed attempts. When the schedule ends, the job is dead. Its state is not stored: it is replayed
    * after each failure. So it can depend on the number of failures (up to 10,000), the time since the first one, and the
    * last error.
-   * Default: pauses double from one second to one hour. After 35 of them, which take a day, the job is dead.
+   * Default: it doubles from one second to one hour. After 35 of them, which take a day, the job is dead.
    */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
@@ -75,7 +75,7 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id> {
 }
 
 /**
- * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all programs that run
+ * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all processes that run
  * workers the same options: they are not stored. A change applies to all jobs, also to those that are there, once the
  * workers have it. After a change of `rateLimit.max`, the rate is exact again one period later.
  */

@@ -64,7 +64,7 @@ export interface DList<in out A, out R = Store> {
   readonly prependAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
   /**
    * Inserts an item before the one at `index`, or at the end if `index` is the length. Returns `false` and writes
-   * nothing if there is no such place. Moves the items on the shorter side, at most 10,000.
+   * nothing if there is no such position. Moves the items on the shorter side, at most 10,000.
    */
   readonly insert: (index: number, value: A) => Effect.Effect<boolean, StoreError, R>
   /** Removes an item and returns it. Moves the items on the shorter side, at most 10,000. */
@@ -158,7 +158,7 @@ class Impl<A> implements DList<A, any> {
       const item = this.#itemAt(tx, index)
       if (item === undefined) return Option.none<A>()
       const next = this.#base.encode(tx, value, item.key)
-      // A value that this program cannot read can still be replaced.
+      // A value that this process cannot read can still be replaced.
       const before = Result.getSuccess(this.#base.tryDecode(tx, item.value, item.key))
       tx.set(item.key, next)
       return before
@@ -191,7 +191,7 @@ class Impl<A> implements DList<A, any> {
     })
   }
 
-  /** Moves the items of a range of positions by one place, up or down. */
+  /** Moves the items of a range of positions by one position, up or down. */
   #move(tx: TxView, from: number, until: number, by: 1 | -1): void {
     if (until - from > maxMovedItems) {
       throw storeError(

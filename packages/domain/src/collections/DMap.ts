@@ -8,9 +8,9 @@
  * Cost: an operation on a key reads and writes one cell of the store. Adding or removing a key also updates the size.
  * An item with a time to live also has a cell in an index. A range costs as much as it returns.
  *
- * Time to live: the writer's wall clock sets the deadline, and the reader's clock decides whether it has passed. From
- * then on no operation returns the item, and transactions that wait for this wake up. A process that has the map open
- * soon deletes the item, and `changes` reports it as `Evicted`.
+ * Time to live: the writer's wall clock sets the expiry time, and the reader's clock decides whether it has passed.
+ * From then on no operation returns the item, and transactions that wait for this wake up. A process that has the map
+ * open soon deletes the item, and `changes` reports it as `Evicted`.
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -215,9 +215,9 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
         list,
         ([cellKey, value]) => [cellKey, this.base.encode(tx, value, cellKey)] as const
       )
-      const deadline = this.base.deadline(tx, options?.timeToLive)
+      const expiry = this.base.expiry(tx, options?.timeToLive)
       this.#indexes.prefetchUnique(tx, writes)
-      for (const [cellKey, value] of writes) this.base.write(tx, cellKey, tx.get(cellKey), value, deadline)
+      for (const [cellKey, value] of writes) this.base.write(tx, cellKey, tx.get(cellKey), value, expiry)
     })
   }
 
@@ -229,7 +229,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       if (current !== undefined) return this.base.decode(tx, current, cellKey)
       const given = this.base.callOnce(value, undefined)
       const next = this.base.encode(tx, given, cellKey)
-      this.base.write(tx, cellKey, stored, next, this.base.deadline(tx, options?.timeToLive))
+      this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return given
     })
   }
@@ -244,7 +244,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       if (!isExpected) return false
       if (current !== undefined) this.base.beginUpdate(tx, current, cellKey)
       const next = this.base.encode(tx, value, cellKey)
-      this.base.write(tx, cellKey, stored, next, this.base.deadline(tx, options?.timeToLive))
+      this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
       return true
     })
   }
@@ -267,8 +267,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
       if (current === undefined) return Option.none()
       const before = this.base.decode(tx, current, cellKey)
       const next = this.base.encode(tx, this.base.callOnce(f, before), cellKey)
-      const deadline = this.base.deadlineAfterUpdate(tx, current, options?.timeToLive)
-      this.base.write(tx, cellKey, stored, next, deadline)
+      const expiry = this.base.expiryAfterUpdate(tx, current, options?.timeToLive)
+      this.base.write(tx, cellKey, stored, next, expiry)
       return Option.some(before)
     })
   }
@@ -285,8 +285,8 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
         return
       }
       const next = this.base.encode(tx, after.value, cellKey)
-      const deadline = this.base.deadlineAfterUpdate(tx, current, options?.timeToLive)
-      this.base.write(tx, cellKey, stored, next, deadline)
+      const expiry = this.base.expiryAfterUpdate(tx, current, options?.timeToLive)
+      this.base.write(tx, cellKey, stored, next, expiry)
     })
   }
 

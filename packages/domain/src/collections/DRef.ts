@@ -10,7 +10,7 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import * as Changes from "./Changes.ts"
 import { codecOf, Collection, type SetOptions } from "./Collection.ts"
-import { deadlineOf, withDeadline } from "../core/values/ValueMetadata.ts"
+import { expiryOf, withExpiry } from "../core/values/ValueMetadata.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Value } from "../core/values/Value.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -94,11 +94,11 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   return withDescription(new Impl<S["Type"]>(base, initial), { kind: "DRef", base, store, value })
 }
 
-/** Removes an expired value. Returns the deadline of one that has not expired. */
+/** Removes an expired value. Returns the expiry time of one that has not expired. */
 const evict = (tx: TxView, key: Key): number | undefined => {
   const value = tx.get(key)
-  const deadline = value === undefined ? undefined : deadlineOf(value)
-  if (deadline === undefined || deadline > tx.nowMillis()) return deadline
+  const expiry = value === undefined ? undefined : expiryOf(value)
+  if (expiry === undefined || expiry > tx.nowMillis()) return expiry
   tx.delete(key)
   return undefined
 }
@@ -129,10 +129,10 @@ class Impl<A> implements DRef<A, any> {
   #write(tx: TxView, value: A, options?: SetOptions, before?: Value): void {
     const { items } = this.#base
     const encoded = this.#base.encode(tx, value, items)
-    const deadline = this.#base.deadlineAfterUpdate(tx, before, options?.timeToLive)
-    if (deadline === undefined) return tx.set(items, encoded)
-    tx.set(items, withDeadline(encoded, deadline))
-    tx.scheduleEviction(this.#base.expiring!, deadline, "ownWrite")
+    const expiry = this.#base.expiryAfterUpdate(tx, before, options?.timeToLive)
+    if (expiry === undefined) return tx.set(items, encoded)
+    tx.set(items, withExpiry(encoded, expiry))
+    tx.scheduleEviction(this.#base.expiring!, expiry, "ownWrite")
   }
 
   get getVersioned() {

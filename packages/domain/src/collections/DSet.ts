@@ -13,7 +13,7 @@ import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type * as Changes from "./Changes.ts"
 import { Collection, isExpiredNow, presenceMarker, type SetOptions } from "./Collection.ts"
-import { deadlineOf } from "../core/values/ValueMetadata.ts"
+import { expiryOf } from "../core/values/ValueMetadata.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { withDescription } from "./Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
@@ -37,7 +37,7 @@ export type { Range } from "./schema/KeyRange.ts"
 export interface DSet<in out A, out R = Store> {
   readonly name: string
   readonly has: (value: A) => Effect.Effect<boolean, StoreError, R>
-  /** Adds an element. Returns whether it is new. With a time to live, an existing element gets a new deadline. */
+  /** Adds an element. Returns whether it is new. With a time to live, an existing element gets a new expiry time. */
   readonly add: {
     (value: A, options?: SetOptions): Effect.Effect<boolean, StoreError, R>
     /** For `Effect.forEach(values, tags.add)`, which also passes an index. */
@@ -92,10 +92,10 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
   #add(tx: TxView, cellKey: Key, timeToLive: Duration.Input | undefined): boolean {
     const stored = tx.get(cellKey)
     const isNew = stored === undefined || isExpiredNow(tx, stored)
-    const deadline = this.base.deadline(tx, timeToLive)
-    if (isNew || deadline !== deadlineOf(stored)) {
+    const expiry = this.base.expiry(tx, timeToLive)
+    if (isNew || expiry !== expiryOf(stored)) {
       this.base.registerSchema(tx)
-      this.base.write(tx, cellKey, stored, presenceMarker, deadline)
+      this.base.write(tx, cellKey, stored, presenceMarker, expiry)
     }
     return isNew
   }

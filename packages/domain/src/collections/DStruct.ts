@@ -77,8 +77,8 @@ const schemaOf = (fields: Fields) =>
  * Makes a migration of a whole record, as `Migrations.migration` does for a value. `from` has the old fields and their
  * initial values. A field that `up` leaves out gets its new initial value.
  *
- * The first write converts all fields. From then on an old program fails to read them. If it still sets a field, reading
- * that field fails with `Undecodable` until you set it again or reset the record.
+ * The first write converts all fields. From then on an old process fails to read them. If it still sets a field,
+ * reading that field fails with `Undecodable` until you set it again or reset the record.
  */
 export const migration = <const F extends Fields, B>(
   from: Pick<MakeOptions<F, never>, "fields" | "initial">,
@@ -164,7 +164,7 @@ class Impl<A extends object> implements DStruct<A, any> {
     const keys = cells.map(({ cellKey }) => cellKey)
     tx.prefetch([...keys, this.#parts.marker], [])
     const values = keys.map((key) => tx.get(key))
-    // An absent field may have been moved by the migration of a newer program.
+    // An absent field may have been moved by the migration of a newer version of the application.
     const migrated = this.#parts.hasMigrations || values.includes(undefined) ? this.#parts.migrated(tx) : undefined
     return cells.map(({ cellKey, codec, name }, i) => {
       if (migrated !== undefined && Object.hasOwn(migrated, name)) return migrated[name]

@@ -14,7 +14,7 @@ import { InvalidInput, make as storeError, type StoreError } from "../backend/St
 import { type Key, prefixEnd, type Stamp, successor } from "../core/keys/Key.ts"
 import { encodePart, placeholderStamp } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
-import { withDeadline } from "../core/values/ValueMetadata.ts"
+import { withExpiry } from "../core/values/ValueMetadata.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
 import { type Item, retry, type TxView } from "../transaction/run/TxView.ts"
@@ -31,7 +31,7 @@ import { maxPageMessages, Retention } from "./topic/Retention.ts"
 
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
 
-/** A message and its place in the topic. */
+/** A message and its position in the topic. */
 export interface Message<out A> {
   readonly value: A
   /** Its position. Pass it as `from` to continue after this message. Its Schema is `Key.StampSchema`. */
@@ -71,7 +71,7 @@ export interface Subscription<out A, out R = Store> {
 /**
  * A topic in a store. Each method is a transaction, or joins the one that it runs in.
  *
- * No reader skips a message that its program cannot read, perhaps because a newer one published it. The reader fails
+ * No reader skips a message that its process cannot read, perhaps because a newer one published it. The reader fails
  * with `Undecodable` there, and continues once it is upgraded.
  */
 export interface DTopic<in out A, out R = Store> {
@@ -158,7 +158,7 @@ class Impl<A> implements DTopic<A, any> {
   /** The cursor before the newest `count` messages. */
   #beforeLast(tx: TxView, count: number): Cursor {
     let end = this.#committedEnd
-    // Begins with few, because they may be too large for one answer of the store.
+    // Begins with few, because they may be too large for one response of the store.
     for (let left = count + 1, limit = 16; ;) {
       const found = tx.range({ start: this.#base.items, end, limit: Math.min(left, limit), reverse: true })
       if (found.length < Math.min(left, limit)) return this.#retention.removedUpTo(tx)
@@ -176,17 +176,17 @@ class Impl<A> implements DTopic<A, any> {
     return this.#base.operation("publish", (tx) => {
       const { expiring, items } = this.#base
       const encoded = this.#base.convertAll(given, (value) => this.#base.encode(tx, value, items))
-      const deadline = this.#base.deadline(tx, undefined)
+      const expiry = this.#base.expiry(tx, undefined)
       for (const value of encoded) {
-        tx.append(items, tx.nextIndex(), "", deadline === undefined ? value : withDeadline(value, deadline))
+        tx.append(items, tx.nextIndex(), "", expiry === undefined ? value : withExpiry(value, expiry))
       }
-      if (deadline !== undefined && given.length > 0) tx.scheduleEviction(expiring!, deadline, "ownWrite")
+      if (expiry !== undefined && given.length > 0) tx.scheduleEviction(expiring!, expiry, "ownWrite")
     })
   }
 
   /**
    * Returns up to `max` committed messages after a cursor. Waits for the first one. Ends before a message that this
-   * program cannot read. If that is the first one, fails.
+   * process cannot read. If that is the first one, fails.
    */
   #readAfter(tx: TxView, cursor: Cursor, max: number): ReadonlyArray<Message<A>> {
     const { items } = this.#base
@@ -224,7 +224,7 @@ class Impl<A> implements DTopic<A, any> {
     return decodePart(key, this.#base.items.length).part as Stamp
   }
 
-  /** Converts the place to begin at. `undefined`: after all messages of now. */
+  /** Converts the start position. `undefined`: after all messages of now. */
   #startCursor(tx: TxView, from: From | undefined): Cursor {
     if (from === undefined) return this.#beforeLast(tx, 0)
     if (from === "start") return this.#afterExpired(tx, this.#retention.removedUpTo(tx))

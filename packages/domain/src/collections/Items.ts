@@ -10,7 +10,7 @@ import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
 import { schemaNumberOf } from "../core/values/ValueCodec.ts"
-import { deadlineOf } from "../core/values/ValueMetadata.ts"
+import { expiryOf } from "../core/values/ValueMetadata.ts"
 import { attemptOf } from "../transaction/run/runTransaction.ts"
 import type { ExpiringCollection } from "../transaction/engine/Evictor.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
@@ -69,21 +69,21 @@ export const liveItems = (base: Collection<any>, tx: TxView, range: Range): Read
 export const size = (base: Collection<any>, tx: TxView): number => {
   const all = tx.counter(base.sizeKey)
   if (all === 0) return 0
-  // Costs one empty range if no item has a deadline.
-  const next = nextDeadline(base, tx, base.index)
+  // Costs one empty range if no item has an expiry time.
+  const next = nextExpiry(base, tx, base.index)
   if (next === undefined) return all
   if (next > tx.nowMillis()) {
     tx.wakeAt(next)
     return all
   }
-  const later = nextDeadline(base, tx, expiredEnd(base, tx))
+  const later = nextExpiry(base, tx, expiredEnd(base, tx))
   if (later !== undefined) tx.wakeAt(later)
   tx.scheduleEviction(base.expiring!, next, "foreignWrite")
   return all - expiredEntries(base, tx, undefined).length
 }
 
-/** The first deadline in the expiry index after `from`. */
-const nextDeadline = (base: Collection<any>, tx: TxView, from: Key): number | undefined => {
+/** The first expiry time in the expiry index after `from`. */
+const nextExpiry = (base: Collection<any>, tx: TxView, from: Key): number | undefined => {
   const item = tx.range({ start: from, end: prefixEnd(base.index), limit: 1 })[0]
   return item === undefined ? undefined : (decodePart(item.key, base.index.length).part as number)
 }
@@ -169,12 +169,12 @@ export const expiringOf = (base: Collection<any>): ExpiringCollection => ({
   evict: inSmallSteps(maxEvictedItems, (limit) =>
     base.operation("evict", (tx) => {
       evictExpired(base, tx, limit())
-      return nextDeadline(base, tx, base.index)
+      return nextExpiry(base, tx, base.index)
     })
   )
 })
 
-/** Removes expired items. Checks the deadline of each, so an item that was set again stays. */
+/** Removes expired items. Checks the expiry time of each, so an item that was set again stays. */
 export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): number => {
   let count = 0
   const max = wholeNumber("The limit of evictExpired", limit)
@@ -188,7 +188,7 @@ export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): nu
   )
   for (const { cellKey, key } of expired) {
     const stored = tx.get(cellKey)
-    if (stored === undefined || base.expiryKey(deadlineOf(stored) ?? -1, cellKey) !== key) {
+    if (stored === undefined || base.expiryKey(expiryOf(stored) ?? -1, cellKey) !== key) {
       tx.delete(key)
       continue
     }

@@ -1,9 +1,9 @@
 /**
- * Takes items of a queue, runs a handler with each, and acknowledges them or gives them back. `DQueue.process` and the
+ * Takes items of a queue, runs a handler with each, and acknowledges them or requeues them. `DQueue.process` and the
  * workers of `DJobs` use it.
  *
- * Each item is taken under the lease of this process's session. If the process dies, another process gives the item
- * back. If the lease is lost while a handler runs, the handler is interrupted.
+ * Each item is taken under the lease of this process's session. If the process dies, another process requeues
+ * the item. If the lease is lost while a handler runs, the handler is interrupted.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -31,7 +31,7 @@ export interface LeasedItem {
   readonly sinceMillis: number
 }
 
-/** An item that this program cannot read and has given back. */
+/** An item that this process cannot read and has requeued. */
 export interface Unreadable {
   readonly unreadable: string
   readonly why: string
@@ -44,11 +44,13 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly label: string
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable>
-  /** Returns an item to its place, because its taker left before it got the item. Does nothing if it was not taken. */
+  /**
+   * Returns an item to its position, because its taker left before it got the item. Does nothing if it was not taken.
+   */
   readonly cancel: (tx: TxView, held: H) => void
 }
 
-/** Acknowledges an item, or gives it back. Returns `false` if the lease was lost. */
+/** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
 type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
 
 /** Nothing was taken, because this session has ended. */
@@ -62,7 +64,7 @@ const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "sess
 
 /** Takes items under the session of this process, one for each caller. */
 const sourceOf = <H extends LeasedItem>({ base, cancel, take }: ItemProvider<H>): Source<TakeAnswer<H>> => {
-  const giveBack = (all: ReadonlyArray<TakeAnswer<H>>) =>
+  const requeue = (all: ReadonlyArray<TakeAnswer<H>>) =>
     base.operation("process.cancel", (tx) => {
       for (const held of all) if (isHeld(held)) cancel(tx, held)
     })
@@ -82,10 +84,10 @@ const sourceOf = <H extends LeasedItem>({ base, cancel, take }: ItemProvider<H>)
         return Effect.onExitPrimitive(withoutYield(takeItems), (exit) =>
           Exit.isSuccess(exit) || !taken.some(isHeld)
             ? undefined
-            : releaseInBackground(base.store, giveBack(taken), exit)
+            : releaseInBackground(base.store, requeue(taken), exit)
         )
       }),
-    putBack: giveBack
+    requeue
   }
 }
 
@@ -99,7 +101,7 @@ const dieInsideTransaction = Effect.die(
   )
 )
 
-/** The error of a handler as a text. */
+/** The error of a handler as a string. */
 export const messageOf = (cause: Cause.Cause<unknown>): string => {
   const error = Cause.squash(cause)
   if (typeof error !== "object" || error === null) return String(error)
@@ -107,20 +109,20 @@ export const messageOf = (cause: Cause.Cause<unknown>): string => {
     if (error instanceof Error) return error.message === "" ? error.name : `${error.name}: ${error.message}`
     return Inspectable.toStringUnknown(error)
   } catch {
-    // A message may be computed when it is read. If that failed here, the item would never be given back.
+    // A message may be computed when it is read. If that failed here, the item would never be requeued.
     return "Error without a readable message"
   }
 }
 
-/** Least time between two warnings about items that this program cannot read, in milliseconds. */
-const unreadablePauseMillis = 10_000
+/** Least time between two warnings about items that this process cannot read, in milliseconds. */
+const unreadableIntervalMillis = 10_000
 
 /** Runs handlers with the items of one queue. */
 export class LeasedHandlers<H extends LeasedItem> {
   readonly #provider: ItemProvider<H>
   readonly #groupTakes: GroupTakes<TakeAnswer<H>>
 
-  /** When it last warned about an item that this program cannot read. */
+  /** When it last warned about an item that this process cannot read. */
   #warnedMillis = Number.NEGATIVE_INFINITY
 
   constructor(provider: ItemProvider<H>) {
@@ -136,22 +138,22 @@ export class LeasedHandlers<H extends LeasedItem> {
     )
   })
 
-  /** Called if a take found no item for this program. */
+  /** Called if a take found no item for this process. */
   #handleMissing(taken: Unreadable | SessionEnded): Effect.Effect<void, StoreError, any> {
     const { base, label } = this.#provider
     // The next take opens a new session, unless another one has done so already.
     if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
     return Effect.flatMap(Clock.currentTimeMillis, (now) => {
-      if (now - this.#warnedMillis < unreadablePauseMillis) return Effect.void
+      if (now - this.#warnedMillis < unreadableIntervalMillis) return Effect.void
       this.#warnedMillis = now
       return Effect.logWarning(
-        `${label}: this program cannot read ${taken.unreadable}, and perhaps others, and leaves them for a program that can. ${taken.why}`
+        `${label}: this process cannot read ${taken.unreadable}, and perhaps others, and leaves them for a process that can. ${taken.why}`
       )
     })
   }
 
   /**
-   * Takes an item and runs `handler`. Ends like the handler. `end` acknowledges the item or gives it back, and returns
+   * Takes an item and runs `handler`. Ends like the handler. `end` acknowledges the item or requeues it, and returns
    * `false` if the item does not belong to the handler any more. If the lease was lost, the item is delivered again, and
    * this takes the next one.
    */
@@ -237,7 +239,7 @@ export class LeasedHandlers<H extends LeasedItem> {
         `${this.#provider.label}: the handler of ${label} ran for ${millis} ms and lost its lease of ${session.leaseMillis} ms. ` +
           `What it did is not acknowledged, and ${label} will be delivered again. ` +
           (blockedMillis > session.leaseMillis / 4
-            ? `The event loop of this process stood still for ${blockedMillis} ms. Split long computations, move them to a worker thread, or set a longer Sessions.Lease`
+            ? `The event loop of this process was blocked for ${blockedMillis} ms. Split long computations, move them to a worker thread, or set a longer Sessions.Lease`
             : "The store did not acknowledge a heartbeat in time. If this happens often, set a longer Sessions.Lease")
       )
       return false

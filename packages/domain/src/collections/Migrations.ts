@@ -1,10 +1,10 @@
 /**
  * Changes the collections of a store that is in use: rewrites old values, drops collections, and checks whether a
- * program fits a store.
+ * process fits a store.
  *
  * A value reads back as it was written, or as a migration says, or the read fails with a typed error.
  *
- * A new optional field takes one deploy, and nothing from this module. An older program reads such a value without the
+ * A new optional field takes one deploy, and nothing from this module. An older version reads such a value without the
  * field, and can overwrite or remove it. If it writes the value back unchanged, under any key of that collection, the
  * field stays. An update that would lose the field fails with `Undecodable`: `modify` and its like, `compareAndSet`, and
  * a `set` of a key that the same transaction has read. A `set` in another transaction is an overwrite.
@@ -65,16 +65,16 @@ export interface MigrateOptions<E, R> {
  *
  * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
  * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
- * `Updated`. Values of a newer program stay, unless you have a migration from its Schema.
+ * `Updated`. Values of a newer version of the application stay, unless you have a migration from its Schema.
  *
  * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. At the
  * end it drops the indexes that were built for the old Schema.
  *
- * Other programs go on meanwhile, and no write of theirs is lost. After each step it pauses three times as long as the
+ * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses three times as long as the
  * step took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
  * what is done. Cost: it reads the collection twice, and writes each old value once.
  *
- * **Stop programs with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
+ * **Stop processes with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
  * the migration is gone, reading that value fails with `Undecodable`. Put the migration back and call `migrate` again.
  *
  * Errors, after which you keep the migrations and call it again:
@@ -140,7 +140,7 @@ export const drop = <C extends Named | string, E = never, R = never, Id = Store>
     return yield* dropInSteps<E, R>(store, name, options?.onProgress ?? (() => Effect.void))
   })
 
-/** A difference between a program and a store. */
+/** A difference between an application and a store. */
 export interface Mismatch {
   readonly collection: string
   /**
@@ -174,8 +174,8 @@ const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
 })
 
 /**
- * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the program can read all that
- * is stored. Use it in CI, against the store of production or a copy of it.
+ * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the
+ * application can read all that is stored. Use it in CI, against the store of production or a copy of it.
  *
  * It only reads, so the right to read these collections is enough. Cost: one read for each collection, and a few for each index. If you have
  * deleted a migration without `migrate`, it also reads the collection up to its first old value.
@@ -189,7 +189,7 @@ export const check = <const C extends ReadonlyArray<Named>>(
   )
 
 /**
- * A Layer that runs `check` when your program starts. It logs the warnings. If there are errors, it fails with one
+ * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
  * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request.
  *
  * ```ts
@@ -206,7 +206,7 @@ export const layerCheck = <const C extends ReadonlyArray<Named>>(
       const errors = found.filter(({ severity }) => severity === "error")
       if (errors.length === 0) return
       const names = [...new Set(errors.map(({ collection }) => collection))]
-      const heading = `This program does not fit its store, in ${names.map((name) => JSON.stringify(name)).join(", ")}.`
+      const heading = `This process does not fit its store, in ${names.map((name) => JSON.stringify(name)).join(", ")}.`
       return yield* mismatchOf(names[0]!, [heading, ...errors.map(({ message }) => message)].join("\n\n"))
     })
   )

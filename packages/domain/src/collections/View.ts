@@ -51,8 +51,8 @@ export interface View<in out A, out R = Store> {
 export const current = <A>(view: View<A, unknown>): Effect.Effect<A> =>
   Effect.map(SubscriptionRef.get(view.ref), ({ value }) => value)
 
-/** Pauses between reads that fail, for example at a value that only a newer program can read. */
-const pauses = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
+/** Backoff between reads that fail, for example at a value that only a newer version of the application can read. */
+const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
 /**
  * Makes a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope closes.
@@ -77,7 +77,7 @@ export const make = <A, R, Id = Store>(
     const { engine }: StoreShape = yield* store
     yield* Effect.forkScoped(
       // `sandbox`: also after an exception in `read`.
-      Effect.forever(Effect.retry(Effect.sandbox(refresh), { schedule: pauses, while: () => !engine.isClosing }))
+      Effect.forever(Effect.retry(Effect.sandbox(refresh), { schedule: backoffs, while: () => !engine.isClosing }))
     )
     const getFromCopy = Operation.make(store, "View.get", (tx) => {
       // A view's transaction is always an `Attempt`.

@@ -23,8 +23,8 @@ import type { Item, TxView } from "../transaction/run/TxView.ts"
 const pageItems = 1024
 
 /**
- * Whether an answer or a transaction was too large for the store. Read or write less at once then. Values can be large,
- * and each item of a map can have many index cells.
+ * Whether a response or a transaction was too large for the store. Read or write less at once then. Values can be
+ * large, and each item of a map can have many index cells.
  */
 export const isTooLarge = ({ reason }: StoreError): boolean => reason._tag === "LimitExceeded"
 
@@ -50,7 +50,7 @@ export const inSmallSteps = <A>(
 
 /**
  * How many items to read after a full page that had too few live ones. There may be very many expired items, for example
- * after a pause of all programs. If they are large, a remote store does not return twice as many at once.
+ * after a pause of all processes. If they are large, a remote store does not return twice as many at once.
  */
 export const nextPageLength = (tx: TxView, page: ReadonlyArray<Item>): number => {
   const bytes = page.reduce((sum, { value }) => sum + value.size, 0)
@@ -155,7 +155,7 @@ class PastContent {
   /** All changes up to here are known. */
   #knownVersion: Version
   #error: StoreError | undefined = undefined
-  /** Everything before this place has been read. `undefined`: everything. */
+  /** Everything before this position has been read. `undefined`: everything. */
   #nextPosition: ScanPosition | undefined
 
   constructor(version: Version, ranges: ReadonlyArray<KeySpan>) {

@@ -52,7 +52,7 @@ export const Lease = Context.Reference<Duration.Input>("@weft/domain/Sessions/Le
   defaultValue: () => "10 seconds"
 })
 
-/** What `weft lock list` calls this program, such as `billing on host 3`. Default: a part of its session's id. */
+/** What `weft lock list` calls this process, such as `billing on host 3`. Default: a part of its session's id. */
 export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", {
   defaultValue: () => undefined
 })
@@ -69,7 +69,7 @@ export interface Session {
   readonly existsKey: Key
   readonly isLost: () => boolean
   /**
-   * Returns the longest time for which the event loop of this process stood still during the session, in milliseconds.
+   * Returns the longest time for which the event loop of this process was blocked during the session, in milliseconds.
    */
   readonly longestBlock: Effect.Effect<number>
   /** Returns a key for a cleanup action, unique within the session. */
@@ -88,19 +88,19 @@ export interface Session {
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, session: Pick<Session, "id">): boolean => sessionOps.exists(tx, session.id)
 
-/** Adds a cleanup action, to run when the session ends. `place` must be unique within the session. */
-export const addCleanup = (tx: TxView, session: Session, place: Key, cleanup: Cells.CleanupAction): void =>
-  tx.set(Cells.cleanupPrefix(session.id) + place, Cells.cleanupValue(cleanup))
+/** Adds a cleanup action, to run when the session ends. `slot` must be unique within the session. */
+export const addCleanup = (tx: TxView, session: Session, slot: Key, cleanup: Cells.CleanupAction): void =>
+  tx.set(Cells.cleanupPrefix(session.id) + slot, Cells.cleanupValue(cleanup))
 
-/** Returns the cleanup action at a place. */
-export const cleanupAt = (tx: TxView, session: Session, place: Key): Cells.CleanupAction | undefined => {
-  const value = tx.get(Cells.cleanupPrefix(session.id) + place)
+/** Returns the cleanup action at a slot. */
+export const cleanupAt = (tx: TxView, session: Session, slot: Key): Cells.CleanupAction | undefined => {
+  const value = tx.get(Cells.cleanupPrefix(session.id) + slot)
   return value === undefined ? undefined : Cells.cleanupOf(value)
 }
 
 /** Removes a cleanup action without running it. */
-export const dropCleanup = (tx: TxView, session: Session, place: Key): void =>
-  tx.delete(Cells.cleanupPrefix(session.id) + place)
+export const dropCleanup = (tx: TxView, session: Session, slot: Key): void =>
+  tx.delete(Cells.cleanupPrefix(session.id) + slot)
 
 const monotonicMillis: Effect.Effect<number> = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
 
@@ -123,11 +123,11 @@ class OpenSession implements Session {
     this.existsKey = Cells.existsKey(id)
   }
 
-  #places = 0
+  #slots = 0
 
   isLost = (): boolean => this.#lost
 
-  nextSlot = (): Key => encodePart(this.#places++)
+  nextSlot = (): Key => encodePart(this.#slots++)
 
   /** Sleeps for a quarter of a lease, and notes how much later it woke. */
   readonly pause: Effect.Effect<void> = Effect.gen({ self: this }, function* () {

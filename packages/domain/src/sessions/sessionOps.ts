@@ -7,8 +7,8 @@ import * as LockCells from "../core/locks/LockCells.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { settleTake } from "../core/sessions/TupleRules.ts"
 import { fractionOf, JobCells } from "../collections/jobs/JobCells.ts"
-import { giveBack } from "../collections/queue/QueueCells.ts"
-import { putBack } from "./tupleCleanup.ts"
+import { requeue } from "../collections/queue/QueueCells.ts"
+import { requeueTuple } from "./tupleCleanup.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
@@ -80,18 +80,18 @@ const sessionEnded = "the process that handled it ended, or sent no heartbeat fo
  * Makes the backoff of an item random, at most twice as long. Items that lost their process together then go on at
  * different times. Otherwise one that kills its processes would make all of them dead letters.
  */
-const withRandomPause = (cleanup: Cells.GiveBack, seed: Key): Cells.GiveBack => {
-  const { pause } = cleanup
-  return pause === undefined
+const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.RequeueItem => {
+  const { backoff } = cleanup
+  return backoff === undefined
     ? cleanup
-    : { ...cleanup, pause: { ...pause, millis: 2 * pause.millis * fractionOf(seed) } }
+    : { ...cleanup, backoff: { ...backoff, millis: 2 * backoff.millis * fractionOf(seed) } }
 }
 
 const runAction = (tx: TxView, cleanupKey: Key, cleanup: Exclude<Cells.CleanupAction, Cells.Jobs>): void => {
-  if (cleanup.kind === "giveBack") giveBack(tx, withRandomPause(cleanup, cleanupKey), sessionEnded)
+  if (cleanup.kind === "giveBack") requeue(tx, withRandomBackoff(cleanup, cleanupKey), sessionEnded)
   else if (cleanup.kind === "remove") for (const key of cleanup.keys) tx.delete(key)
   else if (cleanup.kind === "ticket") tx.delete(cleanup.prefix + LockCells.stampOf(cleanupKey))
-  else if (cleanup.kind === "restore") putBack(tx, cleanup, settleTake(cleanup.kind, "died") === "return")
+  else if (cleanup.kind === "restore") requeueTuple(tx, cleanup, settleTake(cleanup.kind, "died") === "return")
   else
     for (const key of LockCells.ticketKeys(cleanup.tree, cleanup.nodes, LockCells.stampOf(cleanupKey))) tx.delete(key)
 }

@@ -21,14 +21,14 @@ export const readyValue = new Value(encodeString("ready", 0))
 
 /**
  * Requeues a tuple in flight at its old position. Does nothing if it is no longer in flight. With `counts` this is a
- * return by its taker: after `returnsMax` returns the tuple becomes a dead letter.
+ * return by its taker: after `maxReturns` returns the tuple becomes a dead letter.
  */
-export const putBack = (tx: TxView, cleanup: Restore, counts: boolean): void => {
+export const requeueTuple = (tx: TxView, cleanup: Restore, counts: boolean): void => {
   const value = tx.get(cleanup.inFlight)
   if (value === undefined) return
   tx.delete(cleanup.inFlight)
   const returns = deliveriesOf(value) + (counts ? 1 : 0)
-  if (isDeadLetter(returns, cleanup.returnsMax)) {
+  if (isDeadLetter(returns, cleanup.maxReturns)) {
     tx.set(cleanup.dead, value)
     return
   }

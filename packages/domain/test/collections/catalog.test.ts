@@ -204,7 +204,7 @@ describe("Catalog", () => {
     }).pipe(run)
   )
 
-  it.effect("lists a collection with a damaged schema, and all others beside it", () =>
+  it.effect("lists a collection with a corrupted schema, and all others beside it", () =>
     Effect.gen(function* () {
       yield* cellar.visits.add(3)
       const { engine } = yield* Store
@@ -228,8 +228,8 @@ describe("Catalog", () => {
         { id, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes }
       ])
       const found = (yield* Catalog.list).map(({ kind, name }) => [name, kind])
-      const damaged = ["nothing", "null", "number", "value"].map((name) => [name, "unreadable"])
-      assert.deepStrictEqual(found, [...damaged, ["visits", "DCounter"]])
+      const corrupted = ["nothing", "null", "number", "value"].map((name) => [name, "unreadable"])
+      assert.deepStrictEqual(found, [...corrupted, ["visits", "DCounter"]])
     }).pipe(run)
   )
 })

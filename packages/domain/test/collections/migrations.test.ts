@@ -94,7 +94,7 @@ it.live("migrations run between Schemas that need services", () =>
   }).pipe(Effect.provide(Store.layerMemory), Effect.provideService(Suffix, "!"))
 )
 
-it.live("an older program reads every value with a new optional field, and writes it back unharmed", () =>
+it.live("an older version reads every value with a new optional field, and writes it back unharmed", () =>
   Effect.gen(function* () {
     const seed = chooseSeed()
     const random = new Prng(seed)

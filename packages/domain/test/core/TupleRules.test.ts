@@ -11,7 +11,7 @@ import {
 const rows: ReadonlyArray<readonly [TakeEnd, waits: Settlement, has: Settlement]> = [
   ["received", "nothing", "deleteTuple"],
   ["done", "nothing", "deleteTuple"],
-  ["cancelled", "deleteTicket", "putBack"],
+  ["cancelled", "deleteTicket", "requeue"],
   ["released", "deleteTicket", "return"],
   ["died", "deleteTicket", "return"]
 ]

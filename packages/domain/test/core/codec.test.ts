@@ -301,7 +301,7 @@ describe("value codec", () => {
     }
   })
 
-  it("reports damaged bytes as undecodable, with the key", () => {
+  it("reports corrupted bytes as undecodable, with the key", () => {
     for (const [schema, hex] of [
       [Schema.Number, "020001000000"],
       [Schema.Number, "03000161"],
@@ -357,20 +357,20 @@ describe("envelope", () => {
     expect([...buffer]).toEqual([...bytes])
   })
 
-  it("adds a deadline and deliveries to any value, and removes them", () => {
+  it("adds an expiry time and deliveries to any value, and removes them", () => {
     for (const [name, [schema, value]] of Object.entries(cases)) {
       const codec = new Codec(schema)
       const bare = stored(codec.encode(value, 1, key))
       expect(Envelope.hasMetadata(bare.bytes)).toBe(false)
-      const timed = Envelope.withDeadline(bare, 1234.5)
+      const timed = Envelope.withExpiry(bare, 1234.5)
       const both = stored(Envelope.withDeliveries(timed, 3))
-      expect([Envelope.deadlineOf(both), Envelope.deliveriesOf(both)]).toEqual([1234.5, 3])
-      expect([Envelope.deadlineOf(bare), Envelope.deliveriesOf(bare)]).toEqual([undefined, 0])
+      expect([Envelope.expiryOf(both), Envelope.deliveriesOf(both)]).toEqual([1234.5, 3])
+      expect([Envelope.expiryOf(bare), Envelope.deliveriesOf(bare)]).toEqual([undefined, 0])
       expect([Envelope.isExpired(both, 1234), Envelope.isExpired(both, 1234.5)]).toEqual([false, true])
       expect(exactText(codec.decode(both, key)), name).toBe(exactText(value))
       expect(Envelope.withoutMetadata(both.bytes)).toEqual(bare.bytes)
       expect(Envelope.withDeliveries(both, 0).bytes).toEqual(timed.bytes)
-      expect(Envelope.deadlineOf(Envelope.withDeadline(both, 9))).toBe(9)
+      expect(Envelope.expiryOf(Envelope.withExpiry(both, 9))).toBe(9)
     }
   })
 })

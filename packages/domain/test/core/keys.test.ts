@@ -150,7 +150,7 @@ describe("keys", () => {
     }
   })
 
-  it("refuse damaged bytes", () => {
+  it("refuse corrupted bytes", () => {
     for (const { hex, why } of vectors.refused) {
       expect(() => decode(Key.fromBytes(Buffer.from(hex, "hex"))), why).toThrow(Key.KeyError)
     }
@@ -172,7 +172,7 @@ describe("keys", () => {
     }
   })
 
-  it("never decode damaged bytes as another key", () => {
+  it("never decode corrupted bytes as another key", () => {
     const next = prng(seed + 1)
     for (let i = 0; i < 20_000; i++) {
       const key = encode(randomTuple(next))

@@ -87,7 +87,7 @@ it("a commit that is sent again, alone, keeps its id, because its interrupted ca
       const inner = later(MemoryBackend.make())
       const sent = yield* Deferred.make<number>()
       const refuse = yield* Deferred.make<void>()
-      const damaged = StoreError.make(new StoreError.Corrupt({ message: "a damaged cell" }))
+      const corrupted = StoreError.make(new StoreError.Corrupt({ message: "a corrupted cell" }))
       const refusing: Backend["Service"] = {
         ...inner,
         commit: (requests) =>
@@ -95,7 +95,7 @@ it("a commit that is sent again, alone, keeps its id, because its interrupted ca
             ? inner.commit(requests)
             : Deferred.succeed(sent, requests.length).pipe(
                 Effect.andThen(Deferred.await(refuse)),
-                Effect.andThen(Effect.fail(damaged))
+                Effect.andThen(Effect.fail(corrupted))
               )
       }
       const program = Effect.gen(function* () {
@@ -122,13 +122,13 @@ for (const [what, isApplied] of [
       Effect.gen(function* () {
         const inner = later(MemoryBackend.make())
         const lost = StoreError.make(new StoreError.CommitUnknown({ message: "no reply", session: "", sequence: 0 }))
-        const damaged = StoreError.make(new StoreError.Corrupt({ message: "a damaged cell" }))
+        const corrupted = StoreError.make(new StoreError.Corrupt({ message: "a corrupted cell" }))
         let batches = 0
         const refusing: Backend["Service"] = {
           ...inner,
           commit: (requests) => {
             if (requests.length === 1) return inner.commit(requests)
-            if (batches++ > 0) return Effect.fail(damaged)
+            if (batches++ > 0) return Effect.fail(corrupted)
             return Effect.andThen(isApplied ? inner.commit(requests) : Effect.void, Effect.fail(lost))
           }
         }

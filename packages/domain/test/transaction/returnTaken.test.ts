@@ -9,7 +9,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import { Backend } from "../../src/backend/Backend.ts"
-import { giveBack, itemsTakenBy } from "../../src/core/commits/TakenItems.ts"
+import { requeueTaken, itemsTakenBy } from "../../src/core/commits/TakenItems.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DMap from "../../src/collections/DMap.ts"
@@ -42,7 +42,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       for (const between of [Effect.void, items.set("a", 2)]) {
         const untold = (yield* Tx.transact(Effect.andThen(items.remove("a"), taken)))!
         yield* between
-        yield* Operation.make(Store, "giveBack", (tx) => giveBack(tx, untold))
+        yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
         assert.strictEqual(yield* items.size, 1)
       }
       assert.deepStrictEqual(yield* items.get("a"), Option.some(2))
@@ -63,7 +63,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       ] as const) {
         const untold = (yield* Tx.transact(Effect.andThen(map.remove(1), taken)))!
         yield* between
-        yield* Operation.make(Store, "giveBack", (tx) => giveBack(tx, untold))
+        yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
         assert.deepStrictEqual(
           (yield* map.by.value.get(7)).map(([key]) => key),
           [...left]

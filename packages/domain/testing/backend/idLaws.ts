@@ -123,7 +123,7 @@ export const idLaws: ReadonlyArray<Law> = [
       assert.equal(yield* client.write(set("b", "1")), base + 1)
     })
   ),
-  law("a seal returns the version of a committed id, rejects any other for good, and writes nothing", ({ store }) =>
+  law("a seal returns the version of a committed id, rejects any other permanently, and writes nothing", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       const base = yield* versionOf(store)
@@ -174,7 +174,7 @@ export const idLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* contents(store, "n", "never"), [4, "1"])
     })
   ),
-  law("a rejected request also lets the store forget earlier ids of its client, for good", ({ store }) =>
+  law("a rejected request also lets the store forget earlier ids of its client, permanently", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       const base = yield* versionOf(store)

@@ -30,14 +30,14 @@ type Collections = ReadonlyArray<{ readonly name: string }>
 export const exportText = (collections: Collections): Effect.Effect<string, unknown, Store> =>
   Effect.map(Stream.runCollect(Archive.export(collections)), (lines) => lines.join(""))
 
-/** Imports a text that arrives in pieces. */
+/** Imports a text that arrives in chunks. */
 export const importText = (
   collections: Collections,
   text: string,
   replace = false
 ): Effect.Effect<void, unknown, Store> => {
-  const pieces = Array.from({ length: Math.ceil(text.length / 1000) }, (_, i) => text.slice(1000 * i, 1000 * (i + 1)))
-  return Stream.runDrain(Archive.import(collections, Stream.fromArray(pieces), { replace }))
+  const chunks = Array.from({ length: Math.ceil(text.length / 1000) }, (_, i) => text.slice(1000 * i, 1000 * (i + 1)))
+  return Stream.runDrain(Archive.import(collections, Stream.fromArray(chunks), { replace }))
 }
 
 /** Runs an effect on a new store in memory. */

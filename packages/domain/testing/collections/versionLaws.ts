@@ -36,10 +36,10 @@ const expectUndecodable = <R>(operation: Effect.Effect<unknown, StoreError, R>):
 
 export const versionLaws: ReadonlyArray<Law> = [
   {
-    name: "a newer program that only reads, or whose writes fail, registers no schema",
+    name: "a newer version of the application that only reads, or whose writes fail, registers no schema",
     run: Effect.gen(function* () {
       const { newer, older } = makeMaps("law-canary")
-      // This program is not compatible with the older one. If its schema were registered, the older one could not open
+      // This process is not compatible with the older one. If its schema were registered, the older one could not open
       // the map.
       const other = DMap.make("law-canary", { key: Schema.String, value: Schema.Struct({ title: Schema.String }) })
       yield* Effect.all([other.get("ada"), other.entries(), other.size, newer.entries()])
@@ -54,7 +54,7 @@ export const versionLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "after a rollback, the older program reads and writes everything that it would not damage",
+    name: "after a rollback, the older version reads and writes everything that it would not corrupt",
     run: Effect.gen(function* () {
       const { newer, older } = makeMaps("law-rollback")
       yield* older.set("ada", { name: "Ada" })
@@ -114,7 +114,7 @@ export const versionLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "change streams report fields that only a newer program knows",
+    name: "change streams report fields that only a newer version of the application knows",
     run: Effect.gen(function* () {
       const fields = { a: Schema.Int }
       const initial = { a: 0 }

@@ -4,8 +4,8 @@ import { byteCodec, type Codec, type SnapshotCodec } from "./Definition.ts"
 import { freezeDecoded } from "./freeze.ts"
 
 /** A chunk of a snapshot ends at these limits. Then encoding or decoding one takes a few milliseconds. */
-const MAX_PIECE_BYTES = 100 * 1024
-const MAX_PIECE_ELEMENTS = 1024
+const MAX_CHUNK_BYTES = 100 * 1024
+const MAX_CHUNK_ELEMENTS = 1024
 
 /** Encodes a whole state as one chunk. */
 export const asOneChunk = <State>(schema: Codec<State>): SnapshotCodec<State> => {
@@ -25,8 +25,8 @@ export function* encodeChunks<A>(
     if (chunk.length < count) continue
     const bytes = encode(chunk)
     yield bytes
-    const fitting = Math.floor((count * MAX_PIECE_BYTES) / bytes.length)
-    count = Math.max(1, Math.min(fitting, 2 * count, MAX_PIECE_ELEMENTS))
+    const fitting = Math.floor((count * MAX_CHUNK_BYTES) / bytes.length)
+    count = Math.max(1, Math.min(fitting, 2 * count, MAX_CHUNK_ELEMENTS))
     chunk = []
   }
   yield encode(chunk)

@@ -1,6 +1,6 @@
 /**
  * Shows the contents of any collection as tables of JSON for the admin web page, and changes single rows. It needs no
- * code of the programs that use the store, only the descriptions of collections that the store contains.
+ * code of the applications that use the store, only the descriptions of collections that the store contains.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -104,7 +104,7 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Part> => {
   }
 }
 
-/** Only the program knows the initial values of the others. */
+/** Only the application knows the initial values of the others. */
 const fieldsThatAreSet = (record: unknown): object =>
   Object.fromEntries(Object.entries(record as object).filter(([, field]) => field !== undefined))
 
@@ -113,7 +113,10 @@ const queueParts = (queue: DQueue.DQueue<unknown>, value: Pick<Json, "encode">):
     found.map(({ deliveries, dueMillis, failure, stamp, value: item }) => ({
       id: JSON.stringify([stamp.version, stamp.index]),
       cells: {
-        value: Option.match(item, { onNone: () => "(written by a newer program)", onSome: value.encode }),
+        value: Option.match(item, {
+          onNone: () => "(written by a newer version of the application)",
+          onSome: value.encode
+        }),
         deliveries,
         ...(failure === undefined ? {} : { error: failure }),
         ...(dueMillis === undefined ? {} : { due: dateOf(dueMillis) })
@@ -148,7 +151,10 @@ const jobPart = (jobs: DJobs.DJobs<unknown, unknown>, state: DJobs.State, value:
         id: job.id,
         cells: {
           id: job.id,
-          value: Option.match(job.value, { onNone: () => "(written by a newer program)", onSome: value.encode }),
+          value: Option.match(job.value, {
+            onNone: () => "(written by a newer version of the application)",
+            onSome: value.encode
+          }),
           attempts: job.attempts,
           ...(job.progress === undefined ? {} : { progress: job.progress }),
           ...(job.failure === undefined ? {} : { error: job.failure }),
@@ -163,9 +169,9 @@ const jobPart = (jobs: DJobs.DJobs<unknown, unknown>, state: DJobs.State, value:
 
 /** Rows of values that have no key. */
 const toNumberedRows = (value: Pick<Json, "encode">) => (found: ReadonlyArray<unknown>) =>
-  found.map((each, i): Row => ({ id: String(i), cells: { place: i + 1, value: value.encode(each) } }))
+  found.map((each, i): Row => ({ id: String(i), cells: { position: i + 1, value: value.encode(each) } }))
 
-/** Returns a time as a text. Times without an end, such as those of `Duration.infinity`, are no dates. */
+/** Returns a time as a string. Times without an end, such as those of `Duration.infinity`, are no dates. */
 export const dateOf = (millis: number): string =>
   Math.abs(millis) <= 8.64e15 ? new Date(Math.floor(millis)).toISOString() : "never"
 

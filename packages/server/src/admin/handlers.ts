@@ -102,7 +102,7 @@ const collections = Effect.flatMap(Catalog.list, (entries) =>
         }))
       )
       return Effect.map(parts, (parts): CollectionStatus => ({ name: entry.name, kind: entry.kind, parts })).pipe(
-        // Damaged data of one collection must not hide the others.
+        // Corrupted data of one collection must not hide the others.
         Effect.catchReason("StoreError", "Corrupt", ({ message }) =>
           Effect.succeed({ name: entry.name, kind: entry.kind, parts: [], problem: message })
         )

@@ -4,7 +4,7 @@
  * Locks, queues and sessions also use keys that belong to no collection. All users with any right may read and write
  * these, so they can disturb each other's locks.
  *
- * Cleanup actions are an exception. When a session ends, another program runs them, perhaps with more rights. So users
+ * Cleanup actions are an exception. When a session ends, another process runs them, perhaps with more rights. So users
  * may store a cleanup action only if they may write all keys that it names. No action may name the cell of another
  * action: it could move a value there that the server has never checked.
  */
@@ -104,7 +104,7 @@ export const mayUse = ({ read, write }: Rights, name: string, isWrite: boolean):
     right.endsWith("*") ? name.startsWith(right.slice(0, -1)) : name === right
   )
 
-/** The keys that a write changes, or makes other programs change. */
+/** The keys that a write changes, or makes other processes change. */
 const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {
   switch (write._tag) {
     case "Set":
@@ -143,8 +143,8 @@ const mayReachCleanup = (key: Key): boolean => key.startsWith(prefixes.cleanup) 
 const keysOf = (action: CleanupAction): ReadonlyArray<unknown> => {
   switch (action.kind) {
     case "giveBack": {
-      const { dead, inFlight, pause, ready, taken } = action
-      return [inFlight, ready, dead, taken, ...(pause === undefined ? [] : [pause.delayed])]
+      const { dead, inFlight, backoff, ready, taken } = action
+      return [inFlight, ready, dead, taken, ...(backoff === undefined ? [] : [backoff.delayed])]
     }
     case "remove":
       return [...action.keys]

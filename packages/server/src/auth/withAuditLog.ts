@@ -13,7 +13,7 @@ import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
-import { withDeadline } from "@weft/domain/core/values/ValueMetadata"
+import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { Description } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -41,7 +41,7 @@ export const withAuditLog = (
     const collections = namesOf(request.writes)
     if (request.id === undefined || collections.length === 0) return request
     const commit: typeof Commit.Type = { ...request.id, ...(user !== undefined && { user }), collections }
-    const value = withDeadline(base.codec!.encode(commit, schemaNumber, base.items), nowMillis + base.timeToLiveMillis)
+    const value = withExpiry(base.codec!.encode(commit, schemaNumber, base.items), nowMillis + base.timeToLiveMillis)
     return {
       ...request,
       writes: [...request.writes, { _tag: "Append", prefix: base.items, index: 0, suffix: "", value }]

@@ -60,7 +60,7 @@ const showFileError = <A, E, R>(self: Effect.Effect<A, E | PlatformError, R>, me
 /** Returns what is corrupt in a file store. Reads would not notice a key that a corrupt page hides. */
 const corruptionOf = (settings: FileSettings): Effect.Effect<ReadonlyArray<string>, StoreError> =>
   Effect.catchReason(
-    Effect.map(FileBackend.integrity(settings), ({ damages }) => damages),
+    Effect.map(FileBackend.integrity(settings), ({ corruptions }) => corruptions),
     "StoreError",
     "Corrupt",
     ({ message }) => Effect.succeed([message])
@@ -69,20 +69,20 @@ const corruptionOf = (settings: FileSettings): Effect.Effect<ReadonlyArray<strin
 const exists = (path: string) => Effect.flatMap(FileSystem.FileSystem, (fs) => fs.exists(path))
 
 /** Returns the store to copy: the given one unless it is corrupt, or what can be read of it. */
-const sourceOf = Effect.fnUntraced(function* (store: string, to: string, isDamaged: boolean) {
-  if (isDamaged) {
+const sourceOf = Effect.fnUntraced(function* (store: string, to: string, isCorrupted: boolean) {
+  if (isCorrupted) {
     const fs = yield* FileSystem.FileSystem
     const directory = yield* fs.makeTempDirectoryScoped({ directory: dirname(to), prefix: "weft-salvage-" })
     const copy = join(directory, "store")
-    const { damages } = yield* FileBackend.salvage({ path: (yield* settingsOf(store)).path, to: copy })
-    yield* Effect.forEach(damages, (damage) => Console.error(`Not copied: ${damage}`), { discard: true })
+    const { corruptions } = yield* FileBackend.salvage({ path: (yield* settingsOf(store)).path, to: copy })
+    yield* Effect.forEach(corruptions, (corruption) => Console.error(`Not copied: ${corruption}`), { discard: true })
     return FileBackend.layer({ path: copy, journal: "rollback" })
   }
   const settings = fileOf(store)
-  const damages = settings !== undefined && (yield* exists(settings.path)) ? yield* corruptionOf(settings) : []
-  if (damages.length === 0) return undefined
+  const corruptions = settings !== undefined && (yield* exists(settings.path)) ? yield* corruptionOf(settings) : []
+  if (corruptions.length === 0) return undefined
   return yield* refuse(
-    `No backup was made, because the store is corrupt. Keep the earlier backups. ${damages.slice(0, 3).join(" ")}`
+    `No backup was made, because the store is corrupt. Keep the earlier backups. ${corruptions.slice(0, 3).join(" ")}`
   )
 })
 
@@ -91,11 +91,11 @@ export const backup = Command.make(
   {
     ...target,
     to: Argument.Path("file").pipe(Argument.withDescription("The new file")),
-    isDamaged: flag("damaged", "Saves what can still be read of a corrupt file store. No process may have it open")
+    isCorrupted: flag("corrupted", "Saves what can still be read of a corrupt file store. No process may have it open")
   },
-  ({ isDamaged, json, to, ...options }) =>
+  ({ isCorrupted, json, to, ...options }) =>
     Effect.gen(function* () {
-      const salvaged = yield* sourceOf(options.store, to, isDamaged)
+      const salvaged = yield* sourceOf(options.store, to, isCorrupted)
       const copy = Backup.toFile(to, { onProgress: yield* showProgress() })
       return yield* salvaged === undefined ? onStore(options, copy) : Effect.provide(copy, Store.layer(salvaged))
     }).pipe(

@@ -28,7 +28,7 @@ const runChaos = (options: Omit<RaftChaos.Options, "directory" | "consistency">,
 const summaryOf = ({ counts, faults, newLeaderMillis, operations }: RaftChaos.Report): string =>
   `${table(Object.entries(faults).map(([fault, times]) => ({ fault, times })))}
 
-Operations: ${operations} acknowledged, ${counts.refused} refused, ${counts.unknown} without an answer.${
+Operations: ${operations} acknowledged, ${counts.refused} refused, ${counts.unknown} without a response.${
     newLeaderMillis.kills === 0
       ? ""
       : `\nNew leader after a kill: within ${newLeaderMillis.median} ms in half of the cases, at most ${newLeaderMillis.longest} ms.`

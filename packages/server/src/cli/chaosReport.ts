@@ -90,7 +90,7 @@ ${plot(
 <table>
 ${row(["Acknowledged operations", operations])}
 ${row(["Refused", counts.refused])}
-${row(["Without an answer", counts.unknown])}
+${row(["Without a response", counts.unknown])}
 ${row(["99 of 100 operations, in half of the seconds", `${latencies[latencies.length >> 1] ?? 0} ms`])}
 ${row(["New leader after a kill, median", `${newLeaderMillis.median} ms`])}
 ${row(["New leader after a kill, longest", `${newLeaderMillis.longest} ms`])}

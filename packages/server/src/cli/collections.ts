@@ -1,6 +1,6 @@
 /**
  * Helps commands of `weft` to work with collections: opens one by its name, and converts its values from and to the
- * texts of a command line.
+ * strings of a command line.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -34,7 +34,7 @@ export const open = <const K extends Kind>(
       found === undefined
         ? "was never used"
         : found.kind === "unreadable"
-          ? `can be read only by its programs: ${found.reason}`
+          ? `can be read only by its applications: ${found.reason}`
           : `is a ${found.kind}`
     const hint =
       found === undefined && kinds.some((kind) => kind === "DMap") ? " `weft set --create` makes a new map." : ""
@@ -42,13 +42,15 @@ export const open = <const K extends Kind>(
   })
 
 /**
- * Fails for collections that the command line can only read. Their programs check values in ways that are not stored,
- * so they might reject what it writes.
+ * Fails for collections that the command line can only read. Their applications check values in ways that are not
+ * stored, so they might reject what it writes.
  */
 export const writable = <E extends Catalog.Entry>(entry: E): Effect.Effect<E, CliError.UserError> =>
   entry.readOnly === undefined
     ? Effect.succeed(entry)
-    : refuse(`${entry.readOnly}. Nothing was written. Use a program of ${JSON.stringify(entry.name)} instead.`)
+    : refuse(
+        `${entry.readOnly}. Nothing was written. Use the application that declares ${JSON.stringify(entry.name)} instead.`
+      )
 
 type AnySchema = Schema.Codec<unknown, unknown> | undefined
 
@@ -56,7 +58,7 @@ type AnySchema = Schema.Codec<unknown, unknown> | undefined
 export const toJson = (schema: AnySchema, value: unknown): Schema.Json => toJsonBy(schema)(value)
 
 /**
- * Reads a value from JSON, or from plain text where JSON doesn't fit: `5` is a number, but a text where one is
+ * Reads a value from JSON, or from plain text where JSON doesn't fit: `5` is a number, but a string where one is
  * expected.
  */
 export const fromText = (what: string, schema: AnySchema, text: string): Effect.Effect<any, CliError.UserError> => {
@@ -68,11 +70,11 @@ export const fromText = (what: string, schema: AnySchema, text: string): Effect.
     return rounded === undefined
       ? Effect.succeed(json.value)
       : refuse(
-          `The ${what} has the number ${rounded}, which would be rounded. Nothing was read or written. Write it as a text: '"${rounded}"'.`
+          `The ${what} has the number ${rounded}, which would be rounded. Nothing was read or written. Write it as a string: '"${rounded}"'.`
         )
   }
   const plain = decode(text)
-  // JSON with a wrong mark is a mistake, not a text.
+  // JSON with a wrong mark is a mistake, not a string.
   if (Exit.isSuccess(plain) && (parsed === text || !text.includes('"$weft"'))) return Effect.succeed(plain.value)
   const [reason] = json.cause.reasons
   const why = reason?._tag === "Fail" ? reason.error.message : "it is invalid"

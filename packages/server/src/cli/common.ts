@@ -147,7 +147,7 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(
 /** The message of a store's error for somebody who can't call `Store.outcome`. */
 const messageOf = ({ reason }: StoreError): string =>
   reason._tag === "CommitUnknown"
-    ? "The store did not confirm the change in time. It took effect completely, or not at all, or still will. Look at the data before you repeat the command."
+    ? "The store did not confirm the change in time. It took effect completely, or not at all, or still will. Look at the data before you retry the command."
     : reason.message
 
 /** Shows the error of a store as one line, without a stack. */

@@ -16,11 +16,11 @@ export const check = Command.make(
   "check",
   { store, json },
   Effect.fnUntraced(function* ({ json, store }) {
-    const { cells, damages } = yield* FileBackend.integrity(yield* settingsOf(store))
-    if (damages.length > 0) return yield* refuse(`The store is damaged:\n${damages.join("\n")}`)
-    yield* printRows(json, [{ cells, damages: 0 }])
+    const { cells, corruptions } = yield* FileBackend.integrity(yield* settingsOf(store))
+    if (corruptions.length > 0) return yield* refuse(`The store is corrupted:\n${corruptions.join("\n")}`)
+    yield* printRows(json, [{ cells, corruptions: 0 }])
   }, showStoreError)
-).pipe(Command.withDescription("Looks for damage in a whole file store, which may be in use"))
+).pipe(Command.withDescription("Looks for corruption in a whole file store, which may be in use"))
 
 export const compact = Command.make(
   "compact",

@@ -15,7 +15,7 @@ const add = Command.make(
   {
     ...target,
     name,
-    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a text")),
+    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
     id: Flag.String("id").pipe(
       Flag.withDescription(
         "The name of the job. If one of this name waits, nothing is added. If one runs, this one runs after it"
@@ -32,8 +32,8 @@ const add = Command.make(
     const write = Effect.gen(function* () {
       const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
       const job: unknown = yield* fromText("value", schema, value)
-      const [asked, pause] = [Option.getOrUndefined(id), Option.getOrUndefined(delay)]
-      return yield* handle.add(job, { id: asked, priority, delay: pause })
+      const [asked, delayBy] = [Option.getOrUndefined(id), Option.getOrUndefined(delay)]
+      return yield* handle.add(job, { id: asked, priority, delay: delayBy })
     })
     yield* Effect.flatMap(onStore(options, write), (id) => printValue(json, id))
   }, showStoreError)

@@ -15,7 +15,7 @@ import { fromText, name, open, toJson, writable } from "./collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
 import { printRows, printValue, type Row, textOf } from "./output.ts"
 
-const key = Argument.String("key").pipe(Argument.withDescription("A text, or JSON"))
+const key = Argument.String("key").pipe(Argument.withDescription("A string, or JSON"))
 
 export const get = Command.make(
   "get",
@@ -32,7 +32,7 @@ export const get = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Prints the value of a key"))
 
-/** The map that the option --create makes: one for texts and JSON, or that of the rights of a server's users. */
+/** The map that the option --create makes: one for strings and JSON, or that of the rights of a server's users. */
 const newMap = (name: string) => {
   if (name === rights.name) return { handle: rights, key: Schema.String, value: Entry }
   const [key, value] = [Schema.String, Schema.Json]
@@ -45,7 +45,7 @@ const checkIndexes = Effect.fnUntraced(function* (map: DMap.DMap<any, any>) {
   const unique = stored.find(({ isUnique }) => isUnique)
   if (unique === undefined) return [...new Set(stored.map(({ name }) => JSON.stringify(name)))]
   return yield* refuse(
-    `${JSON.stringify(map.name)} has the unique index ${JSON.stringify(unique.name)}, which only its programs can check. Nothing was written. Use one of them. If none declares the index any more, remove it with \`weft indexes ${map.name} --drop ${unique.id}\`.`
+    `${JSON.stringify(map.name)} has the unique index ${JSON.stringify(unique.name)}, which only its applications can check. Nothing was written. Use one of them. If none declares the index any more, remove it with \`weft indexes ${map.name} --drop ${unique.id}\`.`
   )
 })
 
@@ -55,13 +55,13 @@ export const set = Command.make(
     ...target,
     name,
     key,
-    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a text")),
+    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
     timeToLive: duration(
       "ttl",
-      "Deletes the entry after this time, such as `5 minutes`. Default: it keeps its deadline, if it has one"
+      "Deletes the entry after this time, such as `5 minutes`. Default: it keeps its expiry time, if it has one"
     ),
     create: Flag.Boolean("create").pipe(
-      Flag.withDescription("Makes the map if there is none. Its keys are texts, its values JSON"),
+      Flag.withDescription("Makes the map if there is none. Its keys are strings, its values JSON"),
       Flag.withDefault(false)
     )
   },
@@ -72,9 +72,10 @@ export const set = Command.make(
       const at = yield* fromText("key", map.key, key)
       const next = yield* fromText("value", map.value, value)
       const indexes = yield* checkIndexes(map.handle)
-      // Not `set`, because only the map's program knows its default time to live. This keeps the deadline of the entry.
+      // Not `set`, because only the map's application knows its default time to live. This keeps the expiry time of the
+      // entry.
       yield* map.handle.modifyAt(at, () => Option.some(next), { timeToLive: Option.getOrUndefined(timeToLive) })
-      for (const index of indexes) yield* Console.error(`The next program that reads the index ${index} updates it.`)
+      for (const index of indexes) yield* Console.error(`The next process that reads the index ${index} updates it.`)
     })
     yield* onStore({ ...options, create }, write)
   }, showStoreError)
@@ -161,7 +162,7 @@ export const indexes = Command.make(
     name,
     drop: Flag.Int("drop").pipe(
       Flag.withMetavar("id"),
-      Flag.withDescription("Removes this index. A program that still declares it builds it again"),
+      Flag.withDescription("Removes this index. A process that still declares it builds it again"),
       Flag.optional
     )
   },

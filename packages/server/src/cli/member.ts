@@ -74,7 +74,7 @@ const add = Command.make(
 
 const remove = Command.make("remove", { ...target, id: id("The name of the member") }, ({ id, ...options }) =>
   showStoreError(onMembers(options, ({ remove }) => remove(id)))
-).pipe(Command.withDescription("Removes a member for good. Then stop its server"))
+).pipe(Command.withDescription("Removes a member permanently. Then stop its server"))
 
 const transfer = Command.make(
   "transfer",
@@ -89,7 +89,7 @@ const raiseEpoch = Command.make("raise-epoch", target, (options) =>
   showStoreError(onStore(options, Backup.raiseEpoch()))
 ).pipe(
   Command.withDescription(
-    "Tells all programs that commits may be lost, after an older copy of the store's files was put back"
+    "Tells all processes that commits may be lost, after an older copy of the store's files was put back"
   )
 )
 

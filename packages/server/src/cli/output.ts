@@ -1,4 +1,4 @@
-/** Prints the results of `weft` commands: as a table for people, and as one JSON object per line for programs. */
+/** Prints the results of `weft` commands: as a table for people, and as one JSON object per line for tools. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 
@@ -41,6 +41,6 @@ export const printRows = (isJson: boolean, rows: ReadonlyArray<Row>): Effect.Eff
 export const printLine = (isJson: boolean, value: unknown): Effect.Effect<void> =>
   Console.log(isJson ? JSON.stringify(value) : textOf(value))
 
-/** Prints one value. People get a text without quotes, so that a shell can use it. */
+/** Prints one value. People get a string without quotes, so that a shell can use it. */
 export const printValue = (isJson: boolean, value: unknown): Effect.Effect<void> =>
   Console.log(!isJson && typeof value === "string" ? value : JSON.stringify(value, undefined, isJson ? 0 : 2))

@@ -7,7 +7,7 @@ import type * as Scope from "effect/Scope"
 import * as Stdio from "effect/Stdio"
 
 const widthOfBar = 24
-const pauseMillis = 100
+const intervalMillis = 100
 
 const lineOf = (done: number, unit: string, total: number | undefined): string => {
   const figures = `${done.toLocaleString("en-US")} ${unit}`
@@ -31,7 +31,7 @@ export const progress = (
     return (count: number) =>
       Effect.flatMap(Clock.currentTimeMillis, (now) => {
         done += count
-        if (now - shownAt < pauseMillis) return Effect.void
+        if (now - shownAt < intervalMillis) return Effect.void
         shownAt = now
         return show(lineOf(done, unit, total))
       })

@@ -15,7 +15,7 @@ const offer = Command.make(
   {
     ...target,
     name,
-    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a text")),
+    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
     priority: Flag.Int("priority").pipe(Flag.withDescription("Only for a priority queue"), Flag.withDefault(0)),
     delay: duration("delay", "Hides the item for this time, such as `5 minutes`")
   },
@@ -27,7 +27,7 @@ const offer = Command.make(
     })
     yield* onStore(options, write)
   }, showStoreError)
-).pipe(Command.withDescription("Adds an item, even to a queue that is full: only its programs know the capacity"))
+).pipe(Command.withDescription("Adds an item, even to a queue that is full: only its applications know the capacity"))
 
 const take = Command.make(
   "take",
@@ -84,7 +84,7 @@ const revive = Command.make(
     yield* printRows(json, [{ revived: count }])
     yield* noteLimit(limit, count)
   }, showStoreError)
-).pipe(Command.withDescription("Puts dead letters back into the queue"))
+).pipe(Command.withDescription("Requeues dead letters"))
 
 export const queue = Command.make("queue").pipe(
   Command.withDescription("Offers, takes and lists the items of queues"),

@@ -1,5 +1,5 @@
 /**
- * The command `weft serve`. It serves a store to other programs over TCP until it is stopped, and on request also a web
+ * The command `weft serve`. It serves a store to clients over TCP until it is stopped, and on request also a web
  * page and metrics over HTTP.
  */
 import * as Config from "effect/Config"
@@ -71,7 +71,7 @@ const options = {
     Flag.optional
   ),
   httpHost: Flag.String("http-host").pipe(
-    Flag.withDescription("Address of the HTTP port. Whoever reaches it gets the answers"),
+    Flag.withDescription("Address of the HTTP port. Whoever reaches it gets the responses"),
     Flag.withDefault("127.0.0.1")
   ),
   traces: Flag.Boolean("traces").pipe(
@@ -111,8 +111,9 @@ const urlOf = (scheme: string, host: string, { address }: Pick<SocketServer["Ser
   `${scheme}://${host.includes(":") ? `[${host}]` : host}:${"port" in address ? address.port : 0}`
 
 /**
- * Fails once the store has stopped for good, for example because its disk has failed. The server must end then. Otherwise
- * its clients would get errors for ever, instead of going to another server or to this one after its next start.
+ * Fails once the store has stopped permanently, for example because its disk has failed. The server must end then.
+ * Otherwise its clients would get errors for ever, instead of going to another server or to this one after its next
+ * start.
  */
 const untilStopped = Effect.flatMap(Backend, ({ read }) =>
   read({ keys: [], ranges: [] }).pipe(
@@ -125,7 +126,7 @@ const untilStopped = Effect.flatMap(Backend, ({ read }) =>
   )
 )
 
-/** Runs the servers until the program or the store is stopped. */
+/** Runs the servers until the process or the store is stopped. */
 const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const { allowAnyone, audit, httpHost, httpPort, json, store } = given
   const [tls, users] = yield* Effect.all([tlsOf(given), usersOf(given)])
@@ -171,5 +172,5 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
 })
 
 export const serve = Command.make("serve", options, (given) => showStoreError(run(given))).pipe(
-  Command.withDescription("Serves a store to other programs")
+  Command.withDescription("Serves a store to clients")
 )

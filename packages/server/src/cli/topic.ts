@@ -10,7 +10,7 @@ import { printLine } from "./output.ts"
 
 const publish = Command.make(
   "publish",
-  { ...target, name, value: Argument.String("value").pipe(Argument.withDescription("JSON, or a text")) },
+  { ...target, name, value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")) },
   Effect.fnUntraced(function* ({ name, value, ...options }) {
     const write = Effect.gen(function* () {
       const { handle, value: schema } = yield* Effect.flatMap(open(name, "DTopic"), writable)

@@ -12,7 +12,7 @@ import { fromText, name, parse, toJson } from "./collections.ts"
 import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
 import { printLine } from "./output.ts"
 
-/** Opens a space whose templates need no predicates of its programs. */
+/** Opens a space whose templates need no predicates of its applications. */
 const open = Effect.fnUntraced(function* (name: string) {
   const entries = yield* Catalog.list
   const spaces = entries.flatMap((entry) =>
@@ -28,27 +28,27 @@ const open = Effect.fnUntraced(function* (name: string) {
   return { space: StoreTupleSpace.make(name, { tuple }), tuple }
 })
 
-const places = (description: string) =>
-  Argument.String("place").pipe(Argument.withDescription(description), Argument.atLeast(1))
+const fields = (description: string) =>
+  Argument.String("field").pipe(Argument.withDescription(description), Argument.atLeast(1))
 
 /** JSON stays as it is, so that no number is rounded. Any other text becomes a JSON text. */
-const jsonTextOf = (place: string): string => (parse(place) === place ? JSON.stringify(place) : place)
+const jsonTextOf = (field: string): string => (parse(field) === field ? JSON.stringify(field) : field)
 
 const out = Command.make(
   "out",
-  { ...target, name, places: places("The values of the tuple, each as JSON or a text") },
-  Effect.fnUntraced(function* ({ name, places, ...options }) {
+  { ...target, name, fields: fields("The values of the tuple, each as JSON or a string") },
+  Effect.fnUntraced(function* ({ name, fields, ...options }) {
     const write = Effect.gen(function* () {
       const { space, tuple } = yield* open(name)
-      yield* space.out(yield* fromText("tuple", tuple, `[${places.map(jsonTextOf).join()}]`))
+      yield* space.out(yield* fromText("tuple", tuple, `[${fields.map(jsonTextOf).join()}]`))
     })
     yield* onStore(options, write)
   }, showStoreError)
 ).pipe(Command.withDescription("Puts a tuple into a space"))
 
-const template = places("What a tuple must have at each place. _ stands for any value")
-const templateOf = (places: ReadonlyArray<string>) =>
-  Effect.forEach(places, (place) => (place === "_" ? Effect.succeed(any) : fromText("template", undefined, place)))
+const template = fields("What a tuple must have in each field. _ stands for any value")
+const templateOf = (fields: ReadonlyArray<string>) =>
+  Effect.forEach(fields, (field) => (field === "_" ? Effect.succeed(any) : fromText("template", undefined, field)))
 
 const take = Command.make(
   "take",

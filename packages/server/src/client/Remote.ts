@@ -1,6 +1,6 @@
 /**
  * The connection of a client to a server, over which remote handles use the collections in the server's store. It
- * repeats calls whose answer was lost.
+ * retries calls whose response was lost.
  *
  * Remote handles require the service `Remote` instead of `Store`. So the types reject them inside a transaction.
  */
@@ -26,18 +26,18 @@ import { type CallId, deduplicationMillis, toHeaders } from "../protocol/callId.
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
 import { defaultRetry } from "./retry.ts"
 
-/** How a connection repeats calls. */
+/** How a connection retries calls. */
 export interface RemoteOptions {
-  /** Pause after a call without an answer. Default: exponential from 50 ms to 1 s, with jitter. */
+  /** Backoff after a call without a response. Default: exponential from 50 ms to 1 s, with jitter. */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /**
-   * How long a call is repeated before it fails: a read with `Unavailable`, a write with `CommitUnknown`. Default 30
-   * seconds. At most half an hour, because servers remember results for an hour. An interrupted write waits this long
-   * for its result. An interrupted take waits until the server has put back what it took.
+   * How long a call is retried before it fails: a read with `Unavailable`, a write with `CommitUnknown`. Default 30
+   * seconds. At most half an hour, because servers keep results for an hour. An interrupted write waits this long
+   * for its result. An interrupted take waits until the server has requeued what it took.
    */
   readonly timeout?: Duration.Input | undefined
   /**
-   * Maximum number of calls, waits and streams at once, including repeated ones. The next one fails with
+   * Maximum number of calls, waits and streams at once, including retried ones. The next one fails with
    * `LimitExceeded` and is not sent. Default 10,000.
    */
   readonly maxCalls?: number | undefined
@@ -45,7 +45,7 @@ export interface RemoteOptions {
 
 /** Sends calls to the server. `tag` is the name of the remote operation. */
 export interface RemoteShape {
-  /** Calls an operation that has one result. `mode` says whether the call may be repeated. */
+  /** Calls an operation that has one result. `mode` says whether the call may be retried. */
   readonly call: (tag: string, mode: Mode, payload: unknown) => Effect.Effect<any, StoreError>
   /** Calls an operation whose result is a stream. */
   readonly feed: (tag: string, payload: unknown) => Stream.Stream<any, StoreError>
@@ -74,7 +74,7 @@ export const make = (
       const id = ids.next()
       const lost = (loss: string) => unknownOutcome(tag, id, loss)
       const asked = Effect.onExitPrimitive(ask(tag, payload, toHeaders(id), lost), (exit) => {
-        if (mode !== "write" && (Exit.hasInterrupts(exit) || isTooLong(exit))) return giveBack(tag, id, lost)
+        if (mode !== "write" && (Exit.hasInterrupts(exit) || isTooLong(exit))) return requeue(tag, id, lost)
         ids.release(id)
         return undefined
       })
@@ -82,8 +82,8 @@ export const make = (
     }
 
     /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
-    const giveBack = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
-      const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.giveBack`, id, noHeaders, lost)
+    const requeue = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
+      const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, noHeaders, lost)
       return Effect.andThen(
         Effect.retry(asked, Schedule.upTo(retry, { duration: timeoutMillis })),
         Effect.sync(() => ids.release(id))
@@ -114,7 +114,7 @@ export const make = (
     }
   })
 
-/** Whether the server has taken too much for one answer. */
+/** Whether the server has taken too much for one response. */
 const isTooLong = (exit: Exit.Exit<unknown, StoreError>): boolean => {
   const reason = Option.getOrUndefined(Exit.findErrorOption(exit))?.reason
   return reason?._tag === "LimitExceeded" && reason.limit === "maxFrameBytes"
@@ -141,7 +141,7 @@ const unknownOutcome = (tag: string, { sequence, series }: CallId, loss: string)
 /** 96 random bits in 16 characters. Up to 32 characters, an id is decoded several times as fast. */
 const newSeries = (): string => Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
 
-/** Numbers the calls of one client. As many series are open as calls were ever under way at once. */
+/** Numbers the calls of one client. As many series are open as calls were ever in flight at once. */
 class CallIds {
   readonly #ended: Array<CallId> = []
 

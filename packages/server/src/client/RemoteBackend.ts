@@ -1,13 +1,13 @@
 /**
- * Uses the store of another program over RPC, as if it were a local one. Transactions run in this process and commit
+ * Uses the store of another process over RPC, as if it were a local one. Transactions run in this process and commit
  * there, so collections, locks and tuple spaces work as on any store.
  *
  * ```ts
  * const store = Store.layer(RemoteBackend.layer()) // needs an RpcClient.Protocol
  * ```
  *
- * If a call gets no answer, it is sent again: the connection may have broken, or the server may have been replaced. Each
- * commit has an id, so it takes effect only once.
+ * If a call gets no response, it is sent again: the connection may have broken, or the server may have been replaced.
+ * Each commit has an id, so it takes effect only once.
  *
  * Cost: one round trip per read of a transaction, and one per batch of commits.
  */
@@ -39,10 +39,10 @@ import {
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
 
 export interface Options {
-  /** Pause after a call without an answer. Default: exponential from 50 ms to 1 s, with jitter. */
+  /** Backoff after a call without a response. Default: exponential from 50 ms to 1 s, with jitter. */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /**
-   * How long a call is repeated before it fails: a read with `Unavailable`, a commit with `CommitUnknown`. Choose a
+   * How long a call is retried before it fails: a read with `Unavailable`, a commit with `CommitUnknown`. Choose a
    * longer time than the server needs to restart. Default 30 seconds.
    */
   readonly timeout?: Duration.Input | undefined
@@ -57,7 +57,7 @@ export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError.St
 export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
   const client = yield* RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true })
-  // After the client has closed, no call gets an answer.
+  // After the client has closed, no call gets a response.
   let isClosed = false
   yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
   const retry = Schedule.while(options.retry ?? defaultRetry, () => !isClosed)
@@ -92,7 +92,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       return Effect.matchEffect(asked, {
         onFailure: (error) => Effect.fail(typeof error === "string" ? unknownOutcome(requests, error) : error),
         onSuccess: (replies) =>
-          // A copy without an answer may have taken effect and been forgotten.
+          // A copy without a response may have taken effect and been forgotten.
           wasLost && replies.some(({ _tag }) => _tag === "TooOld")
             ? Effect.fail(unknownOutcome(requests, "the server has forgotten the first copy"))
             : Effect.succeed(replies)
@@ -116,7 +116,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   })
 })
 
-/** How a call is repeated. `LeaveServer` explains `leaveServer`. */
+/** How a call is retried. `LeaveServer` explains `leaveServer`. */
 interface Repetition {
   readonly retry: Schedule.Schedule<unknown>
   readonly millis: number

@@ -1,6 +1,6 @@
 /**
- * Ends RPC calls that a server leaves without an answer although the connection works. One fiber watches all calls of a
- * connection, because a time limit for each would cost as much as the call itself.
+ * Ends RPC calls that a server leaves without a response although the connection works. One fiber watches all calls of
+ * a connection, because a time limit for each would cost as much as the call itself.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -33,7 +33,7 @@ export const withCallTimeouts = (
     const open = new Map<RequestEncoded["id"], OpenCall>()
     const clients = new Map<number, (response: FromServerEncoded) => Effect.Effect<void>>()
     const clock = yield* Clock.Clock
-    const message = `no answer within ${limitMillis} ms`
+    const message = `no response within ${limitMillis} ms`
     const error = new RpcClientError({ reason: new RpcClientDefect({ message, cause: undefined }) })
 
     const end = (requestId: RequestEncoded["id"], { clientId }: OpenCall) =>

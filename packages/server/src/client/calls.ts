@@ -1,4 +1,4 @@
-/** Sends the calls of an RPC client, and repeats each one until there is a result or its time is over. */
+/** Sends the calls of an RPC client, and retries each one until there is a result or its time is over. */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -16,13 +16,13 @@ import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolErro
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
 import { isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
 
-/** No headers. Only calls that write have an id there, so that a repeated one takes effect once. */
+/** No headers. Only calls that write have an id there, so that a retried one takes effect once. */
 export const noHeaders: Readonly<Record<string, string>> = {}
 
 /** Calls a server. */
 export interface Client {
   /**
-   * Repeats a call until there is a result or the time is over. Then it fails with what `lost` makes of the message of
+   * Retries a call until there is a result or the time is over. Then it fails with what `lost` makes of the message of
    * the last loss. A server that shuts down interrupts its calls, which counts as a loss.
    */
   readonly ask: (
@@ -35,7 +35,7 @@ export interface Client {
   readonly listen: (tag: string, payload: unknown, lost: Lost) => Stream.Stream<unknown, StoreError>
 }
 
-/** Makes the error of a call without an answer. */
+/** Makes the error of a call without a response. */
 type Lost = (loss: string) => StoreError
 
 export interface Options {
@@ -43,7 +43,7 @@ export interface Options {
   /** Tags of calls that may take any time. */
   readonly waits: ReadonlySet<string>
   readonly retry: Schedule.Schedule<unknown>
-  /** How long other calls are repeated. */
+  /** How long other calls are retried. */
   readonly timeoutMillis: number
 }
 

@@ -16,7 +16,7 @@ export interface Server {
   readonly port: number
 }
 
-/** PEM texts for TLS. */
+/** PEM strings for TLS. */
 export interface Certificates {
   readonly ca?: string | undefined
   readonly cert?: string | undefined
@@ -43,7 +43,7 @@ const maxSilenceWhileSending = 12
 export const protocolOptions = {
   pingInterval: pingMillis,
   pingTimeout: Duration.infinity,
-  /** Pause before a broken connection is opened again. */
+  /** Backoff before a broken connection is opened again. */
   retryPolicy: Schedule.min([Schedule.exponential("20 millis"), Schedule.spaced("1 second")]).pipe(Schedule.jittered)
 }
 

@@ -1,5 +1,5 @@
 /**
- * Tells the server which transactions of this program had conflicts, for the server's web page. They ran here, so the
+ * Tells the server which transactions of this process had conflicts, for the server's web page. They ran here, so the
  * server saw only their commits.
  */
 import * as Effect from "effect/Effect"

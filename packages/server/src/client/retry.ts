@@ -1,4 +1,6 @@
-/** Repeats a call to a server whose answer was lost, and tells lost answers from errors that the server has sent. */
+/**
+ * Retries a call to a server whose response was lost, and tells lost responses from errors that the server has sent.
+ */
 import type * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -23,7 +25,7 @@ export const isAnswer = (cause: Cause.Cause<unknown>): cause is Cause.Cause<Stor
       (reason._tag === "Fail" && reason.error instanceof StoreError && reason.error.reason._tag !== "CommitUnknown")
   )
 
-/** Says why a call got no answer. */
+/** Says why a call got no response. */
 export const whyUnanswered = (cause: Cause.Cause<unknown>): string => {
   const reason = cause.reasons[0]
   if (reason?._tag !== "Fail") return "the server stopped while it worked on the call"
@@ -46,9 +48,9 @@ const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined => {
 }
 
 /**
- * Repeats a call until there is a result or `millis` are over. Then it fails with the message of the last loss. A
- * server that shuts down interrupts its calls, which counts as a loss. `wasLost`: the answer was lost once already.
- * `leaveServer`: if the server can't reach its store, the call is repeated on another one (`LeaveServer`).
+ * Retries a call until there is a result or `millis` are over. Then it fails with the message of the last loss. A
+ * server that shuts down interrupts its calls, which counts as a loss. `wasLost`: the response was lost once already.
+ * `leaveServer`: if the server can't reach its store, the call is retried on another one (`LeaveServer`).
  */
 export const untilAnswered = <A, E>(
   sent: Effect.Effect<A, E>,
@@ -59,8 +61,8 @@ export const untilAnswered = <A, E>(
 ): Effect.Effect<A, StoreError | string> =>
   Effect.suspend(() => {
     let isLost = wasLost
-    let lastLoss = `no answer within ${millis} ms`
-    /** The last answer, unless a copy of the call may still have an effect. */
+    let lastLoss = `no response within ${millis} ms`
+    /** The last response, unless a copy of the call may still have an effect. */
     let refusal: StoreError | undefined
     let leave: Effect.Effect<void> | undefined
     const copy = Effect.suspend(() => {
@@ -98,7 +100,7 @@ export const untilAnswered = <A, E>(
   })
 
 /**
- * The error of a server that may answer later. After a lost answer, it says only that the repeated call had no effect.
+ * The error of a server that may answer later. After a lost response, it says only that the retried call had no effect.
  * The first one may have had one.
  */
 export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {

@@ -55,9 +55,9 @@ interface OfferFields extends WithTimeToLive {
   readonly priority?: number
 }
 
-/** Puts back what an earlier call of this client took, if its caller was interrupted before the result arrived. */
+/** Requeues what an earlier call of this client took, if its caller was interrupted before the result arrived. */
 interface TakingCalls {
-  readonly giveBack: Call<CallId, void>
+  readonly requeue: Call<CallId, void>
 }
 
 /** The range must have a `limit`. */
@@ -77,7 +77,7 @@ interface MapCalls<K, V> extends TakingCalls {
     { readonly key: K; readonly expected: Version | "empty"; readonly value: V } & WithTimeToLive,
     boolean
   >
-  /** Replaces the value if it is at `version`. Keeps its deadline, unless there is a time to live. */
+  /** Replaces the value if it is at `version`. Keeps its expiry time, unless there is a time to live. */
   readonly replace: Call<{ readonly key: K; readonly version: Version; readonly value: V } & WithTimeToLive, boolean>
   /** Removes the value if it is at `version`. */
   readonly compareAndRemove: Call<{ readonly key: K; readonly version: Version }, boolean>

@@ -25,7 +25,7 @@ export interface RemoteOperation {
   readonly transact?: boolean
   // All kinds share one table. The description that selected the table has the type of `handle`.
   // `id`: that of a call that writes, if the client has sent one.
-  // `permit`: for tuple spaces, which remember by themselves the calls that write. A repeated call needs no right.
+  // `permit`: for tuple spaces, which deduplicate their writing calls themselves. A retried call needs no right.
   readonly run: (
     handle: any,
     payload: any,

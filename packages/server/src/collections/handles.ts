@@ -239,7 +239,7 @@ const bytesHandle = (name: string, send: Send, changes: Listen): DBytes<Remote> 
 
 /**
  * Makes the remote handle of a collection, or of a tuple space without a description. Its calls are tagged
- * `tag.operation`. `operations` says how each may be repeated.
+ * `tag.operation`. `operations` says how each may be retried.
  */
 export const handleOf = (
   tag: string,

@@ -10,7 +10,7 @@ import type { Description } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import { changeOf, followedOf, mapValues, omittable, rangeOf, StampWire, timeToLive, wire } from "../protocol/Wire.ts"
-import * as callMemory from "../serve/idempotency.ts"
+import * as idempotency from "../serve/idempotency.ts"
 import {
   rpc,
   Expected,
@@ -229,12 +229,12 @@ const structOperations = (given: Readonly<Record<string, Schema.Constraint>>): O
 export const operationsOf = (description: Description.Description): OperationTable => {
   // The Schemas of each kind are those that its `make` requires.
   const { fields, indexes, key, kind, result, store = Store, value } = description
-  const giveBack = rpc("read", callIdFields, Schema.Void, (_, p, _id, permit) => callMemory.giveBack(store, p, permit))
+  const requeue = rpc("read", callIdFields, Schema.Void, (_, p, _id, permit) => idempotency.requeue(store, p, permit))
   switch (kind) {
     case "DMap":
-      return { ...mapOperations(key!, value!, indexes), giveBack }
+      return { ...mapOperations(key!, value!, indexes), requeue }
     case "DSet":
-      return { ...setOperations(key!), giveBack }
+      return { ...setOperations(key!), requeue }
     case "DRef":
       return refOperations(value!)
     case "DCounter":
@@ -243,7 +243,7 @@ export const operationsOf = (description: Description.Description): OperationTab
       return structOperations(fields!)
     case "DPriorityQueue":
     case "DQueue":
-      return { ...queueOperations(value!, StampWire), giveBack }
+      return { ...queueOperations(value!, StampWire), requeue }
     case "DList":
       return listOperations(value!)
     case "DBytes":

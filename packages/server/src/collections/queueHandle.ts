@@ -1,6 +1,6 @@
 /**
  * The client's handle of a remote queue. An operation that would have to wait first waits until it can succeed, and is
- * then repeated.
+ * then retried.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"

@@ -1,6 +1,6 @@
 /**
  * Helps remote operations that take a function, such as `modify`. The function runs on the client, and its result is
- * written only if the value has not changed meanwhile. Otherwise everything is repeated.
+ * written only if the value has not changed meanwhile. Otherwise everything is retried.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -10,7 +10,7 @@ import type { Remote } from "../client/Remote.ts"
 /** Maximum number of attempts of one operation. */
 const maxSwapAttempts = 1_000
 
-/** Repeats `attempt` until it succeeds. */
+/** Retries `attempt` until it succeeds. */
 export const retryUntilWritten = <A>(
   name: string,
   attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>
@@ -30,6 +30,6 @@ export const retryUntilWritten = <A>(
     )
   })
 
-/** Converts the server's answer to the result of a successful attempt. */
+/** Converts the server's response to the result of a successful attempt. */
 export const ifWritten = <A>(replaced: Effect.Effect<boolean, StoreError, Remote>, result: A) =>
   Effect.map(replaced, (won) => (won ? Option.some(result) : Option.none<A>()))

@@ -45,8 +45,8 @@ export const tupleTable = (space: LocalTupleSpace<any, any>): OperationTable => 
     take: rpc("await", template, tuple, (_, p, id, permit) =>
       calls.once(id, (done) =>
         permit(
-          Effect.flatMap(templateOf(p), (places) =>
-            space.takeFor(places, undefined, ([first], putBack) => done(first, Effect.sync(putBack)))
+          Effect.flatMap(templateOf(p), (fields) =>
+            space.takeFor(fields, undefined, ([first], requeue) => done(first, Effect.sync(requeue)))
           )
         )
       )
@@ -54,8 +54,8 @@ export const tupleTable = (space: LocalTupleSpace<any, any>): OperationTable => 
     takeUpTo: rpc("take", { ...template, max: Schema.Number }, Schema.Array(tuple), (_, p, id, permit) =>
       calls.once(id, (done) =>
         permit(
-          Effect.flatMap(templateOf(p), (places) =>
-            space.takeFor(places, p.max, (all, putBack) => done(all, Effect.sync(putBack)))
+          Effect.flatMap(templateOf(p), (fields) =>
+            space.takeFor(fields, p.max, (all, requeue) => done(all, Effect.sync(requeue)))
           )
         )
       )
@@ -67,11 +67,11 @@ export const tupleTable = (space: LocalTupleSpace<any, any>): OperationTable => 
     readAll: rpc("read", template, Schema.Array(tuple), (_, p) => Effect.flatMap(templateOf(p), space.readAll)),
     count: rpc("read", template, Schema.Int, (_, p) => Effect.flatMap(templateOf(p), space.count)),
     notify: rpc("feed", template, notice, (_, p) => Stream.unwrap(Effect.map(templateOf(p), space.notify))),
-    giveBack: rpc("read", callIdFields, Schema.Void, (_, p, _id, permit) => calls.giveBack(p, permit))
+    requeue: rpc("read", callIdFields, Schema.Void, (_, p, _id, permit) => calls.requeue(p, permit))
   }
 }
 
-/** A tuple space of a server. Only programs of the server itself can lease tuples or move them to other spaces. */
+/** A tuple space of a server. Only processes of the server itself can lease tuples or move them to other spaces. */
 export type RemoteTupleSpace<T extends ReadonlyArray<unknown>, Ps> = Omit<
   TupleSpace<T, Ps, Remote>,
   "collect" | "copyCollect" | "interests" | "takeDeadLetters" | "takeLeased"

@@ -1,8 +1,8 @@
 /**
- * The RPCs by which a program lets other programs use its store: reads, commits and streams of changes.
+ * The RPCs by which a server lets its clients use its store: reads, commits and streams of changes.
  *
- * A client first calls `Store.open` with the protocol number that it speaks. So two programs that do not understand
- * each other get an error that says so.
+ * A client first calls `Store.open` with the protocol number that it speaks. So a client and a server that do not
+ * understand each other get an error that says so.
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"

@@ -1,11 +1,11 @@
-/** Limits what one connection may have under way, at the client and at the server. */
+/** Limits what one connection may have in flight, at the client and at the server. */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 
-/** Calls that one connection may have under way, if nothing else is said. */
+/** Calls that one connection may have in flight, if nothing else is said. */
 export const defaultMaxCalls = 10_000
 
 /** Counts the calls or streams of one connection. Beyond `max`, the next one fails with `LimitExceeded`. */
@@ -70,7 +70,7 @@ export class Open {
   #exceeded(name: string): StoreError.StoreError {
     return StoreError.make(
       new StoreError.LimitExceeded({
-        message: `${name} was not started: this connection has ${this.#max} calls or streams under way already (${this.#limit}). Nothing was read or written. Wait until some have ended, or raise ${this.#limit} of the ${this.#side}`,
+        message: `${name} was not started: this connection has ${this.#max} calls or streams in flight already (${this.#limit}). Nothing was read or written. Wait until some have ended, or raise ${this.#limit} of the ${this.#side}`,
         limit: this.#limit,
         max: this.#max,
         actual: this.#max + 1

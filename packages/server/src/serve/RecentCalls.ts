@@ -20,14 +20,14 @@ interface LastCall {
   /** `left`: the caller was interrupted, and what the call took went back. */
   state: "running" | "done" | "left"
   result: unknown
-  putBack: Effect.Effect<unknown, StoreError, any> | undefined
+  requeue: Effect.Effect<unknown, StoreError, any> | undefined
 }
 
 /**
- * Reports the result of a call. No interruption may come between the change and this. `putBack` undoes it. Returns the
+ * Reports the result of a call. No interruption may come between the change and this. `requeue` undoes it. Returns the
  * result.
  */
-export type Done<A> = (result: A, putBack?: Effect.Effect<unknown, StoreError, any>) => A
+export type Done<A> = (result: A, requeue?: Effect.Effect<unknown, StoreError, any>) => A
 
 /** After so many new series, those of clients that never came back are removed. */
 const seriesPerSweep = 1024
@@ -50,10 +50,10 @@ export class RecentCalls {
       const last = this.#last.get(id.series)
       const begin = () => {
         const call = this.#begin(id, fiber.getRef(Clock.Clock), fiber)
-        return run((result, putBack) => {
+        return run((result, requeue) => {
           call.state = "done"
           call.result = result
-          call.putBack = putBack
+          call.requeue = requeue
           return result
         })
       }
@@ -71,7 +71,7 @@ export class RecentCalls {
    * Requeues what a call has taken. If the call has not come yet, it will do nothing. Only recording that needs the
    * right. Idempotent.
    */
-  giveBack(id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> {
+  requeue(id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> {
     return Effect.withFiber((fiber) => {
       const last = this.#last.get(id.series)
       if (last === undefined) {
@@ -83,18 +83,18 @@ export class RecentCalls {
       }
       if (last.sequence > id.sequence) return Effect.void
       const call = last.sequence === id.sequence ? last : this.#begin(id, fiber.getRef(Clock.Clock), undefined)
-      if (isRunning(call)) return Effect.andThen(Fiber.interrupt(call.fiber), this.giveBack(id, permit))
-      const { putBack = Effect.void } = call
+      if (isRunning(call)) return Effect.andThen(Fiber.interrupt(call.fiber), this.requeue(id, permit))
+      const { requeue = Effect.void } = call
       call.state = "left"
       // If it fails, the client asks again.
-      return Effect.uninterruptible(Effect.map(putBack, () => void (call.putBack = undefined)))
+      return Effect.uninterruptible(Effect.map(requeue, () => void (call.requeue = undefined)))
     })
   }
 
   #begin({ sequence, series }: CallId, clock: Clock.Clock, fiber: LastCall["fiber"]): LastCall {
     const atMillis = clock.currentTimeMillisUnsafe()
     if (!this.#last.has(series) && this.#last.size % seriesPerSweep === seriesPerSweep - 1) this.#sweep(atMillis)
-    const call: LastCall = { sequence, atMillis, fiber, state: "running", result: undefined, putBack: undefined }
+    const call: LastCall = { sequence, atMillis, fiber, state: "running", result: undefined, requeue: undefined }
     this.#last.set(series, call)
     return call
   }

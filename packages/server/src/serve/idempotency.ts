@@ -18,7 +18,7 @@ import * as Schema from "effect/Schema"
 import type * as Fiber from "effect/Fiber"
 import type { Capabilities } from "@weft/domain/Backend"
 import * as DMap from "@weft/domain/DMap"
-import { giveBack as putBack, type TakenItems, itemsTakenBy } from "@weft/domain/core/commits/TakenItems"
+import { requeueTaken, type TakenItems, itemsTakenBy } from "@weft/domain/core/commits/TakenItems"
 import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { attemptOf, JsonCodec } from "@weft/domain/internal"
@@ -156,7 +156,7 @@ const takenOf = (text: string): Effect.Effect<TakenItems> =>
   )
 
 /** Fails before the commit if the taken items are too long for another commit, which would requeue them. */
-const canBePutBack = (taken: TakenItems | undefined, max: number): Effect.Effect<void, StoreError> => {
+const canBeRequeued = (taken: TakenItems | undefined, max: number): Effect.Effect<void, StoreError> => {
   const bytes = taken?.cells.reduce((sum, { key, value }) => sum + key.length + value.size, 0) ?? 0
   if (bytes <= max) return Effect.void
   const message = `The items have ${bytes} bytes, more than the ${max} that one call may take. Nothing was taken. Take less at once`
@@ -196,13 +196,13 @@ const recentOf = (
  * Requeues what a call has taken. If the call has not arrived yet, it will do nothing. Only recording that needs the
  * right. Idempotent.
  */
-export const giveBack = (store: StoreKey<any>, id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> =>
-  Effect.withFiber((fiber) => recentOf(fiber, store, id)?.giveBack(id, permit) ?? giveBackStored(store, id, permit))
+export const requeue = (store: StoreKey<any>, id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> =>
+  Effect.withFiber((fiber) => recentOf(fiber, store, id)?.requeue(id, permit) ?? requeueStored(store, id, permit))
 
-const putBackInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
-  Operation.make(store, "giveBack", (tx) => void putBack(tx, taken))
+const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
+  Operation.make(store, "requeue", (tx) => void requeueTaken(tx, taken))
 
-const giveBackStored = (
+const requeueStored = (
   store: StoreKey<any>,
   { sequence, series }: CallId,
   permit: Permit
@@ -213,11 +213,11 @@ const giveBackStored = (
     if (last !== undefined && last.sequence > sequence) return
     if (last?.sequence === sequence && last.taken !== "") {
       const taken = yield* takenOf(last.taken)
-      yield* putBackInto(store, taken)
+      yield* requeueInto(store, taken)
     }
     const stored = storeResult(store, series, last, { sequence, result: left, taken: "" })
     yield* last === undefined ? ifPermitted(permit, stored) : stored
-  }).pipe(Tx.transactWith({ label: "calls.giveBack", store }))
+  }).pipe(Tx.transactWith({ label: "calls.requeue", store }))
 
 interface Options<A> {
   readonly label: string
@@ -271,12 +271,12 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
         Effect.withFiber((fiber) => {
           const taken = itemsTakenBy(attemptOf(fiber)!)
           const { limits } = Context.getUnsafe(fiber.context, store).capabilities
-          return Effect.as(canBePutBack(taken, limits.requestBytes), [value, taken] as const)
+          return Effect.as(canBeRequeued(taken, limits.requestBytes), [value, taken] as const)
         })
       )
       return Effect.uninterruptible(
         Effect.map(Tx.transactWith(taking, options), ([value, taken]) =>
-          done(value, taken && putBackInto(store, taken))
+          done(value, taken && requeueInto(store, taken))
         )
       )
     }

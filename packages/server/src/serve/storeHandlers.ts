@@ -92,7 +92,7 @@ const noNewEpoch = storeError(
 const otherStore = storeError(
   new Denied({
     message:
-      "The store that this program has opened was in the memory of another server process. If that has ended, the data is lost. " +
+      "The store that this process has opened was in the memory of another server process. If that has ended, the data is lost. " +
       "Nothing was read or written here. Open the store again"
   })
 )

@@ -35,18 +35,18 @@ const served = (options?: Page.Options, store = MemoryBackend.layer()): Layer.La
     Layer.orDie
   )
 
-/** A store in which single cells of the queue `inbox` are damaged. */
-const damaged = Layer.sync(Backend, () => {
+/** A store in which single cells of the queue `inbox` are corrupted. */
+const corrupted = Layer.sync(Backend, () => {
   const { capabilities, changes, commit, outcome, read } = MemoryBackend.make()
-  const isDamaged = (key: string) => key.startsWith(encode(["inbox"]))
+  const isCorrupted = (key: string) => key.startsWith(encode(["inbox"]))
   return Backend.of({
     capabilities,
     changes,
     commit,
     outcome,
     read: (request) =>
-      request.keys.some(isDamaged)
-        ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "the item is damaged" })))
+      request.keys.some(isCorrupted)
+        ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "the item is corrupted" })))
         : read(request)
   })
 })
@@ -158,20 +158,20 @@ describe("the page", () => {
     )
   )
 
-  it.live("shows the other collections if one is damaged", () =>
+  it.live("shows the other collections if one is corrupted", () =>
     Effect.gen(function* () {
       yield* Effect.andThen(inbox.offer("hello"), people.set("ada", { age: 36 }))
       const found = yield* (yield* client)["Admin.collections"]()
       assert.deepStrictEqual(
         found.map(({ name, problem }) => [name, problem]),
         [
-          ["inbox", "the item is damaged"],
+          ["inbox", "the item is corrupted"],
           ["people", undefined]
         ]
       )
     }).pipe(
       Effect.scoped,
-      Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served({}, damaged)))
+      Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served({}, corrupted)))
     )
   )
 

@@ -196,14 +196,14 @@ describe("a user who may write to one collection", () => {
 
   it("can't have other programs change others when its session ends", () => {
     const key = cleanupPrefix("session") + encode(["x"])
-    const queue = { inFlight: own, ready: own, dead: own, taken: own, deliveriesMax: 1 }
-    const giveBack = { kind: "giveBack", ...queue, pause: { delayed: own, tail: "", millis: 1 } } as const
-    const tuple = { inFlight: own, ready: own, dead: own, registry: own, index: [own], masks: [], returnsMax: 1 }
+    const queue = { inFlight: own, ready: own, dead: own, taken: own, maxDeliveries: 1 }
+    const requeue = { kind: "giveBack", ...queue, backoff: { delayed: own, tail: "", millis: 1 } } as const
+    const tuple = { inFlight: own, ready: own, dead: own, registry: own, index: [own], masks: [], maxReturns: 1 }
     const restore = { kind: "restore", nonce: "", ...tuple } as const
-    const allowed: ReadonlyArray<CleanupAction> = [giveBack, restore, { kind: "jobs", name: "orders" }]
+    const allowed: ReadonlyArray<CleanupAction> = [requeue, restore, { kind: "jobs", name: "orders" }]
     const forbidden: ReadonlyArray<CleanupAction> = [
-      ...(["inFlight", "ready", "dead", "taken"] as const).map((name) => ({ ...giveBack, [name]: secret })),
-      { ...giveBack, pause: { ...giveBack.pause, delayed: secret } },
+      ...(["inFlight", "ready", "dead", "taken"] as const).map((name) => ({ ...requeue, [name]: secret })),
+      { ...requeue, backoff: { ...requeue.backoff, delayed: secret } },
       ...(["inFlight", "ready", "dead", "registry"] as const).map((name) => ({ ...restore, [name]: secret })),
       { ...restore, index: [own, secret] },
       { kind: "remove", keys: [own, secret] },
@@ -213,10 +213,10 @@ describe("a user who may write to one collection", () => {
       { kind: "of a newer version of the application" } as never,
       // These would put a value where other programs take it for an action.
       ...[key, prefixes.cleanup, prefixes.cleanup.slice(0, -1)].flatMap((target) => [
-        { ...giveBack, ready: target },
-        { ...giveBack, dead: target },
-        { ...giveBack, taken: target },
-        { ...giveBack, pause: { delayed: target, tail: "", millis: 0 } },
+        { ...requeue, ready: target },
+        { ...requeue, dead: target },
+        { ...requeue, taken: target },
+        { ...requeue, backoff: { delayed: target, tail: "", millis: 0 } },
         { ...restore, ready: target },
         { ...restore, dead: target },
         { ...restore, registry: target },
@@ -225,7 +225,7 @@ describe("a user who may write to one collection", () => {
       // The holder of a lock would take these for the record of its request.
       { kind: "remove", keys: [], tree: secret, nodes: [] } as never,
       { kind: "unlock", tree: own, nodes: [], prefix: secret } as never,
-      { ...giveBack, pause: { delayed: null, tail: "", millis: 0 } } as never
+      { ...requeue, backoff: { delayed: null, tail: "", millis: 0 } } as never
     ]
     const store = (stored: Value): ReadonlyArray<Write> => [
       { _tag: "Set", key, value: stored },

@@ -66,7 +66,7 @@ withBackup("a corrupt file is replaced by its backup, or by what can be read of 
     database.exec("UPDATE cells SET sum = 0 WHERE instr(key, CAST('bob' AS BLOB)) > 0; UPDATE batches SET body = x''")
     database.close()
     const store = `file:${file}`
-    expect(yield* weft(store, "backup", `${file}.saved`, "--damaged")).toMatchObject({
+    expect(yield* weft(store, "backup", `${file}.saved`, "--corrupted")).toMatchObject({
       exitCode: 0,
       errors: expect.stringContaining("Not copied")
     })

@@ -150,7 +150,7 @@ describe("the command line", () => {
     expect((await run("job", "remove", "mails", "never")).exitCode).toBe(0)
   })
 
-  it("an entry keeps its deadline when it is set", async () => {
+  it("an entry keeps its expiry time when it is set", async () => {
     const holdsFile = path.join(directory, "holds.weft")
     const holds = DMap.make("holds", { key: Schema.String, value: Schema.String, timeToLive: "1 hour" })
     await Effect.runPromise(Effect.provide(holds.set("7a", "Ada"), Store.layer(FileBackend.layer({ path: holdsFile }))))

@@ -287,12 +287,12 @@ describe("a take that is interrupted at any moment has taken nothing", () => {
           const as = (id: string) => ({ headers: { "weft-call": id } })
           yield* collections.inbox.offerAll([1, 2])
           const take = raw["inbox.pollUpTo"]({ max: 1 }, as("me:1"))
-          const giveBack = raw["inbox.giveBack"]({ series: "me", sequence: 1 })
+          const requeue = raw["inbox.requeue"]({ series: "me", sequence: 1 })
           expect(yield* take).toEqual([1])
-          yield* giveBack
-          yield* giveBack
+          yield* requeue
+          yield* requeue
           expect(yield* collections.inbox.values()).toEqual([1, 2])
-          yield* raw["inbox.giveBack"]({ series: "me", sequence: 2 })
+          yield* raw["inbox.requeue"]({ series: "me", sequence: 2 })
           for (const late of [take, raw["inbox.pollUpTo"]({ max: 1 }, as("me:2"))]) {
             const error = yield* Effect.flip(late)
             expect(error._tag === "StoreError" && error.reason._tag).toBe("CommitUnknown")

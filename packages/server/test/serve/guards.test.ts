@@ -153,7 +153,7 @@ describe("a user of served collections", () => {
           yield* Effect.provide(rights.remove("ada"), shared)
           expect(yield* removed).toMatchObject({ value: long })
           expect(yield* reasonOf(client.notes.remove("a"))).toBe("Denied")
-          yield* raw["notes.giveBack"]({ series: "me", sequence: 1 })
+          yield* raw["notes.requeue"]({ series: "me", sequence: 1 })
         })
         yield* connect(Effect.scoped(repeated), users.ada)
         expect(yield* notes.get("a")).toMatchObject({ value: long })
@@ -188,12 +188,12 @@ describe("a user of served collections", () => {
     inMemory(
       Effect.gen(function* () {
         const connect = yield* served({ token, users })
-        const giveBack = Effect.gen(function* () {
+        const requeue = Effect.gen(function* () {
           const raw = yield* RpcClient.make(Collections.rpcs(collections))
-          yield* raw["notes.giveBack"]({ series: "me", sequence: 1 })
-          yield* raw["tasks.giveBack"]({ series: "me", sequence: 1 })
+          yield* raw["notes.requeue"]({ series: "me", sequence: 1 })
+          yield* raw["tasks.requeue"]({ series: "me", sequence: 1 })
         })
-        yield* connect(Effect.scoped(giveBack), users.ada)
+        yield* connect(Effect.scoped(requeue), users.ada)
         expect(yield* Catalog.list).toEqual([])
       })
     ))

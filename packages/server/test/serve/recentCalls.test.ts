@@ -45,17 +45,17 @@ it("forgets calls that ended without a result, after the time in which they may 
 it("what a call took can be requeued again after a failure", async () => {
   const calls = new RecentCalls()
   let attempts = 0
-  const putBack = Effect.suspend(() =>
+  const undo = Effect.suspend(() =>
     ++attempts === 1 ? Effect.fail(storeError(new Unavailable({ message: "no response" }))) : Effect.void
   )
   await Effect.gen(function* () {
-    yield* Effect.forkChild(calls.once(idOf("a"), (done) => Effect.sync(() => done(1, putBack))))
+    yield* Effect.forkChild(calls.once(idOf("a"), (done) => Effect.sync(() => done(1, undo))))
     yield* Effect.yieldNow
-    // It needs what `putBack` needs: nothing.
-    const giveBack = calls.giveBack(idOf("a"), identity) as Effect.Effect<void, StoreError>
-    yield* Effect.flip(giveBack)
-    yield* giveBack
-    yield* giveBack
+    // It needs what `undo` needs: nothing.
+    const requeue = calls.requeue(idOf("a"), identity) as Effect.Effect<void, StoreError>
+    yield* Effect.flip(requeue)
+    yield* requeue
+    yield* requeue
   }).pipe(Effect.runPromise)
   expect(attempts).toBe(2)
 })

@@ -121,7 +121,7 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
   }
 
   /** Returns a leased tuple with its old age. Waiting takers come first. */
-  giveBack(entry: Entry<T>): void {
+  requeue(entry: Entry<T>): void {
     const { expiresAtMillis, returns, stamp, tuple } = entry
     this.deliverOrKeep(new StoredEntry(tuple, stamp, returns + 1, expiresAtMillis))
   }

@@ -5,8 +5,8 @@
  */
 import * as Result from "effect/Result"
 import { type Collection, isExpiredNow, limitsOf, ShardedCapacity, type TxView } from "@weft/domain/extension"
-import { buildingValue, entryValue, putBack, readyValue } from "@weft/domain/internal"
-import { deliveriesOf, withDeadline } from "@weft/domain/core/values/ValueMetadata"
+import { buildingValue, entryValue, requeueTuple, readyValue } from "@weft/domain/internal"
+import { deliveriesOf, withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { type Restore, type Ticket, cleanupOf, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
 import { settleTake, type Settlement, type TakeEnd } from "@weft/domain/core/sessions/TupleRules"
@@ -111,14 +111,14 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   // Tuples -----------------------------------------------------------------------------------------------------------
 
   /** [7] Adds a tuple. Throws `LimitExceeded` if a bounded space is full. */
-  addTuple(tx: TxView, tuple: T, deadline: number | undefined): void {
-    this.encodeTuple(tx, tuple, deadline)()
+  addTuple(tx: TxView, tuple: T, expiry: number | undefined): void {
+    this.encodeTuple(tx, tuple, expiry)()
   }
 
   /** As `addTuple`, but returns how to add it. So all are encoded before the first is added: a codec may stop that. */
-  encodeTuple(tx: TxView, tuple: T, deadline: number | undefined): () => void {
+  encodeTuple(tx: TxView, tuple: T, expiry: number | undefined): () => void {
     const encoded = this.base.encode(tx, tuple, this.keys.tuples)
-    const value = deadline === undefined ? encoded : withDeadline(encoded, deadline)
+    const value = expiry === undefined ? encoded : withExpiry(encoded, expiry)
     return () => {
       if (this.#capacity.reserve(tx, 1) === 0) throw spaceIsFull(this.base.name, this.#capacity.max)
       const classes = this.#registry.classesOf(tx, tuple)
@@ -216,7 +216,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
       index,
       masks,
       registry: indexed.prefix,
-      returnsMax: this.maxReturns
+      maxReturns: this.maxReturns
     }
     return { tuple: found.tuple, value: found.value, restore }
   }
@@ -229,10 +229,10 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   }
 
   /** Requeues a tuple that did not reach its taker, even if the space is full. */
-  putBack(tx: TxView, { restore, value }: Taken<T>): void {
+  requeue(tx: TxView, { restore, value }: Taken<T>): void {
     this.#capacity.reserveBeyondLimit(tx)
     tx.set(restore.inFlight, value)
-    putBack(tx, restore, false)
+    requeueTuple(tx, restore, false)
   }
 
   /** Removes and returns up to `max` of the dead letters that this process can read. */
@@ -354,7 +354,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
         if (tx.get(cleanup.inFlight) === undefined) return "nothing"
         tx.delete(cleanup.inFlight)
         this.#capacity.release(tx)
-      } else putBack(tx, cleanup, settlement === "return")
+      } else requeueTuple(tx, cleanup, settlement === "return")
     }
     tx.delete(cleanupKey)
     return settlement

@@ -42,7 +42,7 @@ type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 export const take = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>): StoreEffect<{ readonly tuple: T }> =>
   Effect.uninterruptibleMask((restore) =>
     Effect.flatMap(takeInGroup(context), (found): StoreEffect<{ readonly tuple: T }> => {
-      if (found !== undefined) return keepOrPutBack(context.cells, found, restore)
+      if (found !== undefined) return keepOrRequeue(context.cells, found, restore)
       return Effect.flatMap(waitForDelivery(context, restore), (cleanupKey) => {
         const receive = context.cells.base.operation("receive", (tx) => {
           const received = context.cells.receivedTuple(tx, cleanupKey)
@@ -50,9 +50,9 @@ export const take = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
           context.cells.settle(tx, cleanupKey, "received")
           return received
         })
-        return Effect.flatMap(orGiveBack(context.cells, cleanupKey, receive), (received) =>
+        return Effect.flatMap(orRequeue(context.cells, cleanupKey, receive), (received) =>
           // The session ended after the hand-over, so the tuple went back. Take again.
-          received === undefined ? restore(take(context)) : keepOrPutBack(context.cells, received, restore)
+          received === undefined ? restore(take(context)) : keepOrRequeue(context.cells, received, restore)
         )
       })
     })
@@ -75,8 +75,8 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
           // Those that get nothing wait, each with its own ticket.
           return Array.from({ length: count }, (_, i) => taken[i])
         }),
-      putBack: (taken) =>
-        putBackAll(
+      requeue: (taken) =>
+        requeueAll(
           cells,
           taken.filter((each) => each !== undefined)
         )
@@ -99,12 +99,12 @@ export const takeFound = <T extends ReadonlyArray<unknown>>(
     const taken = cells.base.operation(label, take)
     if (Context.getOrUndefined(context, Transaction) !== undefined) return taken
     return Effect.uninterruptibleMask((restore) =>
-      Effect.flatMap(taken, (found) => keepOrPutBack(cells, found, restore))
+      Effect.flatMap(taken, (found) => keepOrRequeue(cells, found, restore))
     )
   })
 
 /** If the caller was interrupted, it will never see the tuples. Requeue them. */
-const keepOrPutBack = <T extends ReadonlyArray<unknown>, A extends Taken<T> | ReadonlyArray<Taken<T>>>(
+const keepOrRequeue = <T extends ReadonlyArray<unknown>, A extends Taken<T> | ReadonlyArray<Taken<T>>>(
   cells: SpaceCells<T>,
   taken: A,
   restore: Restore
@@ -112,28 +112,28 @@ const keepOrPutBack = <T extends ReadonlyArray<unknown>, A extends Taken<T> | Re
   Effect.flatMap(withoutYield(Effect.exit(restore(Effect.void))), (exit) =>
     Exit.isSuccess(exit)
       ? Effect.succeed(taken)
-      : Effect.andThen(putBackAll(cells, [taken].flat() as ReadonlyArray<Taken<T>>), Effect.failCause(exit.cause))
+      : Effect.andThen(requeueAll(cells, [taken].flat() as ReadonlyArray<Taken<T>>), Effect.failCause(exit.cause))
   )
 
 /** Requeues tuples at their old positions. Takes several commits if they are too large for one. */
-const putBackAll = <T extends ReadonlyArray<unknown>>(
+const requeueAll = <T extends ReadonlyArray<unknown>>(
   cells: SpaceCells<T>,
   taken: ReadonlyArray<Taken<T>>
 ): Effect.Effect<void, never, any> => {
-  const atOnce = cells.base.operation("putBack", (tx) => {
-    for (const each of taken) cells.putBack(tx, each)
+  const atOnce = cells.base.operation("requeue", (tx) => {
+    for (const each of taken) cells.requeue(tx, each)
   })
   const half = Math.ceil(taken.length / 2)
   const orInParts = Effect.catch(atOnce, (error) =>
     error.reason._tag === "LimitExceeded" && taken.length > 1
-      ? Effect.andThen(putBackAll(cells, taken.slice(0, half)), putBackAll(cells, taken.slice(half)))
+      ? Effect.andThen(requeueAll(cells, taken.slice(0, half)), requeueAll(cells, taken.slice(half)))
       : Effect.fail(error)
   )
   return releaseInBackground(cells.base.store, orInParts)
 }
 
 /** Runs a step of a take. If it fails, the tuple that is set aside for this take goes back to its old position. */
-const orGiveBack = <T extends ReadonlyArray<unknown>, A>(
+const orRequeue = <T extends ReadonlyArray<unknown>, A>(
   cells: SpaceCells<T>,
   cleanupKey: Key,
   step: StoreEffect<A>
@@ -141,14 +141,14 @@ const orGiveBack = <T extends ReadonlyArray<unknown>, A>(
   Effect.onExit(outsideLocks(step), (exit) =>
     Exit.isSuccess(exit)
       ? Effect.void
-      : putBackLater(cells, (tx) => void cells.settle(tx, cleanupKey, "cancelled"), exit)
+      : requeueLater(cells, (tx) => void cells.settle(tx, cleanupKey, "cancelled"), exit)
   )
 
-const putBackLater = <T extends ReadonlyArray<unknown>>(
+const requeueLater = <T extends ReadonlyArray<unknown>>(
   { base }: SpaceCells<T>,
   run: (tx: TxView) => void,
   undone?: Exit.Exit<unknown, unknown>
-): Effect.Effect<void, never, any> => releaseInBackground(base.store, base.operation("putBack", run), undone)
+): Effect.Effect<void, never, any> => releaseInBackground(base.store, base.operation("requeue", run), undone)
 
 /** Waits in the queue until a tuple is in flight for this take. Returns the key of its cleanup action. */
 const waitForDelivery = <T extends ReadonlyArray<unknown>>(
@@ -197,7 +197,7 @@ const waitForDelivery = <T extends ReadonlyArray<unknown>>(
         if (cleanupKey === undefined) cells.cancelByNonce(tx, id, nonce)
         else cells.settle(tx, cleanupKey, "cancelled")
       }
-      return putBackLater(cells, cancel, exit)
+      return requeueLater(cells, cancel, exit)
     })
     // If the session had ended, the next round opens another one.
     return Effect.flatMap(requestOrCancel, (key) =>
@@ -222,7 +222,7 @@ export const takeLeased = <T extends ReadonlyArray<unknown>>(
       const { cells } = context
       const cleanupKey = yield* takeUnderLease(context, restore)
       // An interruption that was noticed too late closes the scope.
-      yield* Effect.addFinalizer(() => putBackLater(cells, (tx) => void cells.settle(tx, cleanupKey, "released")))
+      yield* Effect.addFinalizer(() => requeueLater(cells, (tx) => void cells.settle(tx, cleanupKey, "released")))
       const receivedTuple = yield* cells.base.operation("lease", (tx) => cells.receivedTuple(tx, cleanupKey))
       if (receivedTuple === undefined || receivedTuple === "gone") return yield* restore(takeLeased(context))
       const shape = yield* cells.base.store
@@ -254,7 +254,7 @@ const takeUnderLease = <T extends ReadonlyArray<unknown>>(
       cells.handOver(tx, found, cleanupKey, cleanupKey)
       return "taken"
     })
-    const result = yield* orGiveBack(cells, cleanupKey, first)
+    const result = yield* orRequeue(cells, cleanupKey, first)
     if (result === "taken") return cleanupKey
     if (result === "none") return yield* waitForDelivery(context, restore)
     yield* Sessions.renew(cells.base.store, session)

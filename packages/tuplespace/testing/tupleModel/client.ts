@@ -102,8 +102,8 @@ const operationOf = ({ setup, state }: ClientFocus, client: Client, kind: Commit
       return (tx) => cells.settle(tx, client.cleanupKey!, "released")
     case "cancel":
       return (tx) => cells.cancelByNonce(tx, client.taking!.sid, client.taking!.nonce)
-    case "putBack":
-      return (tx) => cells.putBack(tx, client.taken!)
+    case "requeue":
+      return (tx) => cells.requeue(tx, client.taken!)
   }
 }
 
@@ -125,10 +125,10 @@ export const onCommitted = (before: ClientFocus, kind: CommitKind, value: unknow
     case "out":
       return startNextAction(focus)
     case "register":
-      if (clientOf(focus).isEnding) return putBackAll(focus)
+      if (clientOf(focus).isEnding) return requeueAll(focus)
       return value === true ? send(withChanges(focus, { built: undefined }), "index") : scheduleAction(focus)
     case "index":
-      if (clientOf(focus).isEnding) return putBackAll(focus)
+      if (clientOf(focus).isEnding) return requeueAll(focus)
       return value === undefined
         ? scheduleAction(focus)
         : send(withChanges(focus, { built: value as BuildProgress }), "index")
@@ -147,9 +147,9 @@ export const onCommitted = (before: ClientFocus, kind: CommitKind, value: unknow
     case "release":
       return startNextAction(withChanges(focus, { cleanupKey: undefined, taken: undefined }))
     case "cancel":
-      return putBackAll(withChanges(focus, { taking: undefined }))
-    case "putBack":
-      return putBackAll(withChanges(focus, { taken: undefined }))
+      return requeueAll(withChanges(focus, { taking: undefined }))
+    case "requeue":
+      return requeueAll(withChanges(focus, { taken: undefined }))
   }
 }
 
@@ -163,7 +163,7 @@ const withConsumed = (focus: ClientFocus, id: number): ClientFocus => ({
 /** Continues after the first search of a take. */
 const onFirstSearch = (focus: ClientFocus, taken: Taken<Tuple> | undefined): State => {
   if (taken !== undefined) return onTuple(focus, taken)
-  if (clientOf(focus).isEnding) return putBackAll(focus)
+  if (clientOf(focus).isEnding) return requeueAll(focus)
   return currentAction(clientOf(focus)).act === "takeIfPresent"
     ? startNextAction(focus)
     : withChanges(focus, { phase: "follow" }).state
@@ -173,13 +173,13 @@ const onFirstSearch = (focus: ClientFocus, taken: Taken<Tuple> | undefined): Sta
 const onTuple = (focus: ClientFocus, taken: Taken<Tuple>): State => {
   // An interrupted `takeIfPresent` may have taken effect, like any operation.
   if (clientOf(focus).isEnding && currentAction(clientOf(focus)).act !== "takeIfPresent") {
-    return putBackAll(withChanges(focus, { taken, taking: undefined }))
+    return requeueAll(withChanges(focus, { taken, taking: undefined }))
   }
   return startNextAction(withConsumed(focus, taken.tuple[1]))
 }
 
 const retryAction = (focus: ClientFocus): State => {
-  if (clientOf(focus).isEnding) return putBackAll(focus)
+  if (clientOf(focus).isEnding) return requeueAll(focus)
   return scheduleAction(
     withChanges(focus, { round: clientOf(focus).round + 1, taking: undefined, cleanupKey: undefined })
   )
@@ -202,7 +202,7 @@ const onSessionOpened = (focus: ClientFocus): State => {
     sid: sessionName(client.process, sessionNumber)
   })
   const next = { ...focus, state: { ...focus.state, processes } }
-  return client.isEnding ? putBackAll(next) : scheduleAction(next)
+  return client.isEnding ? requeueAll(next) : scheduleAction(next)
 }
 
 const onTicketStored = (
@@ -210,8 +210,8 @@ const onTicketStored = (
   value: { readonly prefix: Key; readonly index: number } | undefined,
   version: Version
 ): State => {
-  if (value === undefined) return clientOf(focus).isEnding ? putBackAll(focus) : openNewSession(focus)
-  if (clientOf(focus).isEnding) return putBackAll(focus)
+  if (value === undefined) return clientOf(focus).isEnding ? requeueAll(focus) : openNewSession(focus)
+  if (clientOf(focus).isEnding) return requeueAll(focus)
   const { process: at, taking } = clientOf(focus)
   const stamp = stampBytes(version, value.index)
   const { state } = withChanges(focus, { phase: "await", cleanupKey: takesPrefix(taking!.sid) + stamp })
@@ -221,7 +221,7 @@ const onTicketStored = (
 }
 
 const onLeaseSearched = (focus: ClientFocus, value: "gone" | "none" | "taken"): State => {
-  if (clientOf(focus).isEnding) return value === "taken" ? release(focus) : putBackAll(focus)
+  if (clientOf(focus).isEnding) return value === "taken" ? release(focus) : requeueAll(focus)
   if (value === "gone") return openNewSession(focus)
   return withChanges(focus, value === "taken" ? { phase: "hold" } : { phase: "follow", cleanupKey: undefined }).state
 }
@@ -286,7 +286,7 @@ export const searchAsReader = (focus: ClientFocus): State => {
 /** Starts the next action of the script, or ends. */
 export const startNextAction = (focus: ClientFocus): State => {
   const client = clientOf(focus)
-  if (client.isEnding) return putBackAll(focus)
+  if (client.isEnding) return requeueAll(focus)
   const rest = {
     taking: undefined,
     cleanupKey: undefined,
@@ -321,16 +321,16 @@ export const searchFirst = (focus: ClientFocus): State => {
 }
 
 /** Ends a cancelled client. Its tuple or ticket goes back. */
-export const putBackAll = (before: ClientFocus): State => {
+export const requeueAll = (before: ClientFocus): State => {
   const focus = withChanges(before, { isEnding: true, watch: undefined })
   const { taken, taking, cleanupKey } = clientOf(focus)
   if (taking !== undefined) return send(focus, "cancel")
   if (cleanupKey !== undefined && currentAction(clientOf(focus)).act === "lease") return release(focus)
-  if (taken !== undefined) return send(focus, "putBack")
+  if (taken !== undefined) return send(focus, "requeue")
   return withChanges(focus, { phase: "done" }).state
 }
 
-const uninterruptible: ReadonlyArray<CommitKind> = ["first", "leaseFirst", "receive", "cancel", "putBack", "release"]
+const uninterruptible: ReadonlyArray<CommitKind> = ["first", "leaseFirst", "receive", "cancel", "requeue", "release"]
 
 /** Whether the client sends a commit again after a conflict. */
 export const shouldResend = ({ isEnding }: Client, kind: CommitKind): boolean =>

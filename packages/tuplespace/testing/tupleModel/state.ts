@@ -63,7 +63,7 @@ export type CommitKind =
   | "done"
   | "release"
   | "cancel"
-  | "putBack"
+  | "requeue"
 
 /** A commit that was sent and takes effect later. */
 export interface SentCommit {

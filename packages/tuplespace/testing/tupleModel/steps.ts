@@ -52,7 +52,7 @@ const addClientSteps = (
   }
   if (state.cancels === 0 || phase === "done" || phase === "idle" || client.isEnding) return
   const next =
-    client.sent === undefined ? Clients.putBackAll(focus) : Clients.withClient(state, i, { ...client, isEnding: true })
+    client.sent === undefined ? Clients.requeueAll(focus) : Clients.withClient(state, i, { ...client, isEnding: true })
   found.push({ isOptional: true, name: `${name} is cancelled`, to: { ...next, cancels: state.cancels - 1 } })
 }
 
@@ -67,7 +67,7 @@ const commitStep = (setup: SpaceSetup, state: State, client: Client, i: number):
       ? dropped
       : Clients.shouldResend(client, kind)
         ? Clients.send(focus, kind)
-        : Clients.putBackAll(focus)
+        : Clients.requeueAll(focus)
     return { name: `${client.name}: ${kind} conflicts`, to }
   }
   const nextState = withCommit(setup, state, applied.store, applied.changes)
@@ -85,7 +85,7 @@ const addedId = ({ at, script }: Client): number => (script[at] as Extract<Actio
 const afterDeath = (state: State, i: number): State => {
   const client = state.clients[i]!
   const { kind, value } = client.sent!
-  const stillTaken = kind === "putBack" ? undefined : client.taken
+  const stillTaken = kind === "requeue" ? undefined : client.taken
   const withoutCommit = Clients.withClient(state, i, { ...client, sent: undefined, taken: stillTaken })
   const taken =
     kind === "first" || kind === "receive" ? (value as Taken<Tuple>) : kind === "done" ? client.taken : undefined

@@ -26,9 +26,9 @@ export interface Settings {
   readonly client?: string | undefined
   /** The key of the user. Without it, librados looks for a keyring in `/etc/ceph`. */
   readonly key?: string | undefined
-  /** Longest wait for one answer of the cluster, in whole seconds. 3 by default. */
+  /** Longest wait for one response of the cluster, in whole seconds. 3 by default. */
   readonly replySeconds?: number | undefined
-  /** How often a call without an answer is repeated before it fails. 10 by default. */
+  /** How often a call without a response is retried before it fails. 10 by default. */
   readonly retries?: number | undefined
   /** Memory for cells (keys with their values) that were read, in bytes. 64 MiB by default. */
   readonly cacheBytes?: number | undefined

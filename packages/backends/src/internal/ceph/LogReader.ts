@@ -22,7 +22,7 @@ import { SharedRun } from "./SharedRun.ts"
 /** How long a read may wait for writers before the log is read without waiting, in milliseconds. */
 const waitForWritersMillis = 5
 
-/** Pause between two reads that don't wait for writers, in milliseconds. */
+/** Interval between two reads that don't wait for writers, in milliseconds. */
 const rereadMillis = 1
 
 /** While a caller waits for a change, the log is read this often, in milliseconds. Notifications can get lost. */
@@ -35,13 +35,13 @@ const pollMillis = 500
 const announceMillis = 5
 const announceAloneMillis = 50
 
-/** A notification without an answer counts as lost after this time, in milliseconds. */
+/** A notification without a response counts as lost after this time, in milliseconds. */
 const lostMillis = 5000
 
-/** Notifications without an answer. A dead watcher holds them up. */
+/** Notifications without a response. A dead watcher holds them up. */
 const maxAnnouncements = 8
 
-/** Pause before a lost watch is renewed, in milliseconds. */
+/** Backoff before a lost watch is renewed, in milliseconds. */
 const watchAgainMillis = 100
 
 /**
@@ -179,7 +179,7 @@ export class LogReader {
   }
 
   private async readSafely(): Promise<void> {
-    // A read that is under way may have begun before this call.
+    // A read that is in flight may have begun before this call.
     const waiting = this.waitingRead === undefined ? [this.readAfterWriters()] : []
     let isOver = false
     await Promise.race([...waiting, this.readPastWriters(() => isOver)]).finally(() => (isOver = true))

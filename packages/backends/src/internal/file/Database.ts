@@ -1,6 +1,6 @@
 /**
  * The SQLite file of a store: its statements, its cells (keys with their values) and its log. Synchronous. A call
- * throws the error of `node:sqlite`, or a `StoreError` if a row is damaged.
+ * throws the error of `node:sqlite`, or a `StoreError` if a row is corrupted.
  *
  * The file has two tables. `batches` is the log, with one row per batch of commits. Its last row has the current
  * version. `cells` has one row per key, but may be behind the log: the column `flushedTo` of the last log row names the
@@ -297,7 +297,7 @@ export class Database {
         rows.push(entry)
         bytes += rowOverheadBytes + entry.cell.value.size
       } catch (error) {
-        // A damaged row that was only read ahead is not an error yet.
+        // A corrupted row that was only read ahead is not an error yet.
         if (rows.length < least) throw error
         return { isEnd: false, rows }
       }
@@ -366,7 +366,7 @@ export class Database {
       this.db.close()
       last.close()
     } catch {
-      // The connection stays open until the process ends. That is better than a checkpoint of a damaged log.
+      // The connection stays open until the process ends. That is better than a checkpoint of a corrupted log.
     }
   }
 
@@ -375,7 +375,7 @@ export class Database {
     if (isWhole && cellSum(bytes, version, value) === sum) return { value: new Value(value), version }
     throw StoreError.make(
       new StoreError.Corrupt({
-        message: `The cell ${KeyDecode.format(key)} in ${this.path} is damaged: its checksum is wrong. Its value was not returned. Run an integrity check to see what else is damaged, or restore a backup.`,
+        message: `The cell ${KeyDecode.format(key)} in ${this.path} is corrupted: its checksum is wrong. Its value was not returned. Run an integrity check to see what else is corrupted, or restore a backup.`,
         key: KeyDecode.format(key)
       })
     )
@@ -390,7 +390,7 @@ export class Database {
     if (isWhole && rowSum(seq, version, flushedTo, body) === sum) return { seq, version, flushedTo, body }
     throw StoreError.make(
       new StoreError.Corrupt({
-        message: `The log row ${String(seq)} in ${this.path} is damaged: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`
+        message: `The log row ${String(seq)} in ${this.path} is corrupted: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`
       })
     )
   }

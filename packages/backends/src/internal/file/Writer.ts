@@ -39,11 +39,11 @@ const requestsPerTransaction = 2048
 /** Maximum number of batches that wait to be written. The next one fails with `LimitExceeded`. */
 export const maxWaitingBatches = 65_536
 
-type Answer = (reply: Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>) => void
+type Respond = (reply: Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>) => void
 
 interface QueuedBatch {
   readonly requests: ReadonlyArray<CommitRequest>
-  readonly answer: Answer
+  readonly respond: Respond
   /** Whether it needs a transaction of its own, because one with others has failed. */
   readonly isAlone?: boolean
 }
@@ -104,7 +104,7 @@ export class Writer {
     Effect.callback((resume) => {
       if (this.stopReason !== undefined) return resume(Effect.fail(this.stopReason))
       if (this.queue.length >= maxWaitingBatches) return resume(Effect.fail(queueFull(this.store.database.path)))
-      this.queue.push({ requests, answer: resume })
+      this.queue.push({ requests, respond: resume })
       this.schedule()
     })
 
@@ -212,7 +212,7 @@ export class Writer {
     const now = performance.now()
     this.noticeOthers(now)
     this.turns.recordLock(now, this.store.seq - this.store.foreignBatches > ownBefore)
-    for (let i = 0; i < batches.length; i++) batches[i]!.answer(Effect.succeed(replies[i]!))
+    for (let i = 0; i < batches.length; i++) batches[i]!.respond(Effect.succeed(replies[i]!))
     this.wakeWaiters()
     this.scheduleNext()
   }
@@ -292,10 +292,10 @@ export class Writer {
     }
     if (severity === "fatal") return this.stopWithUnknownOutcome(batches, error)
     const refusal = SqliteError.toStoreError(database.path, "commit", error)
-    // One of them is the reason, such as a damaged cell that it reads. The others must not fail because of it.
+    // One of them is the reason, such as a corrupted cell that it reads. The others must not fail because of it.
     if (refusal === error && batches.length > 1)
       this.queue.unshift(...batches.map((batch) => ({ ...batch, isAlone: true })))
-    else for (const { answer } of batches) answer(Effect.fail(refusal))
+    else for (const { respond } of batches) respond(Effect.fail(refusal))
     this.scheduleNext()
   }
 
@@ -314,7 +314,7 @@ export class Writer {
   /** Stops the store after a write that may or may not have reached the disk. Its commits fail with `CommitUnknown`. */
   private stopWithUnknownOutcome(batches: ReadonlyArray<QueuedBatch>, error: unknown): void {
     const why = error instanceof Error ? error.message : String(error)
-    for (const { answer, requests } of batches) {
+    for (const { respond, requests } of batches) {
       const id = requests.find((request) => request.id !== undefined)?.id
       const failure =
         id === undefined
@@ -326,14 +326,14 @@ export class Writer {
                 sequence: id.sequence
               })
             )
-      answer(Effect.fail(failure))
+      respond(Effect.fail(failure))
     }
     this.stop(SqliteError.stoppedError(this.store.database.path, why))
   }
 
   private stop(why: StoreError.StoreError): void {
     this.stopReason ??= why
-    for (const { answer } of this.queue.splice(0)) answer(Effect.fail(this.stopReason))
+    for (const { respond } of this.queue.splice(0)) respond(Effect.fail(this.stopReason))
     this.wakeWaiters()
   }
 

@@ -5,7 +5,7 @@
  * The processes share a small list in a file. Entry 0 names the process that has the turn and counts the time slices.
  * Each other entry names a waiting process and the time slice in which it began to wait.
  *
- * The list only gives hints. If it is damaged, outdated or full of dead processes, that costs milliseconds, since
+ * The list only gives hints. If it is corrupted, outdated or full of dead processes, that costs milliseconds, since
  * SQLite's lock alone decides who commits. The processes share no clock. Each measures how long it has seen the list
  * unchanged.
  */
@@ -106,7 +106,7 @@ export class WriterTurns {
       }
     }
     const waits = slicesBetween(this.arrival, count)
-    // The count has jumped, so the list was damaged. Correct the arrival, or the others would take this process for
+    // The count has jumped, so the list was corrupted. Correct the arrival, or the others would take this process for
     // dead.
     if (waits < -1) this.arrival = count
     else if (waits > forgottenSlices) this.arrival = (count - forgottenSlices) >>> 0

@@ -17,9 +17,9 @@ import * as UnsyncedCommits from "./unsyncedCommits.ts"
 import * as SqliteError from "./sqliteError.ts"
 
 /** What to do if there is no backup. */
-export const withoutBackup = "Without one, `weft backup --damaged` saves what can still be read."
+export const withoutBackup = "Without one, `weft backup --corrupted` saves what can still be read."
 
-/** How much of the file one checksum covers, in bytes. Errors name the damaged part this precisely. */
+/** How much of the file one checksum covers, in bytes. Errors name the corrupted part this precisely. */
 const chunkBytes = 64 * 1024
 
 /** How much to read at a time, in bytes. */
@@ -82,7 +82,7 @@ export const remove = (file: string): void => fs.rmSync(checksumFileOf(file), { 
 
 /**
  * Compares the file with its checksums, if it has current ones. Throws a `StoreError` (`Corrupt`) that names the
- * damaged bytes.
+ * corrupted bytes.
  */
 export const verify = (file: string): void => {
   // If only the file was deleted, its checksums are still there.
@@ -94,7 +94,7 @@ export const verify = (file: string): void => {
       // Another process may have opened and changed the file meanwhile.
       if (!areCurrent(sums, file)) return
       const from = chunk * chunkBytes
-      const message = `The store in ${file} is damaged: its bytes ${from} to ${from + chunkBytes - 1} have changed since it was closed. It was not opened or changed. Keep a copy, then restore a backup. ${withoutBackup}`
+      const message = `The store in ${file} is corrupted: its bytes ${from} to ${from + chunkBytes - 1} have changed since it was closed. It was not opened or changed. Keep a copy, then restore a backup. ${withoutBackup}`
       throw StoreError.make(new StoreError.Corrupt({ message }))
     }
     chunk++
@@ -104,7 +104,7 @@ export const verify = (file: string): void => {
 const readSums = (file: string): Checksums | undefined => {
   try {
     const [sum, text] = fs.readFileSync(checksumFileOf(file), "latin1").split("\n")
-    // Damaged checksums say nothing about the file.
+    // Corrupted checksums say nothing about the file.
     return text !== undefined && Number(sum) === crc32(text) ? (JSON.parse(text) as Checksums) : undefined
   } catch {
     return undefined

@@ -141,7 +141,7 @@ const noDatabase = 26
  */
 const openingError = (file: string, error: unknown): unknown => {
   if (SqliteError.codeOf(error) !== noDatabase) return error
-  const message = `The file ${file} is not a Weft store, or its header is damaged. It was not changed. Use another path, or restore a backup.`
+  const message = `The file ${file} is not a Weft store, or its header is corrupted. It was not changed. Use another path, or restore a backup.`
   return StoreError.make(new StoreError.Corrupt({ message }))
 }
 

@@ -43,7 +43,7 @@ export const isSyncFailure = (error: unknown): boolean => codeOf(error) === 1034
 
 export const severityOf = (error: unknown): Severity => {
   if (isBusy(error)) return "busy"
-  // A `StoreError` is thrown before the transaction ends: a row is damaged, or a new one would be too large.
+  // A `StoreError` is thrown before the transaction ends: a row is corrupted, or a new one would be too large.
   return isFull(error) || error instanceof StoreError.StoreError ? "refused" : "fatal"
 }
 
@@ -69,7 +69,7 @@ export const toStoreError = (path: string, doing: string, error: unknown): Store
     case 26:
       return StoreError.make(
         new StoreError.Corrupt({
-          message: `${what}: the file is damaged, or is not a database (${detail}). Nothing was returned. Keep a copy, then restore a backup.`
+          message: `${what}: the file is corrupted, or is not a database (${detail}). Nothing was returned. Keep a copy, then restore a backup.`
         })
       )
     case 13:

@@ -22,9 +22,10 @@ import { encode, makeMachine, SnapshotRestore, type Settings } from "./snapshotC
 const Command = { commit: 0, create: 1, raiseEpoch: 2 } as const
 
 /**
- * The code version with which this program validates commits. Nodes that validate one command differently would have different
- * data. So a change that alters a reply gets the next number, and keeps the old rules for commands of lower ones.
- * Raft passes the version of each command to `apply`. A new cluster begins at 0, which has the same rules as 1.
+ * The code version with which this version of Weft validates commits. Nodes that validate one command differently would
+ * have different data. So a change that alters a reply gets the next number, and keeps the old rules for commands of
+ * lower ones. Raft passes the version of each command to `apply`. A new cluster begins at 0, which has the same rules
+ * as 1.
  */
 export const codeVersion = 1
 

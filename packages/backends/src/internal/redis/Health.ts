@@ -3,7 +3,7 @@
  * disk only with `appendfsync always` and without `no-appendfsync-on-rewrite`, and even then there are two exceptions:
  *
  * - A server that was copied from another one has no append-only file until it is rewritten.
- * - A server that started with a damaged end of its file loses what it appends there at the next start.
+ * - A server that started with a corrupted end of its file loses what it appends there at the next start.
  *
  * A rewrite of the file ends both. So a store counts as durable once the server has rewritten the file since its start.
  * If it has not, this module requests a rewrite.

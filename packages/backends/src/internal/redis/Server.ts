@@ -1,5 +1,5 @@
 /**
- * Calls the Lua scripts of a store in Redis, and repeats a call until the server has answered. Time limits prevent a
+ * Calls the Lua scripts of a store in Redis, and retries a call until the server has answered. Time limits prevent a
  * replaced server from acknowledging commits that will be lost.
  *
  * If a primary is paused and replaced, it may resume and run all waiting calls before it learns of its replacement. So
@@ -19,18 +19,18 @@ export interface Options {
   readonly storeLabel: string
   /** Shortest time after which a silent server may have been replaced, in milliseconds. */
   readonly failoverMillis: number
-  /** How long a call is repeated before it fails, in milliseconds. */
+  /** How long a call is retried before it fails, in milliseconds. */
   readonly patienceMillis: number
 }
 
 /** Pause after a silence in which the server may have been replaced, in milliseconds. */
 const settleMillis = 2000
 
-/** Pauses between repetitions, in milliseconds. */
+/** Backoff between retries, in milliseconds. */
 const minRetryMillis = 20
 const maxRetryMillis = 200
 
-/** A call without an answer. */
+/** A call without a response. */
 export class CallFailed extends Error {
   /** Whether one of its copies may have run. */
   readonly mayHaveRun: boolean
@@ -72,7 +72,7 @@ export class Server {
   private id = ""
   private clockMillis = 0
   private lastAnswerMillis = -Infinity
-  /** Whether a call has failed since the last answer. */
+  /** Whether a call has failed since the last response. */
   private hasFailed = false
   /** The current history (see `ScriptResponse`), and the highest version seen in it. */
   history = ""
@@ -98,7 +98,7 @@ export class Server {
   async call(script: Script, write: (to: Writer) => void, signal?: AbortSignal): Promise<ScriptResponse> {
     const until = performance.now() + this.options.patienceMillis
     let mayHaveRun = false
-    let pause = minRetryMillis
+    let backoff = minRetryMillis
     let last: readonly [Failure, unknown] = ["refused", "it did not answer"]
     while (performance.now() < until) {
       signal?.throwIfAborted()
@@ -119,8 +119,8 @@ export class Server {
         if (isFromReplica(error)) this.connection.reconnect()
         this.hasFailed = true
       }
-      await sleepFor(pause, signal)
-      pause = Math.min(pause * 2, maxRetryMillis)
+      await sleepFor(backoff, signal)
+      backoff = Math.min(backoff * 2, maxRetryMillis)
     }
     throw new CallFailed(mayHaveRun, toStoreError(this.options.storeLabel, ...last))
   }
@@ -134,7 +134,7 @@ export class Server {
     while ((await this.call(...this.openCall, signal)).version < first)
   }
 
-  /** Reads the server's clock if the last answer is too long ago. */
+  /** Reads the server's clock if the last response is too long ago. */
   private async refreshClock(signal: AbortSignal | undefined): Promise<void> {
     const silentMillis = performance.now() - this.lastAnswerMillis
     if (silentMillis < this.options.failoverMillis / 4) return

@@ -119,7 +119,7 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
     case "corrupt":
       return StoreError.make(
         new StoreError.Corrupt({
-          message: `Keys of ${storeLabel} are missing or damaged (${detail}). The namespace is not served. Check maxmemory-policy, keep a copy, then restore a backup.`
+          message: `Keys of ${storeLabel} are missing or corrupted (${detail}). The namespace is not served. Check maxmemory-policy, keep a copy, then restore a backup.`
         })
       )
     case "closed":

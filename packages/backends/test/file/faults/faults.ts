@@ -134,8 +134,8 @@ export const validate = (file: string, journal: Journal, told: Told) =>
     }
     const allowed = new Set([...acknowledged, ...unknown].map(String))
     for (const n of log.keys()) if (!allowed.has(n)) wrong.push(`commit ${n} is there, but nobody was told of it`)
-    const { damages } = yield* FileBackend.integrity({ path: file, journal })
-    for (const damage of damages) wrong.push(`integrity: ${damage}`)
+    const { corruptions } = yield* FileBackend.integrity({ path: file, journal })
+    for (const corruption of corruptions) wrong.push(`integrity: ${corruption}`)
     const verdict: Verdict = {
       acknowledged: acknowledged.length,
       refused: refused.length,

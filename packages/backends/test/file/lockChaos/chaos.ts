@@ -49,7 +49,7 @@ const MAX_STALL_MILLIS = 60_000
 const MAX_HISTORY_MILLIS = 30_000
 
 /** If pauses cost no session, the run gives up after so many times as many. */
-const PAUSES_FACTOR_MAX = 10
+const MAX_PAUSES_FACTOR = 10
 
 /** Every other process of a skewed run gets one of these. */
 const skews = ["-400d", "+3h", "+2d", "-90m"] as const
@@ -164,7 +164,7 @@ export const chaos = async (options: Options): Promise<Report> => {
   }
   const faults = { kills: 0, pauses: 0 }
   const lost = () => everyone.reduce((count, { tally }) => count + tally.lostWaiting + tally.lostHolding, 0)
-  const lacksPauses = () => faults.pauses < (lost() < options.pauses ? PAUSES_FACTOR_MAX : 1) * options.pauses
+  const lacksPauses = () => faults.pauses < (lost() < options.pauses ? MAX_PAUSES_FACTOR : 1) * options.pauses
   const lacksFaults = () => faults.kills < options.kills || lacksPauses()
   const layer = Store.layer(FileBackend.layer({ path: options.file }))
   const drive = async (): Promise<void> => {

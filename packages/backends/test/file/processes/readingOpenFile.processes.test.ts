@@ -102,8 +102,8 @@ describe.each(["wal", "rollback"] as const)("a process with its own store open, 
         )
         yield* use
         yield* visit(1, "set", key("last"))
-        const { cells, damages } = yield* FileBackend.integrity({ path: file, journal })
-        assert.deepStrictEqual([cells, damages], [keys.length, []])
+        const { cells, corruptions } = yield* FileBackend.integrity({ path: file, journal })
+        assert.deepStrictEqual([cells, corruptions], [keys.length, []])
         assert.isFalse(fs.existsSync(`${file}-wal`), "the last one to close it leaves the file alone")
         assert.isTrue(fs.existsSync(`${file}-sums`))
       })

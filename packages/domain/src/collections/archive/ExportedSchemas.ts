@@ -1,6 +1,6 @@
 /**
  * The schemas of one collection in an export. Each line says which of them its value was written under, and an import
- * registers them all. So a program reads an imported value exactly as it read the original, by the same migration.
+ * registers them all. So an application reads an imported value exactly as it read the original, by the same migration.
  */
 import { make as storeError, SchemaMismatch, type StoreError } from "../../backend/StoreError.ts"
 import { equal } from "../../core/values/Shape.ts"
@@ -110,7 +110,7 @@ export class ExportedSchemas {
       .map(({ from, to }) => ({ from, to: numbers[to - 1]! }))
       .filter(({ from, to }) => !history.migrations.some((each) => each.to === to && equal(each.from, from)))
     const inUse = numbers.filter((_, i) => !this.stored.history.retired.includes(i + 1))
-    // A program may still write under a schema that the store has in use.
+    // An application may still write under a schema that the store has in use.
     const wasInUse = liveRecords(target).map(({ number }) => number)
     const next = {
       ...history,

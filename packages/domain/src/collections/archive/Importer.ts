@@ -154,7 +154,7 @@ export class Importer {
     })
   }
 
-  /** Fails unless the program could use the collection after the import. */
+  /** Fails unless the application could use the collection after the import. */
   #sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError> {
     const label = JSON.stringify(heading.name)
     const collection = this.#collections.get(heading.name)
@@ -205,7 +205,7 @@ export class Importer {
 
   /**
    * Removes all cells of a collection, also those that `clear` keeps. Only the records of its indexes stay, so that
-   * running programs keep them up to date. It goes from the highest key down, so no entry outlives its index cells.
+   * running processes keep them up to date. It goes from the highest key down, so no entry outlives its index cells.
    */
   #clear(collection: PreparedCollection, limit = maxClearedCells): Effect.Effect<void, StoreError, any> {
     const { base } = collection
@@ -278,7 +278,7 @@ export class Importer {
   }
 }
 
-/** An import needs no Schema of the program, so it does not open the collection. */
+/** An import needs no Schema of the application, so it does not open the collection. */
 const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
   Operation.make(base.store, "import", run)
 

@@ -4,7 +4,7 @@
  */
 import * as Schema from "effect/Schema"
 import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
-import { deadlineOf, withDeadline } from "../../core/values/ValueMetadata.ts"
+import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
@@ -50,20 +50,20 @@ export const keysWithin = (prefix: Key): KeySpan => ({ start: prefix, end: prefi
 /** A single key. */
 export const onlyKey = (key: Key): KeySpan => ({ start: key, end: successor(key) })
 
-/** The deadline of a value, in milliseconds since 1970. */
+/** The expiry time of a value, in milliseconds since 1970. */
 export const expiryField = { expiresMillis: Schema.optionalKey(Schema.Number) }
 
-/** Returns the deadline of a value as a part of its line. */
-export const expiryOf = (value: Value): Line => {
-  const deadline = deadlineOf(value)
-  return deadline === undefined ? {} : { expiresMillis: deadline }
+/** Returns the expiry time of a value as a part of its line. */
+export const expiryPart = (value: Value): Line => {
+  const expiry = expiryOf(value)
+  return expiry === undefined ? {} : { expiresMillis: expiry }
 }
 
-/** Adds the deadline of a line to its value. The store then removes it in time. */
-export const withExpiry = (base: Collection<any>, tx: TxView, value: Value, { expiresMillis }: Line): Value => {
+/** Adds the expiry time of a line to its value. The store then removes it in time. */
+export const withLineExpiry = (base: Collection<any>, tx: TxView, value: Value, { expiresMillis }: Line): Value => {
   if (expiresMillis === undefined) return value
   tx.scheduleEviction(base.expiring!, expiresMillis, "ownWrite")
-  return withDeadline(value, expiresMillis)
+  return withExpiry(value, expiresMillis)
 }
 
 const stampsPerVersion = 0x10000

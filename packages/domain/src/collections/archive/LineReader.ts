@@ -31,9 +31,9 @@ const doesNotFit = (error: unknown): string => `does not fit its Schema: ${messa
 export class LineReader {
   readonly collection: PreparedCollection
   readonly schemas: ExportedSchemas
-  /** How the importing program reads each schema. Empty without a program. */
+  /** How the importing application reads each schema. Empty without an application. */
   readonly #verdicts: ReadonlyArray<Verdict>
-  /** The number of the program's own schema in the export, and its codecs. */
+  /** The number of the application's own schema in the export, and its codecs. */
   readonly #own: { readonly number: number; readonly codecAt: CodecAt | undefined } | undefined
   readonly #keyTests: ReadonlyArray<(part: unknown) => boolean>
 
@@ -48,7 +48,7 @@ export class LineReader {
     const schema = fields === undefined ? value : Schema.Struct(fields as Schema.Struct.Fields)
     this.#own = comparison?.own && { number: comparison.own.number, codecAt: schema && partsOf(kind, schema) }
     this.#keyTests = schemas.descriptions.map((description, i) => {
-      // Without its program, a key of a type of the user's own can't be checked.
+      // Without its application, a key of a type of the user's own can't be checked.
       const restored = () =>
         Option.getOrElse(Option.liftThrowable(() => restoreSchema(description.key!).schema)(), () => Schema.Any)
       const decode = Schema.decodeUnknownOption(
@@ -58,7 +58,7 @@ export class LineReader {
     })
   }
 
-  /** Why the importing program could not use the collection afterwards. */
+  /** Why the importing application could not use the collection afterwards. */
   get mismatch(): string | undefined {
     const refused = this.#verdicts.find(
       ({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true
@@ -81,7 +81,7 @@ export class LineReader {
     const path = "value" in line ? layout.pathOf?.(line) : undefined
     if (path === undefined) return Effect.succeed({ line, schema, bytes: undefined })
     const mismatch = this.#verdicts[schema - 1]?.mismatch
-    if (mismatch !== undefined) return Effect.fail(`has a value that this program can't read: ${messageOf(mismatch)}`)
+    if (mismatch !== undefined) return Effect.fail(`has a value that this process can't read: ${messageOf(mismatch)}`)
     const bytes = Result.try(() => text.fromJson(line["value"], path, key.success))
     if (Result.isFailure(bytes)) return Effect.fail(doesNotFit(bytes.failure))
     const checked = { line, schema, bytes: bytes.success }
@@ -89,7 +89,7 @@ export class LineReader {
     return Effect.as(this.#checkByProgram(bytes.success, path, key.success), checked)
   }
 
-  /** Runs the checks and transformations that only the program has. */
+  /** Runs the checks and transformations that only the application has. */
   #checkByProgram(bytes: Uint8Array, path: Path, key: string): Effect.Effect<unknown, string, any> {
     try {
       return Effect.succeed(this.#own?.codecAt?.(path)?.codec.decode(new Value(bytes), key))

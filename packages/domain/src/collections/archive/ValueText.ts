@@ -1,8 +1,8 @@
 /**
- * Converts the stored values of one schema to JSON and back, without the program that wrote them.
+ * Converts the stored values of one schema to JSON and back, without the application that wrote them.
  *
  * A value is written as JSON only if importing that JSON gives the same bytes. Any other value is written as its bytes.
- * So an export loses nothing, also if the Schema has a type that only its program knows.
+ * So an export loses nothing, also if the Schema has a type that only its application knows.
  */
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -72,7 +72,7 @@ interface Converter {
 }
 
 export class ValueText {
-  /** Whether the stored schema refuses all that its program refuses. */
+  /** Whether the stored schema refuses all that its application refuses. */
   readonly isExact: boolean
   readonly #partAt: CodecAt
   readonly #converters = new Map<Part, Converter>()
@@ -118,7 +118,7 @@ export class ValueText {
   fromJson(json: unknown, path: Path, key: Key): Uint8Array {
     if (isBytes(json)) return decodeBytes(json).value
     const part = this.#partAt(path)
-    if (part === undefined) throw new TypeError("its Schema has no such part, or only its program can encode it")
+    if (part === undefined) throw new TypeError("its Schema has no such part, or only its application can encode it")
     return part.codec.encode(this.#converterOf(part).fromJson(json), 0, key).bytes
   }
 }

@@ -18,8 +18,8 @@ import { KeyOf, StampSchema } from "../schema/Key.ts"
 import { jobLayout } from "./jobLayout.ts"
 import {
   expiryField,
-  withExpiry,
-  expiryOf,
+  withLineExpiry,
+  expiryPart,
   type Layout,
   type Line,
   onlyKey,
@@ -58,7 +58,7 @@ const mapLayout = (base: Collection<any>): Layout => {
     schemaOf: () => schema,
     pathOf: wholeValue,
     keyOf: ({ key }) => key,
-    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryOf(value) }),
+    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryPart(value) }),
     cellOf: ({ key }) => cellOf(key),
     write: (tx, { expiresMillis, key, value }) => {
       const cellKey = cellOf(key)
@@ -74,7 +74,7 @@ const setLayout = (base: Collection<any>): Layout => {
     ranges: [keysWithin(base.items)],
     schemaOf: () => schema,
     keyOf: ({ value }) => value,
-    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryOf(value) }),
+    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryPart(value) }),
     cellOf: ({ value }) => cellOf(value),
     write: (tx, { expiresMillis, value }) => {
       const cellKey = cellOf(value)
@@ -89,8 +89,8 @@ const refLayout = (base: Collection<any>): Layout => {
     ranges: [onlyKey(base.items)],
     schemaOf: () => schema,
     pathOf: wholeValue,
-    read: ({ value }) => ({ value, ...expiryOf(value) }),
-    write: (tx, line) => tx.set(base.items, withExpiry(base, tx, line["value"], line))
+    read: ({ value }) => ({ value, ...expiryPart(value) }),
+    write: (tx, line) => tx.set(base.items, withLineExpiry(base, tx, line["value"], line))
   }
 }
 
@@ -207,12 +207,12 @@ const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
         ...stateOf(key),
         ...(deliveries === 0 ? {} : { deliveries }),
         ...(failure === undefined ? {} : { failure }),
-        ...expiryOf(value)
+        ...expiryPart(value)
       }
     },
     write: (tx, line, index) => {
       const { deliveries = 0, dueMillis, failure, isDead, order = 0, value } = line
-      const item = withExpiry(base, tx, deliveries === 0 ? value : withDeliveries(value, deliveries, failure), line)
+      const item = withLineExpiry(base, tx, deliveries === 0 ? value : withDeliveries(value, deliveries, failure), line)
       cells.restore(tx, stampOf(index), item, isDead === true ? "dead" : dueMillis, order)
     }
   }

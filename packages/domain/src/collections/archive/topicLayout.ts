@@ -11,8 +11,8 @@ import type { Collection } from "../Collection.ts"
 import { type Cursor, cursorOf, cursorValue } from "../topic/Cursor.ts"
 import {
   expiryField,
-  withExpiry,
-  expiryOf,
+  withLineExpiry,
+  expiryPart,
   type Layout,
   type Line,
   onlyKey,
@@ -84,13 +84,13 @@ export const topicLayout = (base: Collection<any>): Layout => {
         const line = { subscription: decodePart(key, subscriptions.length).part }
         return { kind: "subscription", cursor: cursorOf(value), line }
       }
-      const line = { value, ...expiryOf(value) }
+      const line = { value, ...expiryPart(value) }
       return { kind: "message", cursor: key.slice(base.items.length), line }
     },
     readExpired: (key): PositionedLine => ({ kind: "expired", cursor: key.slice(base.items.length), line: {} }),
     write: (tx, line, index) => {
       const cursor: Cursor = encodePart(stampOf(index))
-      if (!("subscription" in line)) return tx.set(base.items + cursor, withExpiry(base, tx, line["value"], line))
+      if (!("subscription" in line)) return tx.set(base.items + cursor, withLineExpiry(base, tx, line["value"], line))
       const { hasMissed, subscription: name } = line
       tx.set(subscriptions + encodePart(name), cursorValue(hasMissed === true ? "" : cursor))
       if (hasMissed === true) tx.set(expired, cursorValue(encodePart(stampOf(0))))

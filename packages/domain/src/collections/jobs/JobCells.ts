@@ -27,10 +27,10 @@ export const fractionOf = (seed: string): number => ((Hash.string(seed) & 0xffff
 
 /**
  * Returns how long a job waits after its process has died, in milliseconds. After the first time it starts again at
- * once. Then the pause is random, at most 4 seconds, and 4 times as long after each further death, up to 18 hours. So
+ * once. Then the backoff is random, at most 4 seconds, and 4 times as long after each further death, up to 18 hours. So
  * the jobs that died together run at different times, and those that are not the reason are completed.
  */
-const pauseAfterCrash = (crashes: number, seed: string): number =>
+const backoffAfterCrash = (crashes: number, seed: string): number =>
   crashes < 2 ? 0 : 1_000 * 4 ** (Math.min(crashes, maxCrashes - 1) - 1) * fractionOf(seed)
 
 /** Characters kept of an error. */
@@ -48,14 +48,14 @@ const maxLateMillis = 60_000
 /** Most jobs that one transaction moves because their time has come. */
 const maxTimedJobs = 256
 
-/** Shortest and longest wait of a job that this program cannot read, in milliseconds. */
+/** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
 const unreadableMillis = { min: 1_000, max: 60_000 }
 
 /** How often a handler has started. Failures and crashes are counted when they end. */
 export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): number =>
   failures + crashes + (state === "active" || state === "completed" ? 1 : 0)
 
-/** Whether a job has ended for good. */
+/** Whether a job has ended permanently. */
 export const isDone = ({ state }: JobRecord): boolean => state === "completed" || state === "dead" || state === "used"
 
 /** Whether a job with this id can be added again. */
@@ -229,7 +229,7 @@ export class JobCells {
     const maxBytes = limitsOf(tx).requestBytes / 4
     let bytes = 0
     let start = this.lists[state]
-    // Begins with few, because they may be too large for one answer of the store.
+    // Begins with few, because they may be too large for one response of the store.
     for (let limit = 16; limit > 0; limit = Math.min(2 * limit, maxTimedJobs - jobs.length)) {
       const page = this.listJobs(tx, state, { start, end, limit })
       for (const job of page) {
@@ -289,7 +289,7 @@ export class JobCells {
     else this.makeJobReady(tx, job, ready)
   }
 
-  /** Delays a job that this program cannot read, by a quarter of the time since it was added, within limits. */
+  /** Delays a job that this process cannot read, by a quarter of the time since it was added, within limits. */
   delayUnreadable(tx: TxView, job: StoredJob): void {
     const now = tx.nowMillis()
     const { max, min } = unreadableMillis
@@ -297,16 +297,16 @@ export class JobCells {
     this.move(tx, job, { ...job.record, state: "delayed", ready: now + wait })
   }
 
-  /** Ends a run whose handler has failed. The job is retried after a pause, or dead if there is none. */
-  endFailed(tx: TxView, job: StoredJob, failure: string, pauseMillis: number | undefined): void {
+  /** Ends a run whose handler has failed. The job is retried after a backoff, or dead if there is none. */
+  endFailed(tx: TxView, job: StoredJob, failure: string, backoffMillis: number | undefined): void {
     const now = tx.nowMillis()
     const { failures = 0, firstFailed = now } = job.record
     const counted = { failures: failures + 1, firstFailed, failure: failure.slice(0, maxFailureCharacters) }
     const after = { ...withoutRun(job.record), ...counted }
-    if (pauseMillis === undefined) this.move(tx, job, { ...after, state: "dead", finished: now })
+    if (backoffMillis === undefined) this.move(tx, job, { ...after, state: "dead", finished: now })
     else {
-      const ready = finiteMillis(now + pauseMillis)
-      this.move(tx, job, { ...after, state: pauseMillis === 0 ? "waiting" : "delayed", ready })
+      const ready = finiteMillis(now + backoffMillis)
+      this.move(tx, job, { ...after, state: backoffMillis === 0 ? "waiting" : "delayed", ready })
     }
   }
 
@@ -325,13 +325,13 @@ export class JobCells {
     const suspects = jobs.filter(({ record: { crashes = 0 } }) => crashes + 1 >= maxCrashes / 2)
     for (const job of jobs) {
       const crashes = (job.record.crashes ?? 0) + 1
-      const pause = pauseAfterCrash(crashes, session + job.id)
+      const backoff = backoffAfterCrash(crashes, session + job.id)
       const failure = "the process that ran it ended, or sent no heartbeat for its lease"
       const after = { ...withoutRun(job.record), crashes, failure }
       if (crashes >= maxCrashes && suspects.length === 1)
         this.move(tx, job, { ...after, state: "dead", finished: tx.nowMillis() })
-      else if (pause === 0) this.move(tx, job, { ...after, state: "waiting" })
-      else this.move(tx, job, { ...after, state: "delayed", ready: tx.nowMillis() + pause })
+      else if (backoff === 0) this.move(tx, job, { ...after, state: "waiting" })
+      else this.move(tx, job, { ...after, state: "delayed", ready: tx.nowMillis() + backoff })
     }
     return jobs.length
   }

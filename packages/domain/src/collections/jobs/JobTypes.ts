@@ -41,9 +41,9 @@ export interface AddOptions {
 export interface Job<out A, out B = unknown> {
   readonly id: string
   readonly state: State
-  /** What the handler gets. `None` if this program cannot read it. */
+  /** What the handler gets. `None` if this process cannot read it. */
   readonly value: Option.Option<A>
-  /** The result of a completed job, if the queue keeps results. `None` also if this program cannot read it. */
+  /** The result of a completed job, if the queue keeps results. `None` also if this process cannot read it. */
   readonly result: Option.Option<B>
   readonly priority: number
   /** How often a handler has started, including the present run. Interrupted runs don't count. */

@@ -30,7 +30,7 @@ import { type AddOptions, type DJobs, type Job, JobLost, type Run, type State, t
 import type { JobRecord } from "./JobValue.ts"
 import { progressCodec, type ReportCodec } from "./reportCodec.ts"
 import { invalidInput, newJob, startMillis } from "./newJob.ts"
-import { pauseAfter } from "./pauseAfter.ts"
+import { backoffAfter } from "./backoffAfter.ts"
 import { nextTime, storedCron, timeAfterReplacing } from "./StoredCron.ts"
 import { isTemporary, runWorker } from "./runWorker.ts"
 import { Maintenance } from "./Maintenance.ts"
@@ -204,7 +204,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     })
   }
 
-  /** Gives a job back after its handler has failed. */
+  /** Requeues a job after its handler has failed. */
   #fail(job: ActiveJob<A>, cause: Cause.Cause<unknown>): Effect.Effect<boolean, StoreError, any> {
     const cells = this.#cells
     if (Cause.hasInterruptsOnly(cause)) {
@@ -215,16 +215,16 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     return Effect.gen({ self: this }, function* () {
       const now = yield* Clock.currentTimeMillis
       const { failures = 0, firstFailed = now } = job.record
-      const pause = yield* pauseAfter(this.#settings.retry, Cause.squash(cause), {
+      const backoff = yield* backoffAfter(this.#settings.retry, Cause.squash(cause), {
         failures: failures + 1,
         firstFailed,
         now
       })
       const failure = messageOf(cause)
       const isOurs = yield* this.#base.operation("failed", (tx) =>
-        this.#ifStillOurs(tx, job, (stored) => cells.endFailed(tx, stored, failure, pause))
+        this.#ifStillOurs(tx, job, (stored) => cells.endFailed(tx, stored, failure, backoff))
       )
-      if (isOurs && pause === undefined) {
+      if (isOurs && backoff === undefined) {
         yield* Effect.logWarning(
           `${this.#label}: ${job.label} is dead after ${attemptsOf(job.record)} attempts. \`retry\` starts it again. ${failure}`
         )

@@ -11,10 +11,10 @@ import type { Collection } from "../Collection.ts"
 import type { JobCells, TimedState } from "./JobCells.ts"
 
 /** Least time between two rounds of a worker. */
-const workerPause = "1 second"
+const workerInterval = "1 second"
 
 /** Least time between two rounds of `process`, in milliseconds. */
-const processPauseMillis = 60_000
+const processIntervalMillis = 60_000
 
 export class Maintenance {
   readonly #base: Collection<any>
@@ -77,7 +77,7 @@ export class Maintenance {
   /** For a worker, which repeats this: does what is due, and waits until there is more to do. */
   get runNext(): Effect.Effect<void, StoreError, any> {
     return Effect.flatMap(this.#run, (isMore) =>
-      isMore ? Effect.void : Effect.andThen(Effect.sleep(workerPause), this.#untilDue)
+      isMore ? Effect.void : Effect.andThen(Effect.sleep(workerInterval), this.#untilDue)
     )
   }
 
@@ -86,7 +86,7 @@ export class Maintenance {
     return Effect.flatMap(this.#base.store, ({ engine }) =>
       Effect.flatMap(Clock.currentTimeMillis, (now) => {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
-        if (Math.abs(now - before) < processPauseMillis) return Effect.void
+        if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
         return Effect.map(this.#run, (isMore) => {
           if (isMore) this.#ranMillis.delete(engine)

@@ -43,7 +43,7 @@ export const cronOf = ({ zone, ...fields }: StoredCron): Cron.Cron =>
   Cron.make({ ...fields, tz: zone === undefined ? undefined : Option.getOrUndefined(DateTime.zoneFromString(zone)) })
 
 /**
- * The next time of a schedule that replaces one with the same id, as programs do when they start. `next` is the first
+ * The next time of a schedule that replaces one with the same id, as processes do when they start. `next` is the first
  * time after `now`.
  */
 export const timeAfterReplacing = (

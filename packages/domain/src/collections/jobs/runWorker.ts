@@ -11,8 +11,8 @@ import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { WorkerOptions } from "./JobTypes.ts"
 
-/** Pause after the store did not answer, or was busy. */
-const storePause = "1 second"
+/** Backoff after the store did not answer, or was busy. */
+const storeBackoff = "1 second"
 
 /** Limits on how many requests may wait. They say nothing about the request itself. */
 const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
@@ -35,8 +35,8 @@ interface WorkerSteps {
 }
 
 /**
- * Runs jobs until it is interrupted, or the store is closed or has stopped for good. Survives failing handlers, and a
- * store that does not answer for a while, or is too busy.
+ * Runs jobs until it is interrupted, or the store is closed or has stopped permanently. Survives failing handlers, and
+ * a store that does not answer for a while, or is too busy.
  */
 export const runWorker = ({
   maintain,
@@ -61,7 +61,7 @@ export const runWorker = ({
                   Effect.logWarning(
                     `${label}: the store does not answer, or is busy. The worker tries again. ${error.message}`
                   ),
-                  Effect.sleep(storePause)
+                  Effect.sleep(storeBackoff)
                 )
               : Effect.fail(error)
           )

@@ -57,13 +57,13 @@ export class IndexCells<K, V> {
   readonly base: Collection<V>
   /** Then follow the index key and the key of the entry. */
   readonly cells: Key
-  /** Then follows the key of an entry that another program changed. */
+  /** Then follows the key of an entry that another process changed. */
   readonly changedEntries: Key
   /** Then follows the key of an entry that was left out, or that shared a unique key, when it was indexed. */
   readonly flawedEntries: Key
   /** Up to which key a new generation is complete. */
   readonly buildProgress: Key
-  /** Defined if this program's `of` is not the one that built these cells. Then it neither reads nor updates them. */
+  /** Defined if this process's `of` is not the one that built these cells. Then it neither reads nor updates them. */
   mismatch: StoreError | undefined = undefined
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
@@ -87,7 +87,7 @@ export class IndexCells<K, V> {
     return cellKey.slice(this.base.items.length)
   }
 
-  /** The index cells of an entry, or why this program cannot read it. Throws if a new value has no valid index keys. */
+  /** The index cells of an entry, or why this process cannot read it. Throws if a new value has no valid index keys. */
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
     const { items } = this.base
@@ -95,7 +95,7 @@ export class IndexCells<K, V> {
     const read = this.base.tryDecode(tx, value, cellKey)
     if (Result.isFailure(read)) return Result.fail(read.failure)
     const key = tryRead(() => this.#entryKey.decode(cellKey, items.length))
-    // A key that only a newer program knows does not matter to an `of` without a parameter for it.
+    // A key that only a newer version of the application knows does not matter to an `of` without a parameter for it.
     if (Result.isFailure(key) && of.length !== 1) return Result.fail(key.failure)
     // The key of an index cell also contains that of its entry. `TxView.set` refuses a new one that is too long.
     const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes - cellKey.length + items.length
@@ -109,7 +109,7 @@ export class IndexCells<K, V> {
     }
   }
 
-  /** Whether a value may have fields that this program does not see. Its writer's `of` may have seen them. */
+  /** Whether a value may have fields that this process does not see. Its writer's `of` may have seen them. */
   #isNewer(tx: TxView, value: Value): boolean {
     return value.codec !== this.base.codec && this.base.readingOf(tx, schemaNumberOf(value.bytes))?.how === "newer"
   }
@@ -139,7 +139,7 @@ export class IndexCells<K, V> {
         if (other !== undefined) throw this.#notUnique(entrySuffix, other)
       }
     }
-    // With its value, so that an interrupted take can put the entry back.
+    // With its value, so that an interrupted take can requeue the entry.
     const held = this.isUnique ? uniqueMarker : presenceMarker
     for (const cell of before) if (!after.has(cell)) tx.delete(cell + entrySuffix, held)
     for (const cell of added) tx.set(cell + entrySuffix, presenceMarker)
@@ -172,8 +172,8 @@ export class IndexCells<K, V> {
   // Reads ------------------------------------------------------------------------------------------------------------
 
   /**
-   * Whether an index cell fits its entry. A value that this program cannot read was indexed by one that can. A `hidden`
-   * cell does not fit, but is not this program's to remove.
+   * Whether an index cell fits its entry. A value that this process cannot read was indexed by one that can. A `hidden`
+   * cell does not fit, but is not this process's to remove.
    */
   #statusOf(tx: TxView, cell: Key, entrySuffix: Key): "current" | "hidden" | "stale" {
     const cellKey = this.base.items + entrySuffix
@@ -207,7 +207,7 @@ export class IndexCells<K, V> {
     return storeError(
       new SchemaMismatch({
         collection: this.base.name,
-        message: `The ${this.label} has other keys for entry ${formatEntry(missing.entrySuffix)} than this program computes, so its \`of\` or a migration has changed. Nothing was read or written. Give the index \`version: ${next}\`, and it is built anew`
+        message: `The ${this.label} has other keys for entry ${formatEntry(missing.entrySuffix)} than this process computes, so its \`of\` or a migration has changed. Nothing was read or written. Give the index \`version: ${next}\`, and it is built anew`
       })
     )
   }

@@ -1,8 +1,8 @@
 /**
- * Records how the indexes of a map were built, and decides whether a program can use one of them.
+ * Records how the indexes of a map were built, and decides whether a process can use one of them.
  *
- * A *generation* is the cells of an index for one definition. Programs with different definitions use different
- * generations, side by side. No program changes the index cells of a generation that it does not use.
+ * A *generation* is the cells of an index for one definition. Processes with different definitions use different
+ * generations, side by side. No process changes the index cells of a generation that it does not use.
  */
 import * as Hash from "effect/Hash"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
@@ -29,7 +29,7 @@ export interface Generation {
 export interface Definition extends Pick<Generation, "name" | "version" | "isUnique"> {
   readonly key: Shape.Shape
   readonly value: Shape.Shape
-  /** The Schemas that migrations convert from, also those that have left the program. */
+  /** The Schemas that migrations convert from, also those that have left the application. */
   readonly migrations: ReadonlyArray<Shape.Shape>
 }
 
@@ -63,7 +63,7 @@ const fits = (stored: Definition, own: Definition): boolean =>
   includesAll(own.migrations, stored.migrations) &&
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
 
-/** What a program declares of a definition. The store knows the rest. */
+/** What a process declares of a definition. The store knows the rest. */
 export type DeclaredDefinition = Omit<Definition, "value" | "migrations">
 
 const none: ReadonlyArray<Generation> = []
@@ -106,7 +106,7 @@ export class IndexRecords {
     return { ...declared, value: codec!.shape, migrations: registration.migratedFrom(tx) }
   }
 
-  /** Whether a generation was built for values that this program migrates, by a program without that migration. */
+  /** Whether a generation was built for values that this process migrates, by a process without that migration. */
   isBeforeMigration(tx: TxView, id: number): boolean {
     const stored = this.definitionOf(tx, id)
     return this.#base.registration.migrations.some(
@@ -115,7 +115,7 @@ export class IndexRecords {
     )
   }
 
-  /** Returns the generation that this program uses for an index, if there is one. */
+  /** Returns the generation that this process uses for an index, if there is one. */
   find(tx: TxView, declared: DeclaredDefinition): Generation | undefined {
     const own = this.#complete(tx, declared)
     const named = this.list(tx).filter(({ name, state }) => name === own.name && state !== "dropping")
@@ -133,7 +133,7 @@ export class IndexRecords {
   add(tx: TxView, declared: DeclaredDefinition): Generation {
     const own = this.#complete(tx, declared)
     const list = this.list(tx)
-    // Not a counter: after a drop, running programs and cursors must not take another definition for theirs.
+    // Not a counter: after a drop, running processes and cursors must not take another definition for theirs.
     let id = Hash.string(JSON.stringify([this.#base.name, own])) >>> 0
     while (this.stateOf(tx, id) !== undefined) id++
     const added: Generation = { id, name: own.name, version: own.version, isUnique: own.isUnique, state: "building" }

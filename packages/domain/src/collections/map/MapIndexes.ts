@@ -26,7 +26,7 @@ import * as Entries from "./indexEntries.ts"
 import { cellKinds, cellPrefix, type DeclaredDefinition, type Generation, IndexRecords } from "./IndexRecords.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
-/** Entries at each end of the map by which a program checks that its `of` has built the index. */
+/** Entries at each end of the map by which a process checks that its `of` has built the index. */
 const sampleItems = 16
 
 /** A build logs its progress after each so many entries. */
@@ -40,20 +40,20 @@ export const outsideTransaction = <A, E>(self: Effect.Effect<A, E, any>): Effect
 
 export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "Denied"
 
-/** An index that this program declares. */
+/** An index that this process declares. */
 export interface Declared<K, V> {
   readonly definition: DeclaredDefinition
   readonly options: IndexOptions<any, K, V>
 }
 
-/** What this program uses in one store. */
+/** What this process uses in one store. */
 interface InStore<K, V> {
   readonly indexes: Map<string, IndexCells<K, V>>
   /** One fiber builds, because several would only conflict. */
   readonly builder: Semaphore.Semaphore
 }
 
-/** The indexes of a map. This program may declare none of them. */
+/** The indexes of a map. This process may declare none of them. */
 export class MapIndexes<K, V> {
   readonly base: Collection<V>
   readonly key: KeyOf<K>
@@ -90,7 +90,7 @@ export class MapIndexes<K, V> {
     return known
   }
 
-  /** Returns the generation that this program uses for an index, if it has found or added one. */
+  /** Returns the generation that this process uses for an index, if it has found or added one. */
   usedIn(tx: TxView, name: string): IndexCells<K, V> | undefined {
     return this.#byStore.get(tx.store)?.indexes.get(name)
   }
@@ -150,7 +150,7 @@ export class MapIndexes<K, V> {
     if (ranges.length > 0) tx.prefetch([this.records.listKey], ranges)
   }
 
-  /** Indexes what others have changed. Throws if an entry that this program cannot read may have a unique key. */
+  /** Indexes what others have changed. Throws if an entry that this process cannot read may have a unique key. */
   #catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key): void {
     Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
       if (entry.entrySuffix !== index.suffixOf(replaced)) throw Entries.mayBelongTo(index, entry)
@@ -159,7 +159,7 @@ export class MapIndexes<K, V> {
 
   #noteChange(tx: TxView, generation: Generation, cellKey: Key, isRemoved: boolean): void {
     const note = cellPrefix(this.base, "todo", generation) + cellKey.slice(this.base.items.length)
-    // Readers of an index skip removed entries. If no program uses it any more, nobody else removes this cell.
+    // Readers of an index skip removed entries. If no process uses it any more, nobody else removes this cell.
     if (isRemoved) return tx.delete(note, presenceMarker)
     tx.set(note, presenceMarker)
     const { isUnique, name } = generation
@@ -238,7 +238,7 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Indexes all entries, then those that other programs changed, in short transactions. Several processes may do so at
+   * Indexes all entries, then those that other processes changed, in short transactions. Several processes may do so at
    * once, and go on after one has died.
    */
   #build(index: IndexCells<K, V>): Effect.Effect<void, StoreError, any> {

@@ -56,7 +56,7 @@ export interface DMap<in out K, in out V, out R = Store> {
   /** Returns the value and the version of its commit, which `compareAndSet` expects. */
   readonly getVersioned: (key: K) => Effect.Effect<Option.Option<Versioned<V>>, StoreError, R>
   /**
-   * Sets a value and returns the previous one, or `None` if there was none or this program cannot read it. If the new
+   * Sets a value and returns the previous one, or `None` if there was none or this process cannot read it. If the new
    * value does not fit its Schema, fails with `InvalidInput` and writes nothing.
    */
   readonly set: (key: K, value: V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
@@ -75,20 +75,20 @@ export interface DMap<in out K, in out V, out R = Store> {
     options?: SetOptions
   ) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Removes a key and returns its value, or `None` if there was none or this program cannot read it. To remove only
+   * Removes a key and returns its value, or `None` if there was none or this process cannot read it. To remove only
    * what you can read, call `get` first in the same transaction.
    */
   readonly remove: (key: K) => Effect.Effect<Option.Option<V>, StoreError, R>
-  /** Removes keys, including those whose values this program cannot read. Returns how many there were. */
+  /** Removes keys, including those whose values this process cannot read. Returns how many there were. */
   readonly removeMany: (keys: Iterable<K>) => Effect.Effect<number, StoreError, R>
   /**
-   * Replaces an existing value by `f` of it and returns the previous one. Keeps its deadline unless `options` has a
+   * Replaces an existing value by `f` of it and returns the previous one. Keeps its expiry time unless `options` has a
    * time to live.
    */
   readonly modify: (key: K, f: (value: V) => V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
-   * Calls `f` with the current value, then sets the result (`Some`) or removes the key (`None`). Keeps the deadline as
-   * `modify` does.
+   * Calls `f` with the current value, then sets the result (`Some`) or removes the key (`None`). Keeps the expiry time
+   * as `modify` does.
    */
   readonly modifyAt: (
     key: K,
@@ -97,7 +97,7 @@ export interface DMap<in out K, in out V, out R = Store> {
   ) => Effect.Effect<void, StoreError, R>
   /** Returns the entries in key order. Later changes do not affect the result. */
   readonly entries: (range?: Range<K>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
-  /** Returns the entries like `entries`, but if this program cannot read a value, only that value is a failure. */
+  /** Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure. */
   readonly results: (
     range?: Range<K>
   ) => Effect.Effect<ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>, StoreError, R>
@@ -125,7 +125,7 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
    * Deletes up to `limit` (256) expired items and returns how many. You need not call it: the store deletes them soon
-   * after their deadline.
+   * after their expiry time.
    */
   readonly evictExpired: (limit?: number) => Effect.Effect<number, StoreError, R>
   /**
@@ -174,7 +174,7 @@ export interface IndexOptions<S extends Schema.Constraint, K, V> {
  * Finds the entries of a map by something that their values contain. Entries with equal index keys are in the order of
  * their own keys.
  *
- * A read never misses an entry. It fails with `Undecodable` if this program cannot read an entry that may belong to the
+ * A read never misses an entry. It fails with `Undecodable` if this process cannot read an entry that may belong to the
  * result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not built
  * yet, the read builds it first. For a user who may only read, it then fails with `Denied`.
  */
@@ -187,7 +187,7 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    */
   readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
-   * Returns the entries like `entries`, but if this program cannot read a value, only that value is a failure. Those
+   * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure. Those
    * whose index keys are unknown for this reason come last, whatever the bounds and the limit. For one index key, pass
    * it as `from` and `through`.
    */

@@ -1,5 +1,5 @@
 /**
- * Indexes entries that are stored already: those that were there before the index, and those that other programs
+ * Indexes entries that are stored already: those that were there before the index, and those that other processes
  * changed. It can't refuse them. So it records the *flaws*: entries that share a unique key, or that it must leave out.
  */
 import * as Effect from "effect/Effect"
@@ -26,7 +26,7 @@ export const maxIndexWrites = 5_000
 /** Changed entries that an operation reads first. They may be large, so only then does it read more at once. */
 const firstChangedItems = 16
 
-/** An entry that this program cannot read. It may have any index keys. */
+/** An entry that this process cannot read. It may have any index keys. */
 export interface UnreadableEntry {
   readonly entrySuffix: Key
   readonly error: StoreError
@@ -40,7 +40,7 @@ export const mayBelongTo = (index: Index, { entrySuffix, error: { reason } }: Un
     new Undecodable({
       ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
       key: format(index.base.items + entrySuffix),
-      message: `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this program cannot read. Nothing was read or written. ${reason.message}`
+      message: `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot read. Nothing was read or written. ${reason.message}`
     })
   )
 
@@ -142,7 +142,7 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): R
   return flaws
 }
 
-/** Writes the index cells of the entries that this program can read, and records their flaws. */
+/** Writes the index cells of the entries that this process can read, and records their flaws. */
 const addEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
   for (const [entrySuffix, flaw] of flawsOf(index, tx, entries)) {
     tx.set(index.flawedEntries + entrySuffix, presenceMarker)
@@ -200,7 +200,7 @@ export const firstNotes = (index: Index): CellRange => ({
 })
 
 /**
- * Indexes all changed entries. Calls `onUnreadable` as soon as it meets one that this program cannot read. Throws
+ * Indexes all changed entries. Calls `onUnreadable` as soon as it meets one that this process cannot read. Throws
  * `outdatedIndex` if it needs more than `maxWrites`.
  */
 export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
@@ -230,7 +230,7 @@ export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, lim
   }
 }
 
-/** Compares the first and the last `limit` entries of a complete index with what this program's `of` returns. */
+/** Compares the first and the last `limit` entries of a complete index with what this process's `of` returns. */
 export const compareSample = (index: Index, tx: TxView, limit: number): StoreError | undefined => {
   if (limit === 0) return undefined
   const ends = [false, true].map((reverse) => ({ ...rangeWithin(index.base.items), limit, reverse }))

@@ -23,13 +23,13 @@ interface Reading<K, V> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
   readonly cells: CellRange
-  /** Changed entries that this program cannot read, and so could not index. Only `results` gets any. */
+  /** Changed entries that this process cannot read, and so could not index. Only `results` gets any. */
   readonly unreadable: ReadonlyArray<UnreadableEntry>
 }
 
 /**
- * Makes a read. It first indexes what other programs have changed. Only a transaction of its own commits that, and only
- * if the user may write. Otherwise it undoes these writes when it has its result.
+ * Makes a read. It first indexes what other processes have changed. Only a transaction of its own commits that, and
+ * only if the user may write. Otherwise it undoes these writes when it has its result.
  */
 const read = <K, V, A>(
   indexes: MapIndexes<K, V>,

@@ -15,7 +15,7 @@ const maxDroppedCells = 1_024
 /** Flaws of one index that a check lists. */
 const maxListedFlaws = 10
 
-/** What is wrong with an index that a program declares. */
+/** What is wrong with an index that a process declares. */
 export interface IndexProblem {
   readonly index: string
   /**
@@ -46,12 +46,12 @@ export class IndexUpkeep {
     return outsideTransaction(this.#indexes.operation((tx) => this.#list(tx)))
   }
 
-  /** Drops the indexes that this program does not use, or one of them. Returns them. */
+  /** Drops the indexes that this process does not use, or one of them. Returns them. */
   dropUnused(id: number | undefined): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
     return this.#drop((_, each) => id === undefined || each === id)
   }
 
-  /** Drops the indexes of programs from before this program's migrations. They can read no value after `migrate`. */
+  /** Drops the indexes of processes from before this process's migrations. They can read no value after `migrate`. */
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
     return this.#drop((tx, id) => this.#indexes.records.isBeforeMigration(tx, id))
   }
@@ -121,7 +121,7 @@ export class IndexUpkeep {
     }).pipe(outsideTransaction)
   }
 
-  /** Builds the declared indexes, and indexes what other programs have changed. */
+  /** Builds the declared indexes, and indexes what other processes have changed. */
   get complete(): Effect.Effect<void, StoreError, any> {
     const indexes = this.#indexes
     return Effect.gen({ self: this }, function* () {

@@ -2,7 +2,7 @@
  * Migrates an object whose parts have cells of their own: a `DDoc` or a `DStruct`.
  *
  * A migration converts the whole object, and may move data between parts. So reads convert all cells in memory, and the
- * first write replaces them in its transaction. A marker cell then has the number of the new schema. An older program
+ * first write replaces them in its transaction. A marker cell then has the number of the new schema. An older version
  * reads the marker and fails. Otherwise it would take a part that has moved for one that is absent.
  */
 import type * as Schema from "effect/Schema"
@@ -51,7 +51,7 @@ export class Parts {
     return new Value(encodeString("", this.#base.registerSchema(tx)))
   }
 
-  /** Records that no cell needs a migration of this program. Then later operations need not read all cells. */
+  /** Records that no cell needs a migration of this process. Then later operations need not read all cells. */
   mark(tx: TxView): void {
     const marker = tx.get(this.marker)
     const next = this.#markerValue(tx)
@@ -60,7 +60,7 @@ export class Parts {
 
   /**
    * Returns the whole object as its migration makes it, or `undefined` if its cells need no migration. Throws
-   * `StoreError` (`Undecodable`) if the migration fails, or if another program has migrated the object.
+   * `StoreError` (`Undecodable`) if the migration fails, or if another process has migrated the object.
    */
   migrated(tx: TxView): any {
     const base = this.#base

@@ -1,5 +1,5 @@
 /**
- * Removes all cells of a collection, in steps. The first step marks the collection, so that no program opens what is
+ * Removes all cells of a collection, in steps. The first step marks the collection, so that no process opens what is
  * left of it. The last one marks its schemas as dropped. Their numbers stay taken, because a running process may still
  * write under them, and the next collection of this name must not take such a value for one of its own.
  */

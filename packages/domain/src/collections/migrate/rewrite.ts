@@ -1,5 +1,5 @@
 /**
- * Rewrites the old values of a collection while other programs use it.
+ * Rewrites the old values of a collection while other processes use it.
  *
  * It keeps no state in the store: a value's schema number says whether it is done. It looks for the first old value,
  * and rewrites all from there to the end. Values can move behind that position, as an item does that returns to its
@@ -34,7 +34,7 @@ export interface MigrateProgress {
   readonly scanned: number
 }
 
-/** Passes over the collection before `migrate` concludes that an old program still writes. */
+/** Passes over the collection before `migrate` concludes that an old process still writes. */
 const maxPasses = 8
 
 /** Values that may fail before `migrate` stops. */
@@ -118,7 +118,7 @@ export class Rewriter<E, R> {
 
   /**
    * Returns the schemas to retire, or `undefined` if there can be no old values. One that is retired now is not among
-   * them. If it is in use again at the end, an old program has started meanwhile.
+   * them. If it is in use again at the end, an old process has started meanwhile.
    */
   #begin(tx: TxView): ReadonlyArray<number> | undefined {
     const { history, records } = readStored(tx, this.#base.name)
@@ -131,7 +131,10 @@ export class Rewriter<E, R> {
     return numbers.filter((number) => !history.retired.includes(number))
   }
 
-  /** Whether the values of a schema are old. Those of a newer program are not, unless there is a migration back. */
+  /**
+   * Whether the values of a schema are old. Those of a newer version of the application are not, unless there is a
+   * migration back.
+   */
   #judge(tx: TxView, number: number): boolean {
     const reading = this.#base.readingOf(tx, number)
     return reading?.how !== "newer" && !(reading?.how === "refuse" && reading.isNewer)
@@ -224,6 +227,6 @@ const stillWritten = (name: string, key: Key): StoreError =>
     new Unavailable({
       message:
         `The migration of ${JSON.stringify(name)} is not finished: after ${maxPasses} passes there are old values again, such as ${format(key)}. ` +
-        "No data is lost. A program with the old Schema probably still writes. Stop it, and run the migration again"
+        "No data is lost. A process with the old Schema probably still writes. Stop it, and run the migration again"
     })
   )

@@ -13,16 +13,16 @@ import type { Collection } from "../Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { isExpiredNow } from "../Collection.ts"
 import {
-  deadlineOf,
+  expiryOf,
   deliveredBytes,
   deliveriesOf,
   withDeliveries,
-  withoutDeadline
+  withoutExpiry
 } from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
 import { encodePart, stampLength } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import type { GiveBack } from "../../core/sessions/SessionCells.ts"
+import type { RequeueItem } from "../../core/sessions/SessionCells.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
@@ -68,8 +68,8 @@ export class QueueCells {
   /** Looks once for other processes that have died while they processed items. */
   observing: ExpiringCollection | undefined = undefined
   readonly #base: Collection<any>
-  /** Pause in milliseconds after the given number of deliveries. */
-  readonly #pauseMillis: (deliveries: number) => number
+  /** Backoff in milliseconds after the given number of deliveries. */
+  readonly #backoffMillis: (deliveries: number) => number
   readonly #first: "lowest" | "highest" | undefined
   /** When the queue was last full and a search for expired items began, for each engine. */
   readonly #searchedMillis = new WeakMap<object, number>()
@@ -79,7 +79,7 @@ export class QueueCells {
     base: Collection<any>,
     capacity: number | undefined,
     maxDeliveries: number,
-    pauseMillis: (deliveries: number) => number,
+    backoffMillis: (deliveries: number) => number,
     first?: "lowest" | "highest"
   ) {
     this.#base = base
@@ -91,7 +91,7 @@ export class QueueCells {
     this.taken = base.meta + encodePart("taken")
     this.capacity = new ShardedCapacity(base.meta + encodePart("capacity"), capacity)
     this.maxDeliveries = maxDeliveries
-    this.#pauseMillis = pauseMillis
+    this.#backoffMillis = backoffMillis
     this.#first = first
   }
 
@@ -149,7 +149,7 @@ export class QueueCells {
     tx.append(prefix, tx.nextIndex(), order, value)
   }
 
-  /** The place of a priority: items with a lower one are taken first. */
+  /** The position of a priority: items with a lower one are taken first. */
   orderOf(priority: number): number {
     return this.#first === "highest" ? -priority : priority
   }
@@ -210,12 +210,12 @@ export class QueueCells {
   }
 
   /**
-   * Returns the keys of expired items at the front of the queue and among the delayed ones, and the next deadline
+   * Returns the keys of expired items at the front of the queue and among the delayed ones, and the next expiry time
    * there, or `Infinity`. It is past if there may be more expired items behind these.
    *
-   * Expired items take up room in a bounded queue, wherever they are. So for such a queue this also returns the ranges
-   * that it has not looked at. If you pass them as `unseen`, it looks at the next part of them, too. `limit`: how many
-   * items it looks at in each place.
+   * Expired items take up capacity in a bounded queue, wherever they are. So for such a queue this also returns the
+   * ranges that it has not looked at. If you pass them as `unseen`, it looks at the next part of them, too. `limit`:
+   * how many items it looks at in each place.
    */
   findExpired(tx: TxView, limit: number, unseen?: ReadonlyArray<Range>): ExpiredItems {
     const keys: Array<Key> = []
@@ -223,10 +223,10 @@ export class QueueCells {
     const lookAt = ({ end, start }: Range): ReadonlyArray<Range> => {
       const items = tx.range({ start, end, limit })
       for (const { key, value } of items) {
-        const deadline = deadlineOf(value) ?? Number.POSITIVE_INFINITY
-        const isOver = deadline <= tx.nowMillis()
+        const expiry = expiryOf(value) ?? Number.POSITIVE_INFINITY
+        const isOver = expiry <= tx.nowMillis()
         if (isOver) keys.push(key)
-        if (!isOver || items.length === limit) next = Math.min(next, deadline)
+        if (!isOver || items.length === limit) next = Math.min(next, expiry)
       }
       return items.length < limit ? [] : [{ start: successor(items.at(-1)!.key), end }]
     }
@@ -289,7 +289,7 @@ export class QueueCells {
     return decodePart(key, this.delayed.length).part as number
   }
 
-  /** Up to `max` items that can be dropped to make room: available ones first, then delayed ones. */
+  /** Up to `max` items that can be dropped to free capacity: available ones first, then delayed ones. */
   droppableItems(tx: TxView, max: number): ReadonlyArray<Item> {
     const items = this.nextAvailable(tx, max)
     if (items.length >= max) return items
@@ -298,7 +298,7 @@ export class QueueCells {
     return [...items, ...delayed.filter(({ key }) => !due.has(key))].slice(0, max)
   }
 
-  /** Removes an item for good. */
+  /** Removes an item permanently. */
   remove(tx: TxView, { key, value }: Item): void {
     tx.delete(key, value)
     this.capacity.release(tx)
@@ -311,8 +311,8 @@ export class QueueCells {
     this.capacity.release(tx)
   }
 
-  /** Puts back an item that `remove` took, even if the queue is full now. */
-  putBack(tx: TxView, { key, value }: Item): void {
+  /** Requeues an item that `remove` took, even if the queue is full now. */
+  undoTake(tx: TxView, { key, value }: Item): void {
     tx.set(key, value)
     this.capacity.reserveBeyondLimit(tx)
   }
@@ -321,29 +321,29 @@ export class QueueCells {
    * The cleanup action of an item's session: what to do with the item if the session ends during its `deliveries`th
    * delivery.
    */
-  cleanupFor(key: Key, deliveries: number, pauseMillis = this.#pauseMillis(deliveries)): GiveBack {
+  cleanupFor(key: Key, deliveries: number, backoffMillis = this.#backoffMillis(deliveries)): RequeueItem {
     const tail = this.keySuffix(key)
     return {
       kind: "giveBack",
       inFlight: this.inFlight + tail,
       ready: this.availableKey(tail),
       dead: this.dead + tail,
-      deliveriesMax: this.maxDeliveries,
+      maxDeliveries: this.maxDeliveries,
       taken: this.taken,
       // JSON has no infinity.
-      ...(pauseMillis > 0
-        ? { pause: { delayed: this.delayed, tail, millis: Math.min(pauseMillis, Number.MAX_VALUE) } }
+      ...(backoffMillis > 0
+        ? { backoff: { delayed: this.delayed, tail, millis: Math.min(backoffMillis, Number.MAX_VALUE) } }
         : {})
     }
   }
 
   /**
-   * Counts a failed delivery of an item that this program cannot read. The item waits for at least a second, so that
-   * another program can take it. This one would only fail again.
+   * Counts a failed delivery of an item that this process cannot read. The item waits for at least a second, so that
+   * another process can take it. This one would only fail again.
    */
   delayUnreadable(tx: TxView, { key, value }: Item, failure: string): void {
     const deliveries = deliveriesOf(value) + 1
-    const cleanup = this.cleanupFor(key, deliveries, Math.max(unreadableMillis, this.#pauseMillis(deliveries)))
+    const cleanup = this.cleanupFor(key, deliveries, Math.max(unreadableMillis, this.#backoffMillis(deliveries)))
     tx.delete(key)
     tx.add(this.taken, 1)
     requeueOrMakeDead(tx, cleanup, withFailure(tx, withDeliveries(value, deliveries), failure))
@@ -353,32 +353,39 @@ export class QueueCells {
 const unreadableMillis = 1_000
 
 /**
- * Gives back an item that is being processed. Does nothing if it no longer is. After a `failure` the item waits for its
- * next delivery, or becomes a dead letter. Without one it returns to its place at once.
+ * Requeues an item that is being processed. Does nothing if it no longer is. After a `failure` the item waits for its
+ * next delivery, or becomes a dead letter. Without one it returns to its position at once.
  */
-export const giveBack = (tx: TxView, cleanup: GiveBack, failure?: string): void => {
+export const requeue = (tx: TxView, cleanup: RequeueItem, failure?: string): void => {
   const value = tx.get(cleanup.inFlight)
   if (value === undefined) return
   tx.delete(cleanup.inFlight)
-  if (failure === undefined) requeueOrMakeDead(tx, { ...cleanup, pause: undefined }, value)
+  if (failure === undefined) requeueOrMakeDead(tx, { ...cleanup, backoff: undefined }, value)
   else requeueOrMakeDead(tx, cleanup, withFailure(tx, value, failure))
 }
 
-/** Adds the error of a delivery to its item, unless that would be too large then. It could never be given back. */
+/** Adds the error of a delivery to its item, unless that would be too large then. It could never be requeued. */
 const withFailure = (tx: TxView, value: Value, failure: string): Value => {
   const next = withDeliveries(value, deliveriesOf(value), failure)
   return next.size <= limitsOf(tx).valueBytes ? next : value
 }
 
 /**
- * In a bounded queue a dead letter occupies capacity until it is deleted. It has no deadline any more. Otherwise it would
- * expire as soon as it is revived.
+ * In a bounded queue a dead letter occupies capacity until it is deleted. It has no expiry time any more. Otherwise it
+ * would expire as soon as it is revived.
  */
-const requeueOrMakeDead = (tx: TxView, { dead, deliveriesMax, pause, ready, taken }: GiveBack, value: Value): void => {
-  if (deliveriesOf(value) >= deliveriesMax) {
-    tx.set(dead, withoutDeadline(value))
+const requeueOrMakeDead = (
+  tx: TxView,
+  { dead, maxDeliveries, backoff, ready, taken }: RequeueItem,
+  value: Value
+): void => {
+  if (deliveriesOf(value) >= maxDeliveries) {
+    tx.set(dead, withoutExpiry(value))
     return
   }
-  tx.set(pause === undefined ? ready : pause.delayed + encodePart(tx.nowMillis() + pause.millis) + pause.tail, value)
+  tx.set(
+    backoff === undefined ? ready : backoff.delayed + encodePart(tx.nowMillis() + backoff.millis) + backoff.tail,
+    value
+  )
   tx.add(taken, -1)
 }

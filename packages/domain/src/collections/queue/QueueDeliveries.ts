@@ -1,17 +1,17 @@
 /**
  * Takes queue items that must be acknowledged, for `DQueue.process` and `takeAcknowledged`.
  *
- * A taken item moves to an "in flight" cell. The session of this process stores a cleanup action, which gives the item
- * back if the process dies before it acknowledges the item.
+ * A taken item moves to an "in flight" cell. The session of this process stores a cleanup action, which requeues
+ * the item if the process dies before it acknowledges the item.
  */
 import * as Cause from "effect/Cause"
 import type * as Effect from "effect/Effect"
 import { deliveriesOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
 import type { Key, Stamp } from "../../core/keys/Key.ts"
-import type { GiveBack } from "../../core/sessions/SessionCells.ts"
+import type { RequeueItem } from "../../core/sessions/SessionCells.ts"
 import type { Collection } from "../Collection.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { giveBack as giveBackCells, type QueueCells } from "./QueueCells.ts"
+import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
 import type { Delivery } from "./QueueTypes.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -21,7 +21,7 @@ import { type LeasedItem, type ItemProvider, messageOf, type Unreadable } from "
 export interface InFlight<A> extends LeasedItem {
   readonly delivery: Delivery<A>
   /** Its cleanup action, and the key of that. */
-  readonly cleanup: GiveBack
+  readonly cleanup: RequeueItem
   readonly cleanupKey: Key
 }
 
@@ -45,7 +45,7 @@ export const itemProviderOf = <A>(queue: Queue<A>): ItemProvider<InFlight<A>> =>
   cancel
 })
 
-/** Moves an item in flight. If this program cannot read the item, delays it for another program. */
+/** Moves an item in flight. If this process cannot read the item, delays it for another process. */
 const startDelivery = <A>(
   { base, cells }: Queue<A>,
   tx: TxView,
@@ -78,19 +78,19 @@ const startDelivery = <A>(
 }
 
 /**
- * Undoes a take that was interrupted or whose answer was lost. It may have been committed, so the item goes back. This
- * does not count as a delivery.
+ * Undoes a take that was interrupted or whose response was lost. It may have been committed, so the item goes back.
+ * This does not count as a delivery.
  */
 const cancel = (tx: TxView, { cleanupKey, session }: InFlight<unknown>): void => {
   const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
   if (cleanup?.kind !== "giveBack") return
   const value = tx.get(cleanup.inFlight)
   if (value !== undefined) tx.set(cleanup.inFlight, withDeliveries(value, deliveriesOf(value) - 1))
-  giveBackCells(tx, cleanup)
+  requeueCells(tx, cleanup)
   Sessions.dropCleanup(tx, session, cleanupKey)
 }
 
-/** Removes the item for good. Returns `false` if the session has ended. Then the item is delivered again. */
+/** Removes the item permanently. Returns `false` if the session has ended. Then the item is delivered again. */
 export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effect<boolean, StoreError, any> =>
   queue.base.operation("process.acknowledge", (tx) => {
     const { inFlight } = held.cleanup
@@ -101,17 +101,17 @@ export const acknowledge = <A>(queue: Queue<A>, held: InFlight<A>): Effect.Effec
   })
 
 /**
- * Gives an item back. After an interruption it is available at once. After a failure it waits for its next delivery, or
+ * Requeues an item. After an interruption it is available at once. After a failure it waits for its next delivery, or
  * becomes a dead letter. Does nothing if the session has ended, because then the cleanup action applies.
  */
-export const giveBack = <A>(
+export const requeue = <A>(
   queue: Queue<A>,
   held: InFlight<A>,
   cause: Cause.Cause<unknown>
 ): Effect.Effect<boolean, StoreError, any> =>
-  queue.base.operation("process.giveBack", (tx) => {
+  queue.base.operation("process.requeue", (tx) => {
     if (!Sessions.exists(tx, held.session)) return false
-    giveBackCells(tx, held.cleanup, Cause.hasInterruptsOnly(cause) ? undefined : messageOf(cause))
+    requeueCells(tx, held.cleanup, Cause.hasInterruptsOnly(cause) ? undefined : messageOf(cause))
     Sessions.dropCleanup(tx, held.session, held.cleanupKey)
     return true
   })

@@ -10,7 +10,7 @@ import {
   deliveriesOf,
   failureOf,
   withoutMetadata,
-  withDeadline,
+  withExpiry,
   withDeliveries
 } from "../../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
@@ -67,9 +67,9 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
           found(taken.length)
           return taken
         }),
-      putBack: (taken) =>
-        base.operation("putBack", (tx) => {
-          for (const { item } of taken) cells.putBack(tx, item)
+      requeue: (taken) =>
+        base.operation("requeue", (tx) => {
+          for (const { item } of taken) cells.undoTake(tx, item)
         })
     })
     this.take = Effect.map(takes.takeOne, ({ value }) => value)
@@ -80,10 +80,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
 
   #encode(tx: TxView, value: A, options: PriorityOptions | undefined): Value {
     const encoded = this.base.encode(tx, value, this.cells.items)
-    const deadline = this.base.deadline(tx, options?.timeToLive)
-    if (deadline === undefined) return encoded
-    tx.scheduleEviction(this.base.expiring!, deadline, "ownWrite")
-    return withDeadline(encoded, deadline)
+    const expiry = this.base.expiry(tx, options?.timeToLive)
+    if (expiry === undefined) return encoded
+    tx.scheduleEviction(this.base.expiring!, expiry, "ownWrite")
+    return withExpiry(encoded, expiry)
   }
 
   /** Appends as many items as the strategy allows. Returns how many. */
@@ -108,7 +108,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     if (reserved < encoded.length && strategy === "sliding") {
       const missing = Math.min(encoded.length, cells.capacity.max) - reserved
       if (missing > 0) reserved += cells.reserveByDropping(tx, missing)
-      // The newest stay. There may be room for none, because items being processed are not dropped.
+      // The newest stay. Perhaps none fits, because items being processed are not dropped.
       if (reserved > 0) first = encoded.length - reserved
     }
     for (let i = 0; i < reserved; i++) cells.append(tx, encoded[first + i]!, due, priority)
@@ -145,8 +145,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   /**
-   * Returns up to `max` of the items that `find` returns. Skips those that this program cannot read. They stay in the
-   * queue for a program that can.
+   * Returns up to `max` of the items that `find` returns. Skips those that this process cannot read. They stay in the
+   * queue for a process that can.
    */
   #readable(
     tx: TxView,
@@ -289,12 +289,12 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return this.#handlers.handle(run, this.#endDelivery)
   }
 
-  /** Acknowledges an item, or gives it back if its handler failed. */
+  /** Acknowledges an item, or requeues it if its handler failed. */
   readonly #endDelivery = (
     held: Deliveries.InFlight<A>,
     exit: Exit.Exit<unknown, unknown>
   ): Effect.Effect<boolean, StoreError, any> =>
-    Exit.isSuccess(exit) ? Deliveries.acknowledge(this, held) : Deliveries.giveBack(this, held, exit.cause)
+    Exit.isSuccess(exit) ? Deliveries.acknowledge(this, held) : Deliveries.requeue(this, held, exit.cause)
 
   get takeAcknowledged() {
     return Effect.uninterruptibleMask((restore) =>

@@ -25,19 +25,19 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
    */
   readonly capacity?: number | undefined
   /**
-   * What an offer does when the queue is full: `suspend` waits for room, `dropping` refuses the item, `sliding` drops
-   * the oldest. Default: `suspend`. Each process applies its own.
+   * What an offer does when the queue is full: `suspend` waits for capacity, `dropping` refuses the item, `sliding`
+   * drops the oldest. Default: `suspend`. Each process applies its own.
    */
   readonly strategy?: "suspend" | "dropping" | "sliding" | undefined
   /**
    * Deliveries after which an item becomes a dead letter. Default: 10, which takes about eight minutes with the default
-   * pauses. A change also applies to the items that are there, from their next delivery on.
+   * backoffs. A change also applies to the items that are there, from their next delivery on.
    */
   readonly maxDeliveries?: number | undefined
   /**
-   * Pause after a failed delivery, or a function from the number of deliveries to the pause. Default: one second,
+   * Backoff after a failed delivery, or a function from the number of deliveries to the backoff. Default: one second,
    * doubled each time, up to one hour. With 0 the item is delivered again at once, before newer ones. A change
-   * does not affect pauses that have begun.
+   * does not affect backoffs that have begun.
    */
   readonly redeliverAfter?: Duration.Input | ((deliveries: number) => Duration.Input) | undefined
   /**
@@ -74,7 +74,7 @@ export interface Delivery<out A> {
 /** A dead letter, or an item that waits for its next delivery. */
 export interface Undelivered<out A> {
   readonly stamp: Stamp
-  /** The item, or `None` if this program cannot read it. */
+  /** The item, or `None` if this process cannot read it. */
   readonly value: Option.Option<A>
   /** The number of deliveries so far. */
   readonly deliveries: number
@@ -93,13 +93,13 @@ export interface Undelivered<out A> {
  * can't run inside a transaction.
  *
  * If you interrupt a take, a poll or a stream, no item is lost. An item whose commit was in flight goes back to its
- * place.
+ * position.
  */
 export interface DQueue<in out A, out R = Store> {
   readonly name: string
   /**
-   * Appends an item. If the queue is full, the strategy decides: `suspend` waits for room, `dropping` returns `false`,
-   * `sliding` drops the oldest item. Otherwise returns `true`.
+   * Appends an item. If the queue is full, the strategy decides: `suspend` waits for capacity, `dropping` returns
+   * `false`, `sliding` drops the oldest item. Otherwise returns `true`.
    *
    * If you interrupt it, the item may or may not have been added. For a time limit, use `Tx.transactWith({ timeout })`,
    * which never interrupts a commit in flight.
@@ -109,7 +109,7 @@ export interface DQueue<in out A, out R = Store> {
     /** For `Effect.forEach(values, queue.offer)`, which also passes an index. */
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
-  /** Appends an item only if there is room. Returns whether it did. Never waits, and never drops another item. */
+  /** Appends an item only if there is capacity. Returns whether it did. Never waits, and never drops another item. */
   readonly offerIfRoom: {
     (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
     (value: A): Effect.Effect<boolean, StoreError, R>
@@ -140,7 +140,7 @@ export interface DQueue<in out A, out R = Store> {
   readonly size: Effect.Effect<number, StoreError, R>
   /** Whether no item is available now. */
   readonly isEmpty: Effect.Effect<boolean, StoreError, R>
-  /** Whether the queue has no room for another item. Always `false` if it is unbounded. */
+  /** Whether the queue has no capacity for another item. Always `false` if it is unbounded. */
   readonly isFull: Effect.Effect<boolean, StoreError, R>
   /**
    * Removes all waiting items, including delayed ones. More than 1,024 items take several transactions, oldest first,
@@ -150,16 +150,16 @@ export interface DQueue<in out A, out R = Store> {
   /** Takes items as a stream, each in its own transaction. */
   readonly stream: Stream.Stream<A, StoreError, R>
   /**
-   * Takes an item, waiting for one, and runs `handler` with it. If the handler succeeds, the item is removed for good.
-   * If it fails, the item is delivered again after `redeliverAfter`. If you interrupt it, the item is available again at
-   * once. After the last of `maxDeliveries`, it becomes a dead letter in both cases.
+   * Takes an item, waiting for one, and runs `handler` with it. If the handler succeeds, the item is removed
+   * permanently. If it fails, the item is delivered again after `redeliverAfter`. If you interrupt it, the item is
+   * available again at once. After the last of `maxDeliveries`, it becomes a dead letter in both cases.
    */
   readonly process: <B, E, R2>(
     handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>
   ) => Effect.Effect<B, E | StoreError, R | R2>
   /**
-   * Takes an item until the scope closes. If the scope closes with success, the item is removed for good. Otherwise it
-   * is delivered again, as with `process`.
+   * Takes an item until the scope closes. If the scope closes with success, the item is removed permanently. Otherwise
+   * it is delivered again, as with `process`.
    */
   readonly takeAcknowledged: Effect.Effect<Delivery<A>, StoreError, R | Scope.Scope>
   /**
@@ -176,7 +176,7 @@ export interface DQueue<in out A, out R = Store> {
     readonly limit?: number | undefined
   }) => Effect.Effect<ReadonlyArray<Undelivered<A>>, StoreError, R>
   /**
-   * Puts dead letters back to their old places and resets their deliveries. Takes a number (256 by default) or a list
+   * Requeues dead letters at their old positions and resets their deliveries. Takes a number (256 by default) or a list
    * of stamps. Returns how many it revived.
    */
   readonly reviveDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
@@ -197,7 +197,7 @@ export interface PriorityOptions extends OfferOptions {
 
 /**
  * A queue whose items have priorities. It has all methods of `DQueue`. Items of one priority are taken in the order of
- * their offers. An item that was delayed, or waits for its next delivery, has its old place when it is due.
+ * their offers. An item that was delayed, or waits for its next delivery, has its old position when it is due.
  */
 export interface DPriorityQueue<in out A, out R = Store> extends DQueue<A, R> {
   readonly offer: {

@@ -13,12 +13,12 @@ import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
 
 /** From one second to one hour. */
-const doubledPauseMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
+const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
 
 /** Pause after a part of a bounded queue in which nothing has expired, in milliseconds. */
-const searchPauseMillis = 20
+const searchIntervalMillis = 20
 
-/** Removes expired items. Returns the next deadline that it has seen. */
+/** Removes expired items. Returns the next expiry time that it has seen. */
 const evictExpired = (base: Collection<any>, cells: QueueCells) =>
   Effect.gen(function* () {
     let next = Number.POSITIVE_INFINITY
@@ -33,7 +33,7 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
       next = Math.min(next, found.next)
       unseen = found.unseen
       if (unseen.length === 0) return next === Number.POSITIVE_INFINITY ? undefined : next
-      yield* found.keys.length === 0 ? Effect.sleep(searchPauseMillis) : Effect.yieldNow
+      yield* found.keys.length === 0 ? Effect.sleep(searchIntervalMillis) : Effect.yieldNow
     }
   })
 
@@ -54,7 +54,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   options: MakeOptions<S, any>,
   first?: "lowest" | "highest"
 ): QueueImpl<S["Type"]> => {
-  const { capacity, maxDeliveries = 10, redeliverAfter = doubledPauseMillis, strategy = "suspend" } = options
+  const { capacity, maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
   if (capacity !== undefined) wholeOption(`The capacity of queue ${JSON.stringify(name)}`, capacity, 1)
   wholeOption(`maxDeliveries of queue ${JSON.stringify(name)}`, maxDeliveries, 1)
   const base = new Collection<S["Type"]>({
@@ -64,9 +64,9 @@ export const makeQueue = <S extends Schema.Constraint>(
     kind: first === "highest" ? `${kind} (highest first)` : kind,
     value: codecOf(options.value)
   })
-  const pauseMillis = (deliveries: number) =>
+  const backoffMillis = (deliveries: number) =>
     millisOf("redeliverAfter", typeof redeliverAfter === "function" ? redeliverAfter(deliveries) : redeliverAfter)
-  const cells = new QueueCells(base, capacity, maxDeliveries, pauseMillis, first)
+  const cells = new QueueCells(base, capacity, maxDeliveries, backoffMillis, first)
   base.expiring = {
     key: base.items,
     store: base.store,

@@ -1,13 +1,13 @@
 /**
- * Compares the Schema of a program with those that a collection was written under. Decides for each of them how the
- * program reads its values, or why it can't. The first rule that applies wins:
+ * Compares the Schema of an application with those that a collection was written under. Decides for each of them how
+ * the application reads its values, or why it can't. The first rule that applies wins:
  *
- * 1. The values of the program's own Schema are read as they are.
+ * 1. The values of the application's own Schema are read as they are.
  * 2. A migration that matches runs, even if the values would also fit without it.
- * 3. Values never cross a migration that another program has recorded (`Lineage.ts`).
+ * 3. Values never cross a migration that another process has recorded (`Lineage.ts`).
  * 4. Values of a compatible schema are read as they are.
  * 5. Values of a newer schema are read without their new optional fields. A schema is newer if it can read everything
- *    that this program writes, or if it was registered after this program's own.
+ *    that this process writes, or if it was registered after this application's own.
  * 6. Anything else is a mismatch.
  */
 import { make as storeError, SchemaMismatch, type StoreError, Undecodable } from "../../backend/StoreError.ts"
@@ -20,13 +20,13 @@ import type { PreparedMigration } from "./Migration.ts"
 import { newerReader, type ValueReader } from "./newerValues.ts"
 import type { Description, SchemaRecord, StoredSchemas } from "./SchemaRecords.ts"
 
-/** How a program reads the values of a schema that its own codec can't read as they are. */
+/** How an application reads the values of a schema that its own codec can't read as they are. */
 export type Reading =
   /** `migrations`: all that match, the best first. */
   | { readonly how: "migrate"; readonly migrations: ReadonlyArray<PreparedMigration> }
-  /** `newer`: a value may have fields that the program does not know. `adopted`: see `Registration.adopt`. */
+  /** `newer`: a value may have fields that the application does not know. `adopted`: see `Registration.adopt`. */
   | { readonly how: "newer" | "adopted"; readonly read: ValueReader }
-  /** Every value fails. `isNewer`: they are the business of a newer program. */
+  /** Every value fails. `isNewer`: they are the business of a newer version of the application. */
   | { readonly how: "refuse"; readonly isNewer: boolean; readonly error: (key: Key) => StoreError }
 
 /** The result for one stored schema. */
@@ -34,7 +34,7 @@ export interface Verdict {
   readonly number: number
   /** `undefined`: as they are. */
   readonly reading: Reading | undefined
-  /** Why the program must not use the collection. */
+  /** Why the application must not use the collection. */
   readonly mismatch?: StoreError | undefined
   /** Whether the mismatch holds only if a value of this schema is left. */
   readonly dependsOnValues?: boolean | undefined
@@ -48,7 +48,7 @@ export interface UnusedMigration {
   readonly isSuspect: boolean
 }
 
-/** A collection as a program declares it. */
+/** A collection as an application declares it. */
 export interface Declared {
   readonly name: string
   readonly description: Description
@@ -71,14 +71,14 @@ export const mismatchOf = (collection: string, message: string): StoreError =>
 const descriptionOf = ({ text }: SchemaRecord) => JSON.parse(text) as Description
 
 export class Comparison {
-  /** The program's own schema, if it is stored. It may be retired or dropped. */
+  /** The application's own schema, if it is stored. It may be retired or dropped. */
   readonly own: SchemaRecord | undefined
   readonly stored: StoredSchemas
   readonly #declared: Declared
   readonly #label: string
   /** The schemas since the last drop. */
   readonly #records: ReadonlyArray<SchemaRecord>
-  /** `Infinity` unless the program's own schema is among them. */
+  /** `Infinity` unless the application's own schema is among them. */
   readonly #ownNumber: number
 
   constructor(declared: Declared, stored: StoredSchemas) {
@@ -98,13 +98,13 @@ export class Comparison {
     })
   }
 
-  /** These, and those of the program. */
+  /** These, and those of the application. */
   get #steps(): ReadonlyArray<Lineage.Step> {
     const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
     return [...this.#recordedSteps, ...this.#declared.migrations.map(({ shape }) => ({ from: shape, to }))]
   }
 
-  /** The Schemas that migrations convert from, if the program has these migrations or comes after them. */
+  /** The Schemas that migrations convert from, if the application has these migrations or comes after them. */
   get migratedFrom(): ReadonlyArray<Shape> {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
     const steps = this.#steps
@@ -149,7 +149,7 @@ export class Comparison {
     }
     const verdict = stored.value === undefined ? { number, reading: undefined } : this.#onValues(number, stored)
     if (keys.length === 0) return verdict
-    return { ...verdict, warning: `${this.#label} may have keys that this program cannot read:\n${listOf(keys)}` }
+    return { ...verdict, warning: `${this.#label} may have keys that this process cannot read:\n${listOf(keys)}` }
   }
 
   /** A process that had the collection open has written these values after the drop. */
@@ -182,10 +182,13 @@ export class Comparison {
     const wasMigrated = Lineage.isBefore(own, stored, steps)
     if (why.length === 0 && !needsMigration && !wasMigrated) return { number, reading: undefined }
     if (needsMigration) {
-      return this.#needsMigration(stored, [...why, "value: another program has a migration for these values"])
+      return this.#needsMigration(stored, [...why, "value: another process has a migration for these values"])
     }
     if (wasMigrated) {
-      return this.#newer(number, [...why, "value: a newer program has migrated it from this program's Schema"])
+      return this.#newer(number, [
+        ...why,
+        "value: a newer version of the application has migrated it from this application's Schema"
+      ])
     }
     if (number < own.number && !isSuccessor(this.#declared.description, description)) {
       return this.#needsMigration(stored, why)
@@ -199,7 +202,7 @@ export class Comparison {
   #newer(number: number, why: ReadonlyArray<string>): Verdict {
     const reading: Reading = { how: "refuse", isNewer: true, error: (key) => newerValue(key, number, why) }
     if (this.stored.history.retired.includes(number)) return { number, reading }
-    const warning = `${this.#label} may have values that this program cannot read, of schema number ${number}:\n${listOf(why)}`
+    const warning = `${this.#label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
     return { number, reading, warning }
   }
 
@@ -213,7 +216,7 @@ export class Comparison {
         ? "Add a migration from the old Schema, make the change compatible (only new optional fields), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
     const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}`
-    // Then a program with a migration has written, and it may have replaced all old values.
+    // Then a process with a migration has written, and it may have replaced all old values.
     const own = this.#declared.description.value!
     const dependsOnValues = this.#records.some(
       (each) => each.number > number && Lineage.fits(descriptionOf(each).value ?? stored.shape, own)
@@ -228,7 +231,7 @@ export class Comparison {
 
   /**
    * Reports the migrations that match no stored schema, with their differences. Leaves out those that the store is past:
-   * a program that had them has written its values.
+   * a process that had them has written its values.
    */
   unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<UnusedMigration> {
     const { description, migrations } = this.#declared
@@ -250,13 +253,13 @@ export class Comparison {
     })
   }
 
-  /** Whether the store knows the program's own schema. */
+  /** Whether the store knows the application's own schema. */
   get isRegistered(): boolean {
     return Number.isFinite(this.#ownNumber)
   }
 }
 
-/** Whether the stored schema can read everything that this program writes. */
+/** Whether the stored schema can read everything that this process writes. */
 const isSuccessor = (own: Description, stored: Description): boolean =>
   incompatibilities(own.key, stored.key, "key").length + incompatibilities(own.value, stored.value, "value").length ===
   0
@@ -265,8 +268,8 @@ const newerValue = (key: Key, number: number, why: ReadonlyArray<string>): Store
   storeError(
     new Undecodable({
       message:
-        `The value of ${format(key)} was written under another schema (number ${number}), and this program cannot read it:\n${listOf(why)}` +
-        "It is unchanged. Read it with the program that wrote it, or add a migration from its Schema. You can still overwrite or remove it",
+        `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
+        "It is unchanged. Read it with the application that wrote it, or add a migration from its Schema. You can still overwrite or remove it",
       key: format(key),
       newerSchema: number
     })
@@ -276,8 +279,8 @@ const leftBehind = (key: Key, number: number, why: ReadonlyArray<string>, detail
   storeError(
     new Undecodable({
       message:
-        `An old program wrote the value of ${format(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
-        "It is unchanged. Stop the old program, put the migration back, and run Migrations.migrate again. Or overwrite or remove the value",
+        `An old process wrote the value of ${format(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
+        "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite or remove the value",
       key: format(key)
     })
   )

@@ -154,7 +154,7 @@ export class KeyOf<K> {
       exit === undefined ? `a ${this.#primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
     throw storeError(
       new Undecodable({
-        message: `A stored key of ${this.#label} does not decode: ${why}. It is unchanged. Perhaps a newer program wrote it`,
+        message: `A stored key of ${this.#label} does not decode: ${why}. It is unchanged. Perhaps a newer version of the application wrote it`,
         key: format(key)
       })
     )

@@ -16,8 +16,8 @@ export interface Migration<in out From, out To> {
  *
  * A migration runs for every stored Schema whose values fit `from`, even if they also fit the current one. If several
  * match, the one with the narrowest `from` wins, then the first. If `up` throws, or its result does not fit, the read
- * fails with `Undecodable`. A program whose Schema is `from` can't read what yours writes, unless it has a migration
- * back.
+ * fails with `Undecodable`. An application whose Schema is `from` can't read what yours writes, unless it has a
+ * migration back.
  *
  * Every operation fails with `SchemaMismatch`, and changes nothing, in these cases:
  * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new

@@ -34,7 +34,7 @@ export interface SchemaRecord {
 
 /** What has happened to the schemas of a collection. */
 export interface History {
-  /** The migrations of all programs that have written: from which shape, to the schema with which number. */
+  /** The migrations of all processes that have written: from which shape, to the schema with which number. */
   readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
   /** Schemas of which `migrate` has left no value. */
   readonly retired: ReadonlyArray<number>
@@ -64,7 +64,7 @@ export const recordKey = (name: string, number: number): Key => schemasPrefix + 
 /** The keys that have more parts after `prefix`. `prefixEnd` would also cover names that go on with a zero byte. */
 export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
 
-/** Reads the cells below a key, by collection. Leaves out those whose keys no program of ours can have written. */
+/** Reads the cells below a key, by collection. Leaves out those whose keys Weft cannot have written. */
 const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
 
 const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
@@ -88,7 +88,7 @@ const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas
   return byName
 }
 
-/** Reads the schemas of one collection. The text of a damaged schema throws `Corrupt` when it is used. */
+/** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
 export const readStored = (tx: TxView, name: string): StoredSchemas =>
   storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
 
@@ -138,7 +138,7 @@ const parse = <A>(value: Value, key: Key, fromText: (text: string) => A): A => {
   } catch (error) {
     throw storeError(
       new Corrupt({
-        message: `A stored schema is damaged: ${String(error)}. The collection cannot be used. Restore a backup`,
+        message: `A stored schema is corrupted: ${String(error)}. The collection cannot be used. Restore a backup`,
         key: format(key)
       })
     )

@@ -3,7 +3,7 @@
  *
  * Before the first operation, a collection compares its Schema with the stored ones (`Comparison.ts`), once per store.
  * This only reads. The first write registers the schema and its migrations in its own transaction. So after a rollback,
- * an older program finds only schemas under which something was written. Later writes read no schema.
+ * an older version finds only schemas under which something was written. Later writes read no schema.
  */
 import * as Effect from "effect/Effect"
 import { Corrupt, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
@@ -58,7 +58,7 @@ export interface RegistrationOptions {
 export interface Findings {
   readonly store: object
   readonly schemas: KnownSchemas
-  /** Why the program must not use the collection. */
+  /** Why the application must not use the collection. */
   readonly mismatches: ReadonlyArray<StoreError>
   /** Why single values may fail. */
   readonly warnings: ReadonlyArray<string>
@@ -76,7 +76,7 @@ export class Registration {
   readonly migrations: ReadonlyArray<PreparedMigration>
   readonly #options: RegistrationOptions
   readonly #historyKey: Key
-  /** Whether the collection was made from a stored schema, without its program. */
+  /** Whether the collection was made from a stored schema, without its application. */
   isAdopted = false
   #readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
   readonly #schemasByStore = new WeakMap<object, KnownSchemas>()
@@ -139,14 +139,14 @@ export class Registration {
     return opened
   }
 
-  /** The Schemas that migrations convert from. The store remembers those that have left the program. */
+  /** The Schemas that migrations convert from. The store remembers those that have left the application. */
   migratedFrom(tx: TxView): ReadonlyArray<Shape> {
     return this.#compare(tx).migratedFrom
   }
 
   // Opening ----------------------------------------------------------------------------------------------------------
 
-  /** Compares the program's schema with the stored ones. Only reads. */
+  /** Compares the application's schema with the stored ones. Only reads. */
   inspect(isToMigrate = false): Effect.Effect<Findings, StoreError, any> {
     const { mustMigrateFirst = false, store } = this.#options
     const compared = Operation.make(store, `${this.name}.open`, (tx) => {
@@ -230,7 +230,7 @@ export class Registration {
 
   // Writing ----------------------------------------------------------------------------------------------------------
 
-  /** The history once this program has written. Returns the same object if nothing changes. */
+  /** The history once this process has written. Returns the same object if nothing changes. */
   #historyAfterWrite(history: Records.History, number: number): Records.History {
     const added = this.migrations
       .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
@@ -252,7 +252,7 @@ export class Registration {
     const comparison = this.#compare(tx)
     const { history, records } = comparison.stored
     if (history.isDropping) throw beingDropped(this.name)
-    // Another program may have registered its schema since this one opened the collection.
+    // Another process may have registered its schema since this one opened the collection.
     for (const record of records) {
       const { dependsOnValues, mismatch } = this.#verdictOn(comparison, record)
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(record.number))) throw mismatch

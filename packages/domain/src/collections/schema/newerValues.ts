@@ -1,6 +1,6 @@
 /**
- * Lets a program read the values of a newer one, which may have optional fields that it does not know. It reads them
- * without these fields, and remembers that. So `Collection.encode` can keep the fields or refuse an update.
+ * Lets an application read the values of a newer one, which may have optional fields that it does not know. It reads
+ * them without these fields, and remembers that. So `Collection.encode` can keep the fields or refuse an update.
  */
 import { make as storeError, type StoreError, Undecodable } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -95,8 +95,8 @@ export const wouldLoseFields = (key: Key, number: number): StoreError =>
   storeError(
     new Undecodable({
       message:
-        `The value of ${format(key)} has a field of a newer program (schema number ${number}), which this update would lose. ` +
-        "Nothing was written. Update it with the newer program. To discard the field, remove the value, or set it without reading it first",
+        `The value of ${format(key)} has a field of a newer version of the application (schema number ${number}), which this update would lose. ` +
+        "Nothing was written. Update it with the newer version. To discard the field, remove the value, or set it without reading it first",
       key: format(key),
       newerSchema: number
     })

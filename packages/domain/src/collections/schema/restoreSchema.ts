@@ -1,6 +1,6 @@
 /**
- * Makes a Schema from the description that the store keeps of it, so that a program without the original can read the
- * values.
+ * Makes a Schema from the description that the store keeps of it, so that an application without the original can read
+ * the values.
  *
  * A transformation is code, which is not stored. So the result reads the encoded form: a number where the original
  * Schema gives a `DateTime`.
@@ -21,7 +21,7 @@ export interface RestoredSchema {
   readonly schema: Schema.Codec<unknown, unknown>
   /**
    * Whether it accepts exactly what the original accepts. If not, a check or a transformation is missing. Then writing
-   * with it could store a value that other programs cannot read.
+   * with it could store a value that other applications cannot read.
    */
   readonly isExact: boolean
 }
@@ -201,7 +201,7 @@ const representationOf = (text: string): SchemaRepresentation.RepresentationAnno
   const space = text.indexOf(" ")
   if (space === -1) return { id: text, payload: null }
   const id = text.slice(0, space)
-  // The texts of a program's own checks are no JSON.
+  // The descriptions of an application's own checks are no JSON.
   return { id, payload: knownIds.has(id) ? (JSON.parse(text.slice(space + 1)) as Schema.Json) : null }
 }
 

@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { deadlineOf } from "../../core/values/ValueMetadata.ts"
+import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
 import { inSmallSteps } from "../scan.ts"
@@ -38,7 +38,7 @@ interface Step {
 
 const never = Number.POSITIVE_INFINITY
 
-const expiryOf = ({ value }: Item): number => deadlineOf(value) ?? never
+const expiresAt = ({ value }: Item): number => expiryOf(value) ?? never
 
 const restartMillisOf = ({ passed, passedExpiryMillis, startedMillis }: Sweep): number =>
   Math.max(passedExpiryMillis, startedMillis + passed * restartMillisPerMessage)
@@ -81,17 +81,17 @@ export class Retention {
 
   /** Whether a message outlives one that this process would publish now. */
   #isLongLived(tx: TxView, message: Item): boolean {
-    return expiryOf(message) === never || expiryOf(message) > tx.nowMillis() + this.#base.timeToLiveMillis
+    return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.#base.timeToLiveMillis
   }
 
   #evict(tx: TxView, limit: number): Step {
     const now = tx.nowMillis()
     const found = this.#page(tx, this.#base.items, limit)
-    const firstLive = found.findIndex((message) => expiryOf(message) > now)
+    const firstLive = found.findIndex((message) => expiresAt(message) > now)
     this.removeFirst(tx, firstLive < 0 ? found : found.slice(0, firstLive))
     const front = found[firstLive]
     if (front === undefined) return { nextMillis: found.length === 0 ? never : now }
-    if (!this.#isLongLived(tx, front)) return { nextMillis: expiryOf(front) }
+    if (!this.#isLongLived(tx, front)) return { nextMillis: expiresAt(front) }
     const last = this.#sweeps.get(tx.store)
     const goesOn = last !== undefined && last.from >= front.key && restartMillisOf(last) > now
     const fresh: Sweep = { from: front.key, startedMillis: now, passed: 0, passedExpiryMillis: never }
@@ -105,15 +105,15 @@ export class Retention {
     let { from, passed, passedExpiryMillis } = before
     let nextMillis = found.length < limit ? never : now
     for (const [i, message] of found.entries()) {
-      if (expiryOf(message) <= now) {
-        if (i > 0 && expiryOf(found[i - 1]!) <= now) tx.delete(found[i - 1]!.key)
+      if (expiresAt(message) <= now) {
+        if (i > 0 && expiresAt(found[i - 1]!) <= now) tx.delete(found[i - 1]!.key)
         from = message.key
       } else if (this.#isLongLived(tx, message)) {
         from = successor(message.key)
         passed++
-        passedExpiryMillis = Math.min(passedExpiryMillis, expiryOf(message))
+        passedExpiryMillis = Math.min(passedExpiryMillis, expiresAt(message))
       } else {
-        nextMillis = expiryOf(message)
+        nextMillis = expiresAt(message)
         break
       }
     }

@@ -72,7 +72,7 @@ export const splitTaken = (taken: TakenItems, maxBytes: number): ReadonlyArray<T
   return parts.map((cells, i) => ({ ...taken, cells, counts: i === parts.length - 1 ? taken.counts : [] }))
 }
 
-/** The part of `TxView` that `giveBack` uses. */
+/** The part of `TxView` that `requeueTaken` uses. */
 interface View {
   readonly get: (key: Key) => Value | undefined
   readonly versionOf: (key: Key) => Version
@@ -97,7 +97,7 @@ const hasSuccessor = (tx: View, key: Key, version: Version): boolean => {
  * Requeues the taken cells under their old keys. Does nothing and returns false if one of them was set again in the
  * meantime, or another one has its unique key.
  */
-export const giveBack = (tx: View, { cells, counts, version }: TakenItems): boolean => {
+export const requeueTaken = (tx: View, { cells, counts, version }: TakenItems): boolean => {
   if (cells.length > 1) {
     tx.prefetch(
       cells.map(({ key }) => key),

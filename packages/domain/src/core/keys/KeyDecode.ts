@@ -1,6 +1,6 @@
 /**
  * Decodes keys, and formats them for messages. Throws `KeyError` (`BadBytes`) for anything that `KeyCodec` can't
- * have written. So a damaged key is never taken for another one.
+ * have written. So a corrupted key is never taken for another one.
  */
 import { type Key, KeyError, type Part, Stamp, maxTupleDepth } from "./Key.ts"
 import { typeBytes } from "./KeyCodec.ts"
@@ -49,12 +49,12 @@ export const decodePart = (key: Key, offset: number, depth = 0): Decoded => {
     case typeBytes.tuple:
       return decodeTuple(key, offset + 1, depth)
     default:
-      throw damaged(key, offset, "no part begins here")
+      throw corrupted(key, offset, "no part begins here")
   }
 }
 
-const damaged = (key: Key, offset: number, what: string): KeyError =>
-  new KeyError("BadBytes", `byte ${offset} of key ${hex(key)}: ${what}. The key is damaged or has another format`)
+const corrupted = (key: Key, offset: number, what: string): KeyError =>
+  new KeyError("BadBytes", `byte ${offset} of key ${hex(key)}: ${what}. The key is corrupted or has another format`)
 
 /** The bytes of a key in hexadecimal. */
 export const hex = (key: Key): string => {
@@ -64,7 +64,7 @@ export const hex = (key: Key): string => {
 }
 
 const requireBytes = (key: Key, offset: number, bytes: number): void => {
-  if (offset + bytes > key.length) throw damaged(key, key.length, "it ends within a part")
+  if (offset + bytes > key.length) throw corrupted(key, key.length, "it ends within a part")
 }
 
 const uint32 = (key: Key, at: number): number =>
@@ -81,13 +81,13 @@ const decodeNumber = (key: Key, at: number): number => {
   numberView.setUint32(0, positive ? high ^ 0x80000000 : ~high)
   numberView.setUint32(4, positive ? low : ~low)
   const n = numberView.getFloat64(0)
-  if (n !== n || Object.is(n, -0)) throw damaged(key, at, "NaN and -0 are never written")
+  if (n !== n || Object.is(n, -0)) throw corrupted(key, at, "NaN and -0 are never written")
   return n
 }
 
 const decodeStamp = (key: Key, at: number): Stamp => {
   requireBytes(key, at, 10)
-  if (uint32(key, at) > 0x1fffff) throw damaged(key, at, "a stamp's version is beyond the safe integers")
+  if (uint32(key, at) > 0x1fffff) throw corrupted(key, at, "a stamp's version is beyond the safe integers")
   return new Stamp(
     uint32(key, at) * 0x100000000 + uint32(key, at + 4),
     (key.charCodeAt(at + 8) << 8) | key.charCodeAt(at + 9)
@@ -105,14 +105,14 @@ const decodeBigint = (key: Key, at: number): Decoded => {
     const byte = key.charCodeAt(at + i)
     n = (n << 8n) | BigInt(negative ? 255 - byte : byte)
   }
-  if (length > 0 && n >> BigInt(8 * (length - 1)) === 0n) throw damaged(key, at, "a bigint has a leading zero byte")
+  if (length > 0 && n >> BigInt(8 * (length - 1)) === 0n) throw corrupted(key, at, "a bigint has a leading zero byte")
   return { part: negative ? -n : n, next: at + 1 + length }
 }
 
 /** The body of a string or of bytes that begins at `at`, without escapes, and the position of its end byte. */
 const decodeBody = (key: Key, at: number): { readonly body: string; readonly end: number } => {
   const end = key.indexOf("\0", at)
-  if (end === -1) throw damaged(key, key.length, "it ends within a part")
+  if (end === -1) throw corrupted(key, key.length, "it ends within a part")
   const raw = key.slice(at, end)
   if (!raw.includes("\x01")) return { body: raw, end }
   let body = ""
@@ -122,7 +122,7 @@ const decodeBody = (key: Key, at: number): { readonly body: string; readonly end
       continue
     }
     const escaped = raw.charCodeAt(++i)
-    if (escaped !== 1 && escaped !== 2) throw damaged(key, at + i, "an escape is followed by neither 01 nor 02")
+    if (escaped !== 1 && escaped !== 2) throw corrupted(key, at + i, "an escape is followed by neither 01 nor 02")
     body += escaped === 1 ? "\0" : "\x01"
   }
   return { body, end }
@@ -144,7 +144,7 @@ const decodeUtf8 = (key: Key, at: number, body: string): string => {
   try {
     return utf8.decode(bytes)
   } catch {
-    throw damaged(key, at, "a string is not valid UTF-8")
+    throw corrupted(key, at, "a string is not valid UTF-8")
   }
 }
 
@@ -156,7 +156,7 @@ const decodeBytes = (key: Key, at: number): Decoded => {
 }
 
 const decodeTuple = (key: Key, at: number, depth: number): Decoded => {
-  if (depth >= maxTupleDepth) throw damaged(key, at, `tuples are nested deeper than ${maxTupleDepth}`)
+  if (depth >= maxTupleDepth) throw corrupted(key, at, `tuples are nested deeper than ${maxTupleDepth}`)
   const parts: Array<Part> = []
   let offset = at
   while (key.charCodeAt(offset) !== typeBytes.end) {

@@ -45,23 +45,23 @@ export const heartbeatValue = (count: number): Value => fromCounter(count)
 export const heartbeatOf = (value: Value): number => toCounter(value) ?? -1
 
 /**
- * Returns a queue item to its queue, for its next delivery. After `deliveriesMax` deliveries it becomes a dead letter.
+ * Returns a queue item to its queue, for its next delivery. After `maxDeliveries` deliveries it becomes a dead letter.
  */
-export interface GiveBack {
+export interface RequeueItem {
   readonly kind: "giveBack"
   /** Key of the item while it is processed. */
   readonly inFlight: Key
   /** Its key when it is available again, and when it is a dead letter. */
   readonly ready: Key
   readonly dead: Key
-  readonly deliveriesMax: number
+  readonly maxDeliveries: number
   /** Key of the queue's counter of items in flight and dead letters. */
   readonly taken: Key
   /**
    * Where and how long the item waits after a failed delivery. Without it, the item goes back to its old position at
    * once.
    */
-  readonly pause?: { readonly delayed: Key; readonly tail: Key; readonly millis: number } | undefined
+  readonly backoff?: { readonly delayed: Key; readonly tail: Key; readonly millis: number } | undefined
 }
 
 /** Deletes keys. */
@@ -98,7 +98,7 @@ export interface Ticket {
 }
 
 /**
- * A tuple that was handed to a taker. Requeues it with its index entries. After `returnsMax` returns it becomes a dead
+ * A tuple that was handed to a taker. Requeues it with its index entries. After `maxReturns` returns it becomes a dead
  * letter.
  */
 export interface Restore {
@@ -117,7 +117,7 @@ export interface Restore {
   readonly masks: ReadonlyArray<Key>
   /** Prefix of the masks of the tuple's arity. */
   readonly registry: Key
-  readonly returnsMax: number
+  readonly maxReturns: number
 }
 
 /** The jobs of a job queue that run under the session. They start again. */
@@ -127,7 +127,7 @@ export interface Jobs {
   readonly name: string
 }
 
-export type CleanupAction = GiveBack | Remove | Unlock | Ticket | Restore | Jobs
+export type CleanupAction = RequeueItem | Remove | Unlock | Ticket | Restore | Jobs
 
 /** Makes the value of an action, which must not change afterwards. */
 export const cleanupValue = (cleanup: CleanupAction): Value => jsonValue(cleanup)

@@ -21,7 +21,7 @@ export type Settlement =
   | "deleteTicket"
   | "deleteTuple"
   /** Requeue the tuple at its old position, as if it had never been taken. */
-  | "putBack"
+  | "requeue"
   /** Requeue the tuple at its old position and count a return. After too many it becomes a dead letter. */
   | "return"
 
@@ -31,7 +31,7 @@ export const settleTake = (cleanup: TakeCleanup, end: TakeEnd): Settlement => {
   if (cleanup === "ticket")
     return end === "cancelled" || end === "died" || end === "released" ? "deleteTicket" : "nothing"
   if (end === "received" || end === "done") return "deleteTuple"
-  return end === "cancelled" ? "putBack" : "return"
+  return end === "cancelled" ? "requeue" : "return"
 }
 
 /** Returns whether a tuple becomes a dead letter at this return. */

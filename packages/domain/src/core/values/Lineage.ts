@@ -46,13 +46,13 @@ export const isPast = (stored: Numbered, from: Shape, steps: ReadonlyArray<Step>
 export const whyNotMatching = (stored: Numbered, from: Numbered, steps: ReadonlyArray<Step>): ReadonlyArray<string> => {
   const found = differences(stored.shape, from.shape)
   if (found.length > 0 || isSame(stored.shape, from.shape)) return found
-  if (isBefore(stored, from, steps)) return ["value: an earlier migration must run first, and this program lacks it"]
+  if (isBefore(stored, from, steps)) return ["value: an earlier migration must run first, and this process lacks it"]
   return isBefore(from, stored, steps) ? ["value: it is the result of this migration already"] : []
 }
 
 /**
  * Sorts the migrations that match a stored shape, the best first: one from exactly that shape, then those from the
- * narrowest shapes, then in the order of the program.
+ * narrowest shapes, then in the order of the application.
  */
 export const bestFirst = <M extends { readonly shape: Shape }>(matching: ReadonlyArray<M>): ReadonlyArray<M> => {
   const narrower = (migration: M) => matching.filter((other) => fits(other.shape, migration.shape)).length

@@ -2,8 +2,8 @@
  * Describes a Schema as data that the store can keep. A shape has everything that decides which bytes a value gets, and
  * what they mean, as far as the Schema shows it. `ShapeDifference.ts` compares two shapes.
  *
- * The code of a transformation or a check is not in the shape. A program names the version of a transformation by the
- * annotation `storedAs`.
+ * The code of a transformation or a check is not in the shape. An application names the version of a transformation by
+ * the annotation `storedAs`.
  */
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
@@ -55,7 +55,7 @@ export type ShapeOf<T extends Shape["t"]> = Extract<Shape, { readonly t: T }>
 export interface Field {
   readonly optional: boolean
   readonly shape: Shape
-  /** The field's id, if the program chose it (`SchemaBinary.fieldId`). */
+  /** The field's id, if the application chose it (`SchemaBinary.fieldId`). */
   readonly id?: number | undefined
 }
 
@@ -207,7 +207,7 @@ const structShape = (ast: SchemaAST.Objects, path: Path) => {
   } as const
 }
 
-/** The annotation by which a program chooses the id of a field in `SchemaBinary`. */
+/** The annotation by which an application chooses the id of a field in `SchemaBinary`. */
 export const fieldIdKey = "~effect/encoding/SchemaBinary/fieldId"
 
 /** The annotation that `SchemaBinary.int32` and its like have. */

@@ -5,9 +5,9 @@
  * once, when it is set. The decoded form is cached only if it is a primitive or deeply frozen, so nobody can modify
  * stored data through it.
  *
- * The bytes of numbers, ASCII texts and plain structs are made only when needed. The store in memory never needs them,
- * and a log can copy a text directly (`ascii`). This saves a byte array, which takes 232 bytes of heap for the 11 bytes
- * of a number. Above 64 bytes, making one takes about 300 ns.
+ * The bytes of numbers, ASCII strings and plain structs are made only when needed. The store in memory never needs
+ * them, and a log can copy a string directly (`ascii`). This saves a byte array, which takes 232 bytes of heap for the
+ * 11 bytes of a number. Above 64 bytes, making one takes about 300 ns.
  */
 import { encodeNumber, encodeString, headerBytes, maxSchemaNumber } from "./ValueCodec.ts"
 

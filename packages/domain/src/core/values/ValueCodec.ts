@@ -42,7 +42,7 @@ const header = (bytes: Uint8Array, codec: number, schema: number): Uint8Array =>
 export const withSchemaNumber = (bytes: Uint8Array, schema: number): Uint8Array =>
   header(new Uint8Array(bytes), bytes[0]!, schema)
 
-/** Writes the header of a text at `at`. Its characters follow (`Value.ascii`). */
+/** Writes the header of a string at `at`. Its characters follow (`Value.ascii`). */
 export const writeTextHeader = (bytes: Uint8Array, at: number, schema: number): void => {
   bytes[at] = codecBytes.string
   bytes[at + 1] = schema >> 8
@@ -67,7 +67,7 @@ export const encodeNumber = (n: number, schema: number): Uint8Array => {
 
 const beyondAscii = /[\u0080-\uffff]/
 
-/** Whether a text has one byte per character. Takes a third of the time of a loop. */
+/** Whether a string has one byte per character. Takes a third of the time of a loop. */
 export const isAscii = (s: string): boolean => !beyondAscii.test(s)
 
 /** Throws `RangeError` for a lone surrogate. Encoding it would change the value. */

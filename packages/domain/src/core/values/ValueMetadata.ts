@@ -1,10 +1,10 @@
 /**
- * Metadata that a stored value can have after its own bytes: its deadline, and how often it was delivered. The table
+ * Metadata that a stored value can have after its own bytes: its expiry time, and how often it was delivered. The table
  * lists the fields from the end of the value to its front.
  *
  * | field | flag in the codec byte | bytes |
  * |---|---|---|
- * | deadline | 80 | 8: milliseconds since 1970, a float64, big endian |
+ * | expiry time | 80 | 8: milliseconds since 1970, a float64, big endian |
  * | number of deliveries | 40 | 4 |
  * | error of the last delivery | 20 | UTF-8, then 2 bytes for its length |
  *
@@ -33,8 +33,8 @@ const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes
 /** Whether some bytes contain metadata. */
 export const hasMetadata = (bytes: Uint8Array): boolean => (bytes[0]! & flags) !== 0
 
-/** The deadline in milliseconds since 1970, or `undefined` if the value lives forever. */
-export const deadlineOf = (value: Value): number | undefined => {
+/** The expiry time in milliseconds since 1970, or `undefined` if the value lives forever. */
+export const expiryOf = (value: Value): number | undefined => {
   if (value.codec !== undefined) return undefined
   const { bytes } = value
   return (bytes[0]! & timedFlag) === 0 ? undefined : viewOf(bytes).getFloat64(bytes.length - timedBytes)
@@ -42,8 +42,8 @@ export const deadlineOf = (value: Value): number | undefined => {
 
 /** Whether the value has expired at `nowMillis`. */
 export const isExpired = (value: Value, nowMillis: number): boolean => {
-  const deadline = deadlineOf(value)
-  return deadline !== undefined && deadline <= nowMillis
+  const expiry = expiryOf(value)
+  return expiry !== undefined && expiry <= nowMillis
 }
 
 /** The number of deliveries. 0 if none is stored. */
@@ -81,13 +81,13 @@ const withMetadata = (
   value: Value,
   deliveries: number,
   failure: string | undefined,
-  deadline: number | undefined
+  expiry: number | undefined
 ): Value => {
   const body = hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes
   const text = failure === undefined ? undefined : encoder.encode(failure.slice(0, maxFailureCharacters))
   const failed = text === undefined ? 0 : text.length + lengthBytes
   const delivered = deliveries === 0 ? 0 : deliveredBytes
-  const bytes = new Uint8Array(body.length + failed + delivered + (deadline === undefined ? 0 : timedBytes))
+  const bytes = new Uint8Array(body.length + failed + delivered + (expiry === undefined ? 0 : timedBytes))
   bytes.set(body)
   if (text !== undefined) {
     bytes[0]! |= failedFlag
@@ -98,16 +98,16 @@ const withMetadata = (
     bytes[0]! |= deliveredFlag
     viewOf(bytes).setUint32(body.length + failed, deliveries)
   }
-  if (deadline !== undefined) {
+  if (expiry !== undefined) {
     bytes[0]! |= timedFlag
-    viewOf(bytes).setFloat64(body.length + failed + delivered, deadline)
+    viewOf(bytes).setFloat64(body.length + failed + delivered, expiry)
   }
   return new Value(bytes)
 }
 
 /** Gives a value the metadata of another one. */
 export const withMetadataOf = (value: Value, other: Value): Value =>
-  hasMetadata(other.bytes) ? withMetadata(value, deliveriesOf(other), failureOf(other), deadlineOf(other)) : value
+  hasMetadata(other.bytes) ? withMetadata(value, deliveriesOf(other), failureOf(other), expiryOf(other)) : value
 
 /** Whether two values have the same bytes, apart from their headers and their metadata. */
 export const hasSameContent = (a: Value, b: Value): boolean => {
@@ -115,17 +115,17 @@ export const hasSameContent = (a: Value, b: Value): boolean => {
   return first.length === second.length && first.every((byte, i) => i < headerBytes || byte === second[i])
 }
 
-/** Adds a deadline to a value, or replaces it. */
-export const withDeadline = (value: Value, deadlineMillis: number): Value =>
-  withMetadata(value, deliveriesOf(value), failureOf(value), deadlineMillis)
+/** Adds an expiry time to a value, or replaces it. */
+export const withExpiry = (value: Value, expiryMillis: number): Value =>
+  withMetadata(value, deliveriesOf(value), failureOf(value), expiryMillis)
 
-/** Removes the deadline of a value. */
-export const withoutDeadline = (value: Value): Value =>
-  deadlineOf(value) === undefined ? value : withMetadata(value, deliveriesOf(value), failureOf(value), undefined)
+/** Removes the expiry time of a value. */
+export const withoutExpiry = (value: Value): Value =>
+  expiryOf(value) === undefined ? value : withMetadata(value, deliveriesOf(value), failureOf(value), undefined)
 
 /**
- * Sets the number of deliveries. Keeps the deadline. Keeps the last error unless another one is given or there were no
- * deliveries.
+ * Sets the number of deliveries. Keeps the expiry time. Keeps the last error unless another one is given or there were
+ * no deliveries.
  */
 export const withDeliveries = (value: Value, deliveries: number, failure = failureOf(value)): Value =>
-  withMetadata(value, deliveries, deliveries === 0 ? undefined : failure, deadlineOf(value))
+  withMetadata(value, deliveries, deliveries === 0 ? undefined : failure, expiryOf(value))

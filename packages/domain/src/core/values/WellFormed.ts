@@ -1,5 +1,5 @@
 /**
- * Finds texts with a lone surrogate, which UTF-8 can't represent. An encoder would replace it by U+FFFD and so change
+ * Finds strings with a lone surrogate, which UTF-8 can't represent. An encoder would replace it by U+FFFD and so change
  * the text. Such values are refused.
  */
 import * as Redacted from "effect/Redacted"
@@ -15,7 +15,7 @@ export const hasReplacementCharacter = (bytes: Uint8Array): boolean => {
   return false
 }
 
-/** Returns the path of a text with a lone surrogate, or `undefined`. Searches objects, arrays, Maps and Sets. */
+/** Returns the path of a string with a lone surrogate, or `undefined`. Searches objects, arrays, Maps and Sets. */
 export const findLoneSurrogate = (value: unknown): string | undefined => find(value, "", new Set())
 
 const find = (value: unknown, path: string, seen: Set<object>): string | undefined => {

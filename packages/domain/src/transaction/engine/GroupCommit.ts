@@ -35,7 +35,7 @@ import {
 } from "./PendingCommit.ts"
 import type { StoreClient } from "./StoreClient.ts"
 
-/** Pause before an unanswered batch is sent again, in milliseconds. Doubles from the first value to the second. */
+/** Backoff before an unanswered batch is sent again, in milliseconds. Doubles from the first value to the second. */
 const firstResendMillis = 2
 const maxResendMillis = 250
 
@@ -266,11 +266,11 @@ export class GroupCommit {
   private resend(
     batch: ReadonlyArray<PendingCommit>,
     requests: ReadonlyArray<CommitRequest>,
-    pauseMillis: number,
+    backoffMillis: number,
     sinceNanos: bigint
   ): Effect.Effect<void> {
     return Effect.flatMap(
-      Effect.andThen(Effect.sleep(pauseMillis), Effect.exit(this.engine.backend.commit(requests))),
+      Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(this.engine.backend.commit(requests))),
       (exit) => {
         if (Exit.isSuccess(exit) && exit.value.length === batch.length) return this.recordResent(batch, exit.value)
         const error = Option.getOrUndefined(Exit.findErrorOption(exit))
@@ -278,7 +278,7 @@ export class GroupCommit {
           return this.recordResent(batch, Array(batch.length).fill(refusedCopy))
         const spentMillis = Number(this.engine.clock.monotonicTimeNanosUnsafe() - sinceNanos) / 1e6
         if (spentMillis < this.engine.options.commitGraceMillis) {
-          return this.resend(batch, requests, Math.min(pauseMillis * 2, maxResendMillis), sinceNanos)
+          return this.resend(batch, requests, Math.min(backoffMillis * 2, maxResendMillis), sinceNanos)
         }
         this.failAll(batch, (pending) => this.unknownError(pending, exit))
         return Effect.void

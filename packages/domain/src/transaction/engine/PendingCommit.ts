@@ -61,7 +61,7 @@ export class PendingCommit {
   isChained = false
   /** Whether it is certain to get a version of its own. Deleting cells that may be absent isn't enough. */
   readonly takesVersion: boolean
-  /** Sequence of its commit id, and its place in the batch. Set when the batch is built. */
+  /** Sequence of its commit id, and its position in the batch. Set when the batch is built. */
   sequence = -1
   batchIndex = -1
   status: "queued" | "sent" | "committed" | "failed" = "queued"
@@ -230,7 +230,7 @@ export const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version
 
 /**
  * Prepares the commits of a batch that the store has refused as a whole to be sent again, each alone. Returns false if
- * that would not help. One of them may be the reason: it reads a damaged cell, or deletes too much at once.
+ * that would not help. One of them may be the reason: it reads a corrupted cell, or deletes too much at once.
  *
  * They keep their ids, because an interrupted caller may ask for the outcome of one. `unknownSequences`: those that the
  * store must not forget.
@@ -249,7 +249,7 @@ export const separate = (
   return true
 }
 
-/** Returns the error for a commit without writes that got no answer. */
+/** Returns the error for a commit without writes that got no response. */
 export const unconfirmedReads = (cause: { readonly cause?: unknown }): StoreError.StoreError =>
   StoreError.make(
     new StoreError.Unavailable({
@@ -268,7 +268,7 @@ export const unknownCommit = (
     new StoreError.CommitUnknown({
       message:
         "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
-        "Before you repeat it, ask Store.outcome with this session and sequence.",
+        "Before you retry it, ask Store.outcome with this session and sequence.",
       session,
       sequence,
       ...cause

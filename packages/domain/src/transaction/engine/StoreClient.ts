@@ -69,7 +69,9 @@ export class StoreClient {
    * memory. It would wait again, and be woken by the same change again.
    */
   changedVersion: Version = -1
-  /** The collections that are open, by what opened them (`Opening`). Weak, because a program may make many handles. */
+  /**
+   * The collections that are open, by what opened them (`Opening`). Weak, because an application may make many handles.
+   */
   opened: WeakSet<object> = new WeakSet()
   private epoch = -1
   /** Called when another engine has committed. */

@@ -273,7 +273,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       this.addRangeToReadSet(rest, entries, entries.length >= limit ? entries[entries.length - 1]!.key : undefined)
       items = itemsOf(entries)
     } else {
-      const read = (piece: Range) => this.reader.range(this, piece)
+      const read = (chunk: Range) => this.reader.range(this, chunk)
       const merged = readMerged(journal, rest, limit, read, (entry) => this.ownValue(entry))
       this.addRangeToReadSet(rest, merged.entries, merged.last)
       items = merged.items
@@ -332,7 +332,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   add(key: Key, delta: number): void {
     this.checkKey(key)
-    // If the parent's writes determine the value, the branch adds to a copy. So an addition to a text fails here, not in `merge`.
+    // If the parent's writes determine the value, the branch adds to a copy. So an addition to a string fails here, not
+    // in `merge`.
     if (this.parent?.determines(key) === true && (this.journal.find(key)?.kind ?? WriteKind.none) === WriteKind.none) {
       const value = this.get(key)
       if (value === undefined) this.journal.delete(key)

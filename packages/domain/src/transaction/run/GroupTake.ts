@@ -37,7 +37,7 @@ export interface Source<A> {
     found: (count: number) => void
   ) => Effect.Effect<ReadonlyArray<A>, StoreError, any>
   /** Requeues items that nobody waits for any more. The store is provided. */
-  readonly putBack: (items: ReadonlyArray<A>) => Effect.Effect<unknown, StoreError, any>
+  readonly requeue: (items: ReadonlyArray<A>) => Effect.Effect<unknown, StoreError, any>
 }
 
 type TakeResult<A> = Exit.Exit<ReadonlyArray<A>, StoreError> | "first"
@@ -137,19 +137,19 @@ export class GroupTake<A> {
     else queueMicrotask(() => this.distribute(exit, source))
   }
 
-  private distribute(exit: Exit.Exit<ReadonlyArray<A>, StoreError>, { putBack }: Source<A>): void {
+  private distribute(exit: Exit.Exit<ReadonlyArray<A>, StoreError>, { requeue }: Source<A>): void {
     if (Exit.isFailure(exit) && isOfStore(exit)) for (const notify of this.waiting.splice(0)) notify(exit)
     const items = Exit.isSuccess(exit) ? exit.value : []
     let next = 1
     while (next < items.length && this.waiting.length > 0) this.waiting.shift()!(Exit.succeed([items[next++]!]))
     if (next >= items.length) return this.startNext()
     const { engine } = this.shape
-    const putBackItems = Effect.provideService(putBack(items.slice(next)), this.store, this.shape)
+    const requeueItems = Effect.provideService(requeue(items.slice(next)), this.store, this.shape)
     // It needs nothing but the store.
-    const putBackEventually = eventually(engine, putBackItems as Effect.Effect<unknown, StoreError>, Context.empty())
+    const requeueEventually = eventually(engine, requeueItems as Effect.Effect<unknown, StoreError>, Context.empty())
     engine.fork(
       Effect.ensuring(
-        putBackEventually,
+        requeueEventually,
         Effect.sync(() => this.startNext())
       )
     )

@@ -10,7 +10,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import { giveBack, itemsTakenBy, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
+import { requeueTaken, itemsTakenBy, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as StoreError from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
@@ -152,7 +152,7 @@ const runWithTimeLimit = (
     return transactOn(attempts, engine, fiber, options.label, options, progress)
   })
   const onAbandoned = Effect.suspend(() =>
-    progress.interruptedCommit === undefined ? Effect.void : putBackTaken(engine, progress.interruptedCommit)
+    progress.interruptedCommit === undefined ? Effect.void : requeueInterrupted(engine, progress.interruptedCommit)
   )
   return withTimeout(run, { timeout, label: options.label, progress, onAbandoned })
 }
@@ -179,7 +179,7 @@ const transactOn = (
     transaction.releaseAll()
     transaction.leaveLine()
     if (transaction.conflicts !== undefined) reportConflicts(transaction, transaction.conflicts)
-    if (transaction.interruptedCommit !== undefined) return putBackTaken(engine, transaction.interruptedCommit)
+    if (transaction.interruptedCommit !== undefined) return requeueInterrupted(engine, transaction.interruptedCommit)
     return options.label !== undefined && isTraced(fiber)
       ? Effect.annotateCurrentSpan("weft.attempts", transaction.number)
       : undefined
@@ -195,27 +195,27 @@ const reportConflicts = (transaction: RunningTransaction, { keys, startMillis }:
 }
 
 /** Requeues what a commit took whose caller was interrupted before the outcome arrived. */
-const putBackTaken = (engine: Engine, { pending, taken }: InterruptedCommit): Effect.Effect<void> => {
+const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommit): Effect.Effect<void> => {
   let isRefused = false
-  const putBack = (part: TakenItems) => {
-    const body = inAttempt((tx) => void (isRefused = !giveBack(tx, part)))
+  const requeue = (part: TakenItems) => {
+    const body = inAttempt((tx) => void (isRefused = !requeueTaken(tx, part)))
     return Effect.withFiber(
       // It needs nothing from the context.
       (fiber: AnyFiber) =>
-        transactOn(body, engine, fiber, "giveBack", {}) as Effect.Effect<unknown, StoreError.StoreError>
+        transactOn(body, engine, fiber, "requeue", {}) as Effect.Effect<unknown, StoreError.StoreError>
     ).pipe(Effect.provideService(Fences, []))
   }
-  const putBackEventually = (part: TakenItems) =>
+  const requeueEventually = (part: TakenItems) =>
     eventually(
       engine,
       Effect.flatMap(hasTakenEffect(engine, pending), (hasTaken) =>
-        hasTaken && !isRefused ? putBack(part) : Effect.void
+        hasTaken && !isRefused ? requeue(part) : Effect.void
       ),
       Context.empty()
     )
   // What several operations took may be too large for one commit.
   const parts = splitTaken(taken, engine.limits.requestBytes)
-  return Effect.uninterruptible(Effect.forEach(parts, putBackEventually, { discard: true }))
+  return Effect.uninterruptible(Effect.forEach(parts, requeueEventually, { discard: true }))
 }
 
 const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffect => {

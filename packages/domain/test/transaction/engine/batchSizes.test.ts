@@ -32,22 +32,22 @@ it("a batch has at most half as many bytes as one request may have", () =>
     })
   ))
 
-it("a commit that reads a damaged cell fails alone, not those that were sent with it", () =>
+it("a commit that reads a corrupted cell fails alone, not those that were sent with it", () =>
   Effect.runPromise(
     Effect.gen(function* () {
       const backend = later(MemoryBackend.make())
-      const damaged: Backend["Service"] = {
+      const corrupted: Backend["Service"] = {
         ...backend,
         commit: (requests) =>
           requests.some(({ writes }) => writes.some((write) => "key" in write && write.key === "key3"))
-            ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "key3 is damaged" })))
+            ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "key3 is corrupted" })))
             : backend.commit(requests)
       }
       const exits = yield* Effect.forEach(
         Array.from({ length: 8 }, (_, i) => `key${i}`),
         (key) => Effect.exit(raw.add(key, 1)),
         { concurrency: "unbounded" }
-      ).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, damaged))))
+      ).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, corrupted))))
       expect(exits.map(Exit.isFailure).indexOf(true)).toBe(3)
       expect(exits.filter(Exit.isFailure)).toHaveLength(1)
     })

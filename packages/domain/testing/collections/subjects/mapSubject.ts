@@ -13,7 +13,7 @@ import type { Step, Subject } from "./Subject.ts"
 
 interface ModelEntry<V> {
   readonly value: V
-  readonly deadline: number | undefined
+  readonly expiry: number | undefined
 }
 type Model<V> = Map<string, ModelEntry<V>>
 type Handle<V> = DMap.DMap<string, V, Store>
@@ -27,7 +27,7 @@ const byKey = ([a]: readonly [string, unknown], [b]: readonly [string, unknown])
 /** Returns the value of a key, or `undefined` if there is none or it has expired. */
 const liveValue = <V>(model: Model<V>, key: string, now: number): V | undefined => {
   const entry = model.get(key)
-  return entry === undefined || (entry.deadline !== undefined && entry.deadline <= now) ? undefined : entry.value
+  return entry === undefined || (entry.expiry !== undefined && entry.expiry <= now) ? undefined : entry.value
 }
 
 const liveEntries = <V>(model: Model<V>, now: number): Array<[string, V]> =>
@@ -63,7 +63,7 @@ const drawRange = (random: Prng.Prng): DMap.Range<string> => ({
 /** A time to live. If it is 0 or less, the item expires at once. */
 const drawTimeToLive = (random: Prng.Prng): number | undefined =>
   random.chance(0.3) ? random.between(-5, 60) : undefined
-const deadlineOf = (now: number, timeToLive: number | undefined) =>
+const expiryOf = (now: number, timeToLive: number | undefined) =>
   timeToLive === undefined ? undefined : now + Math.max(0, timeToLive)
 const timeToLiveOptions = (timeToLive: number | undefined) => (timeToLive === undefined ? {} : { timeToLive })
 
@@ -83,7 +83,7 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       effect: map.set(key, newValue, timeToLiveOptions(timeToLive)),
       model: (m, now) => {
         const before = toOption(liveValue(m, key, now))
-        m.set(key, { value: newValue, deadline: deadlineOf(now, timeToLive) })
+        m.set(key, { value: newValue, expiry: expiryOf(now, timeToLive) })
         return before
       }
     }
@@ -96,7 +96,7 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
     return {
       text: `setMany(${show(entries)})`,
       effect: map.setMany(entries),
-      model: (m) => void entries.forEach(([key, newValue]) => m.set(key, { value: newValue, deadline: undefined }))
+      model: (m) => void entries.forEach(([key, newValue]) => m.set(key, { value: newValue, expiry: undefined }))
     }
   },
   (map, random) => {
@@ -131,7 +131,7 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       effect: map.modify(key, () => newValue),
       model: (m, now) => {
         const before = liveValue(m, key, now)
-        if (before !== undefined) m.set(key, { value: newValue, deadline: m.get(key)!.deadline })
+        if (before !== undefined) m.set(key, { value: newValue, expiry: m.get(key)!.expiry })
         return toOption(before)
       }
     }
@@ -143,12 +143,12 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       text: `modifyAt(${show(key)}, ${show(newValue)}, ${timeToLive})`,
       effect: map.modifyAt(key, () => toOption(newValue), timeToLiveOptions(timeToLive)),
       model: (m, now) => {
-        const oldDeadline = liveValue(m, key, now) === undefined ? undefined : m.get(key)!.deadline
+        const oldExpiry = liveValue(m, key, now) === undefined ? undefined : m.get(key)!.expiry
         if (newValue === undefined) m.delete(key)
         else
           m.set(key, {
             value: newValue,
-            deadline: timeToLive === undefined ? oldDeadline : deadlineOf(now, timeToLive)
+            expiry: timeToLive === undefined ? oldExpiry : expiryOf(now, timeToLive)
           })
       }
     }
@@ -160,7 +160,7 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       effect: map.getOrSet(key, () => newValue),
       model: (m, now) => {
         const before = liveValue(m, key, now)
-        if (before === undefined) m.set(key, { value: newValue, deadline: undefined })
+        if (before === undefined) m.set(key, { value: newValue, expiry: undefined })
         return before ?? newValue
       }
     }
@@ -172,7 +172,7 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       effect: map.compareAndSet(key, "empty", newValue),
       model: (m, now) => {
         if (liveValue(m, key, now) !== undefined) return false
-        m.set(key, { value: newValue, deadline: undefined })
+        m.set(key, { value: newValue, expiry: undefined })
         return true
       }
     }
@@ -186,7 +186,7 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       ),
       model: (m, now) => {
         if (liveValue(m, key, now) === undefined) return false
-        m.set(key, { value: newValue, deadline: undefined })
+        m.set(key, { value: newValue, expiry: undefined })
         return true
       }
     }

@@ -14,7 +14,7 @@ import type { Step, Subject } from "./Subject.ts"
 interface Entry {
   readonly value: number
   readonly due: number | undefined
-  readonly deadline: number | undefined
+  readonly expiry: number | undefined
   readonly position: number
   readonly priority: number
 }
@@ -31,7 +31,7 @@ interface Options {
   readonly first?: "lowest" | "highest"
 }
 
-const isExpired = ({ deadline }: Entry, now: number): boolean => deadline !== undefined && deadline <= now
+const isExpired = ({ expiry }: Entry, now: number): boolean => expiry !== undefined && expiry <= now
 
 /**
  * Returns the items that can be taken, in order. Delayed items that are due come first, sorted by their time. The
@@ -77,10 +77,10 @@ const append = (
   m: Model,
   values: ReadonlyArray<number>,
   due: number | undefined,
-  deadline: number | undefined,
+  expiry: number | undefined,
   priority: number
 ): void => {
-  for (const value of values) m.entries.push({ value, due, deadline, position: m.nextPosition++, priority })
+  for (const value of values) m.entries.push({ value, due, expiry, position: m.nextPosition++, priority })
 }
 
 /** Adds items if there is room. Returns how many were accepted. */
@@ -170,7 +170,7 @@ const drawTakeStep = (queue: Queue, m: Model, random: Prng.Prng, draw: number, c
     case 8:
       return { text: "peek", effect: queue.peek, model: (m, now) => Option.fromUndefinedOr(visibleValues(m, now)[0]) }
     case 9:
-      return m.entries.some((e) => e.deadline !== undefined)
+      return m.entries.some((e) => e.expiry !== undefined)
         ? { text: "isEmpty", effect: queue.isEmpty, model: (m, now) => visibleValues(m, now).length === 0 }
         : { text: "size", effect: queue.size, model: (m) => m.entries.length }
     case 10:
@@ -183,7 +183,7 @@ const drawTakeStep = (queue: Queue, m: Model, random: Prng.Prng, draw: number, c
           }
     default:
       // Only the items that are certainly there. Delayed and expiring ones may be missing.
-      return m.entries.some((e) => e.due === undefined && e.deadline === undefined)
+      return m.entries.some((e) => e.due === undefined && e.expiry === undefined)
         ? { text: "take", effect: queue.take, model: (m, now) => take(m, 1, now)[0] }
         : { text: "isEmpty", effect: queue.isEmpty, model: (m, now) => visibleValues(m, now).length === 0 }
   }

@@ -13,19 +13,19 @@ import type { Step, Subject } from "./Subject.ts"
 
 interface Ref {
   value: string
-  deadline: number
+  expiry: number
 }
-const refValue = (m: Ref, now: number): string => (m.deadline > now ? m.value : "initial")
+const refValue = (m: Ref, now: number): string => (m.expiry > now ? m.value : "initial")
 const setRef = (m: Ref, value: string, now: number): void => {
   m.value = value
-  m.deadline = now + 50
+  m.expiry = now + 50
 }
 
 /** A ref whose value lives for 50 ms. */
 export const refSubject: Subject<DRef.DRef<string>, Ref> = {
   name: "DRef",
   make: () => DRef.make("ref", { value: Schema.String, initial: "initial", timeToLive: 50 }),
-  model: () => ({ value: "initial", deadline: 0 }),
+  model: () => ({ value: "initial", expiry: 0 }),
   step: (ref, _model, random): Step<Ref> => {
     const newValue = `v${random.below(1000)}é`
     const change = (old: string) => `${old.slice(-6)}${newValue}`
@@ -39,7 +39,7 @@ export const refSubject: Subject<DRef.DRef<string>, Ref> = {
       model: (m, now) => {
         const before = refValue(m, now)
         // An existing value keeps its expiry time.
-        if (m.deadline > now) m.value = change(before)
+        if (m.expiry > now) m.value = change(before)
         else setRef(m, change(before), now)
         return result(before, change(before))
       }
@@ -76,13 +76,13 @@ export const refSubject: Subject<DRef.DRef<string>, Ref> = {
           text: `compareAndSet("empty", ${newValue})`,
           effect: ref.compareAndSet("empty", newValue),
           model: (m, now) => {
-            if (m.deadline > now) return false
+            if (m.expiry > now) return false
             setRef(m, newValue, now)
             return true
           }
         }
       default:
-        return { text: "reset", effect: ref.reset, model: (m) => void (m.deadline = 0) }
+        return { text: "reset", effect: ref.reset, model: (m) => void (m.expiry = 0) }
     }
   },
   readEverything: (ref) => ({ text: "everything", effect: ref.get, model: refValue })
@@ -182,9 +182,9 @@ const pairText = (pair: Pair): string => JSON.stringify(pair)
 const isLiving = (m: SetModel, pair: Pair, now: number): boolean => (m.get(pairText(pair)) ?? 0) > now
 const livingPairs = (m: SetModel, now: number): Array<Pair> => pairs.filter((pair) => isLiving(m, pair, now))
 
-const addTo = (m: SetModel, pair: Pair, deadline: number, now: number): boolean => {
+const addTo = (m: SetModel, pair: Pair, expiry: number, now: number): boolean => {
   const wasThere = isLiving(m, pair, now)
-  m.set(pairText(pair), deadline)
+  m.set(pairText(pair), expiry)
   return !wasThere
 }
 const removeFrom = (m: SetModel, pair: Pair, now: number): boolean => {

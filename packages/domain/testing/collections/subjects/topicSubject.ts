@@ -11,7 +11,7 @@ import type { Step, Subject } from "./Subject.ts"
 
 interface Message {
   readonly value: number
-  readonly deadline: number
+  readonly expiry: number
 }
 interface Model {
   /** How many messages have expired and were dropped. */
@@ -25,12 +25,11 @@ type Topic = DTopic.DTopic<number, Store>
 const timeToLive = 60
 const names = ["a", "b", "c"]
 
-const liveMessages = (m: Model, now: number): ReadonlyArray<Message> =>
-  m.messages.filter(({ deadline }) => deadline > now)
+const liveMessages = (m: Model, now: number): ReadonlyArray<Message> => m.messages.filter(({ expiry }) => expiry > now)
 
 const publish = (m: Model, values: ReadonlyArray<number>, now: number): void => {
   m.dropped = expiredCount(m, now)
-  m.messages = [...liveMessages(m, now), ...values.map((value) => ({ value, deadline: now + timeToLive }))]
+  m.messages = [...liveMessages(m, now), ...values.map((value) => ({ value, expiry: now + timeToLive }))]
 }
 
 /** Returns how many messages were ever published. */

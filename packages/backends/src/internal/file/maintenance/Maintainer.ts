@@ -9,7 +9,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import { locate } from "../openFile.ts"
 import { type Integrity, removeDatabase } from "./maintenance.ts"
 import { type Journal, leaveThread } from "../Presence.ts"
-import { damagedEnd, newPartEnd } from "./unfinishedCopies.ts"
+import { corruptedEnd, newPartEnd } from "./unfinishedCopies.ts"
 
 export type Task =
   | { readonly _tag: "integrity"; readonly path: string; readonly journal: Journal }
@@ -57,7 +57,7 @@ const cleanUp = ({ partEnd, task }: Order, threadId: number): void => {
     if (task._tag === "integrity") return
     const part = locate(task.to) + partEnd
     removeDatabase(part)
-    removeDatabase(part + damagedEnd)
+    removeDatabase(part + corruptedEnd)
   } catch {
     // The path is not that of a store, so the thread has opened nothing.
   }

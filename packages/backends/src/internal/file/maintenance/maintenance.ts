@@ -14,29 +14,29 @@ export interface Integrity {
   readonly cells: number
   readonly logRows: number
   readonly version: Version.Version
-  /** A description of each damage, at most `maxDamages`. Empty if the file is sound. */
-  readonly damages: ReadonlyArray<string>
+  /** A description of each corruption, at most `maxCorruptions`. Empty if the file is sound. */
+  readonly corruptions: ReadonlyArray<string>
 }
 
-/** Maximum number of damages that one check reports. */
-export const maxDamages = 100
+/** Maximum number of corruptions that one check reports. */
+export const maxCorruptions = 100
 
 /** Checks SQLite's structure, every cell and every row of the log. */
 export const integrity = (database: Database): Integrity => {
-  const damages: Array<string> = []
+  const corruptions: Array<string> = []
   let cells = 0
   let logRows = 0
   let version = Version.none
-  const addDamage = (damage: string): boolean => damages.push(damage) < maxDamages
-  for (const row of database.db.prepare(`PRAGMA integrity_check(${maxDamages})`).all()) {
+  const addCorruption = (corruption: string): boolean => corruptions.push(corruption) < maxCorruptions
+  for (const row of database.db.prepare(`PRAGMA integrity_check(${maxCorruptions})`).all()) {
     const found = String(Object.values(row)[0])
-    if (found !== "ok") addDamage(found)
+    if (found !== "ok") addCorruption(found)
   }
-  const tryOrAddDamage = <A>(next: () => A | undefined): A | undefined => {
+  const tryOrAddCorruption = <A>(next: () => A | undefined): A | undefined => {
     try {
       return next()
     } catch (error) {
-      addDamage(error instanceof Error ? error.message : String(error))
+      addCorruption(error instanceof Error ? error.message : String(error))
       return undefined
     }
   }
@@ -44,26 +44,26 @@ export const integrity = (database: Database): Integrity => {
   try {
     let after: Uint8Array = Buffer.alloc(0)
     for (;;) {
-      const key = tryOrAddDamage(
+      const key = tryOrAddCorruption(
         () => database.firstRow("SELECT key FROM cells WHERE key > ? ORDER BY key LIMIT 1", after)?.[0]
       )
-      if (!(key instanceof Uint8Array) || damages.length >= maxDamages) break
-      tryOrAddDamage(() => database.cell(Buffer.from(key).toString("latin1")))
+      if (!(key instanceof Uint8Array) || corruptions.length >= maxCorruptions) break
+      tryOrAddCorruption(() => database.cell(Buffer.from(key).toString("latin1")))
       after = key
       cells++
     }
     const unflushed = new UnflushedCells(flushCellsDefault)
     const flushedTo = database.flushedTo()
-    for (let seq = 0; damages.length < maxDamages;) {
-      const at = tryOrAddDamage(() => database.firstRow("SELECT min(seq) FROM batches WHERE seq > ?", seq)?.[0])
+    for (let seq = 0; corruptions.length < maxCorruptions;) {
+      const at = tryOrAddCorruption(() => database.firstRow("SELECT min(seq) FROM batches WHERE seq > ?", seq)?.[0])
       if (typeof at !== "number") break
-      const row = tryOrAddDamage(() => database.logAfter(at - 1, 1)[0])
+      const row = tryOrAddCorruption(() => database.logAfter(at - 1, 1)[0])
       if (row !== undefined) {
-        const batch = tryOrAddDamage(() => decodeBatch(row.body))
+        const batch = tryOrAddCorruption(() => decodeBatch(row.body))
         if (row.seq > flushedTo)
           for (const { changes } of batch?.commits ?? []) for (const change of changes) unflushed.apply(change)
         if (row.version < version)
-          addDamage(
+          addCorruption(
             `The version of log row ${at} is ${Version.format(row.version)}, lower than ${Version.format(version)} before it.`
           )
         version = row.version
@@ -75,7 +75,7 @@ export const integrity = (database: Database): Integrity => {
   } finally {
     database.rollback()
   }
-  return { cells, logRows, version, damages }
+  return { cells, logRows, version, corruptions }
 }
 
 /** Creates an empty file that is as private as another one. SQLite would let all users read it. */

@@ -16,8 +16,8 @@ const abandonedAfterMillis = 24 * 60 * 60 * 1000
 /** The end of the name of a new copy. */
 export const newPartEnd = (): string => `.${processName}-${randomInt(2 ** 32)}.part`
 
-/** Follows that end in the name of a copy of a damaged store, from which another copy is made. */
-export const damagedEnd = "-damaged"
+/** Follows that end in the name of a copy of a corrupted store, from which another copy is made. */
+export const corruptedEnd = "-corrupted"
 
 /** Matches that end, and those of the files that SQLite and this package create beside a copy. */
 const partEnd = /^\.(\w+-\w+-\d+-\w+)-\d+\.part(-\w+)?$/

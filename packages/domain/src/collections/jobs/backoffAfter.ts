@@ -5,8 +5,8 @@ import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 
 /**
- * The default: pauses double from one second to one hour. 35 pauses take a day. Then the job is dead. Counting them is
- * better than measuring a day: if no worker runs for days, the job has not failed more often.
+ * The default: backoff doubles from one second to one hour. 35 backoffs take a day. Then the job is dead. Counting them
+ * is better than measuring a day: if no worker runs for days, the job has not failed more often.
  */
 export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
   Schedule.exponential("1 second"),
@@ -17,15 +17,15 @@ export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
 const maxSteps = 10_000
 
 /**
- * Returns the pause in milliseconds after the given number of failures (at least 1), or `undefined` if the schedule has
- * ended. If the schedule throws an error, logs it and uses the default schedule.
+ * Returns the backoff in milliseconds after the given number of failures (at least 1), or `undefined` if the schedule
+ * has ended. If the schedule throws an error, logs it and uses the default schedule.
  *
  * The store does not keep the state of a schedule. So this runs the schedule from its start, with one step per failure.
  * Only the times of the first and the last failure (`now`) are known. For the others, it assumes that each attempt
- * failed as soon as its pause was over. Every step gets the last error. After more than `maxSteps` failures the schedule
- * sees only so many.
+ * failed as soon as its backoff was over. Every step gets the last error. After more than `maxSteps` failures the
+ * schedule sees only so many.
  */
-export const pauseAfter = (
+export const backoffAfter = (
   schedule: Schedule.Schedule<unknown>,
   error: unknown,
   times: { readonly failures: number; readonly firstFailed: number; readonly now: number }
@@ -40,10 +40,10 @@ export const pauseAfter = (
       if (next._tag === "Failure") {
         if (!Cause.hasDies(next.cause)) return undefined
         yield* Effect.logError("The retry schedule of a job queue has failed. The default one applies", next.cause)
-        return yield* pauseAfter(defaultRetry, error, times)
+        return yield* backoffAfter(defaultRetry, error, times)
       }
-      const pause = Duration.toMillis(next.value[1])
-      if (i === failures) return pause
-      failedMillis += pause
+      const backoff = Duration.toMillis(next.value[1])
+      if (i === failures) return backoff
+      failedMillis += backoff
     }
   })

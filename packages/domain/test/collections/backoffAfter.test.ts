@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schedule from "effect/Schedule"
 import { expect, it } from "vitest"
-import { defaultRetry, pauseAfter } from "../../src/collections/jobs/pauseAfter.ts"
+import { defaultRetry, backoffAfter } from "../../src/collections/jobs/backoffAfter.ts"
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 
@@ -12,7 +12,7 @@ it("a schedule without an end takes at most 10,000 steps after a failure", () =>
   let steps = 0
   const counting = Schedule.modifyDelay(Schedule.forever, () => Effect.sync(() => Duration.millis(++steps)))
   return Effect.gen(function* () {
-    expect(yield* pauseAfter(counting, "no", failures(12_000))).toBe(10_000)
+    expect(yield* backoffAfter(counting, "no", failures(12_000))).toBe(10_000)
     expect(steps).toBe(10_000)
   }).pipe(Effect.runPromise)
 })
@@ -23,28 +23,28 @@ it("a schedule that throws is logged, and the job is retried by the default one"
     throw new Error("a bug in the schedule")
   })
   return Effect.gen(function* () {
-    expect(yield* pauseAfter(broken, "no", failures(1))).toBe(1_000)
+    expect(yield* backoffAfter(broken, "no", failures(1))).toBe(1_000)
     expect(String(logged)).toContain("default")
   }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
 })
 
 /** Backoffs of a job whose runs take `runMillis`. */
-const pausesUntilDead = (runMillis: number) =>
+const backoffsUntilDead = (runMillis: number) =>
   Effect.gen(function* () {
-    const pauses: Array<number> = []
+    const backoffs: Array<number> = []
     for (let now = 0; ;) {
-      const pause = yield* pauseAfter(defaultRetry, "no", { failures: pauses.length + 1, firstFailed: 0, now })
-      if (pause === undefined) return pauses
-      pauses.push(pause)
-      now += pause + runMillis
+      const backoff = yield* backoffAfter(defaultRetry, "no", { failures: backoffs.length + 1, firstFailed: 0, now })
+      if (backoff === undefined) return backoffs
+      backoffs.push(backoff)
+      now += backoff + runMillis
     }
   })
 
 it("the default backoff doubles from a second to an hour, and take a day, also if no worker runs for days", () =>
   Effect.gen(function* () {
-    const pauses = yield* pausesUntilDead(0)
-    expect(pauses.slice(0, 4)).toEqual([1_000, 2_000, 4_000, 8_000])
-    expect(Math.max(...pauses)).toBe(3_600_000)
-    expect(Math.round(pauses.reduce((sum, pause) => sum + pause, 0) / 3_600_000)).toBe(24)
-    expect(yield* pausesUntilDead(Duration.toMillis("7 days"))).toEqual(pauses)
+    const backoffs = yield* backoffsUntilDead(0)
+    expect(backoffs.slice(0, 4)).toEqual([1_000, 2_000, 4_000, 8_000])
+    expect(Math.max(...backoffs)).toBe(3_600_000)
+    expect(Math.round(backoffs.reduce((sum, backoff) => sum + backoff, 0) / 3_600_000)).toBe(24)
+    expect(yield* backoffsUntilDead(Duration.toMillis("7 days"))).toEqual(backoffs)
   }).pipe(Effect.runPromise))
