@@ -81,8 +81,13 @@ it.live(
       const busy = yield* ask(writer, "stop")
       assert.isAtMost(last.rewritten, count - 3 * (count / 8), "the last run did again what the others had done")
       if (isFull) {
-        console.log(`writer on a quiet store: ${latencyOf(quiet)}\nwriter during migrate:   ${latencyOf(busy)}`)
-        console.log(`migrate of ${count} entries took ${seconds} s, and its last run rewrote ${last.rewritten}`)
+        // The console of a test that passes is not shown.
+        process.stdout.write(
+          `writer on a quiet store: ${latencyOf(quiet)}\nwriter during migrate:   ${latencyOf(busy)}\n`
+        )
+        process.stdout.write(
+          `migrate of ${count} entries took ${seconds} s, and its last run rewrote ${last.rewritten}\n`
+        )
       }
 
       const updates = new Uint32Array(count)
