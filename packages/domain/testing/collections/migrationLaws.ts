@@ -51,6 +51,22 @@ const numbered = (count: number) => Array.from({ length: count }, (_, i) => [`k$
 
 const choiceLaws: ReadonlyArray<Law> = [
   {
+    name: "after a migration that narrows a Schema, a new optional field still takes one deploy",
+    run: Effect.gen(function* () {
+      const name = "law-narrowed"
+      // Every value of `Euros` fits this Schema, although it came later.
+      const Wide = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(Schema.String) })
+      const migrations = [Migrations.migration(Wide, ({ price }) => ({ price: price * 100 }))]
+      const second = DMap.make(name, { key, value: Euros, migrations })
+      const third = DMap.make(name, { key, value: Cents, migrations })
+      yield* DMap.make(name, { key, value: Wide }).set("a", { price: 1 })
+      yield* second.set("b", { price: 200 })
+      yield* third.set("c", cents(3))
+      yield* gives(third.values(), [{ price: 100 }, { price: 200 }, cents(3)])
+      yield* gives(second.values(), [{ price: 100 }, { price: 200 }, { price: 300 }])
+    })
+  },
+  {
     name: "a migration runs although old values fit, and no value crosses it unconverted",
     run: Effect.gen(function* () {
       const { first, second, third } = maps("law-cents")

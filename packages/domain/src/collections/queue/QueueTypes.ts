@@ -134,7 +134,10 @@ export interface DQueue<in out A, out R = Store> {
   readonly pollUpTo: (max: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /** Returns the oldest item without taking it, or `None`. */
   readonly peek: Effect.Effect<Option.Option<A>, StoreError, R>
-  /** Returns all available items, oldest first, without taking them. */
+  /**
+   * Returns the available items, oldest first, without taking them. Like `take` and `peek`, it skips items that this
+   * program cannot read. They count in `size`.
+   */
   readonly values: (limit?: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /** Returns the number of waiting items. It includes delayed and expired items, but not those being processed. */
   readonly size: Effect.Effect<number, StoreError, R>

@@ -68,7 +68,13 @@ const listOf = (lines: ReadonlyArray<string>): string => lines.map((line) => `  
 export const mismatchOf = (collection: string, message: string): StoreError =>
   storeError(new SchemaMismatch({ collection, message }))
 
-const descriptionOf = ({ text }: SchemaRecord) => JSON.parse(text) as Description
+const descriptions = new WeakMap<SchemaRecord, Description>()
+
+/** Returns the same object each time, so that `Lineage.fits` compares two shapes once. */
+const descriptionOf = (record: SchemaRecord): Description => {
+  if (!descriptions.has(record)) descriptions.set(record, JSON.parse(record.text) as Description)
+  return descriptions.get(record)!
+}
 
 export class Comparison {
   /** The application's own schema, if it is stored. It may be retired or dropped. */

@@ -6,7 +6,7 @@
  * never crosses that line as it is, in either direction. The store remembers the line after the migration has left the
  * code.
  */
-import { equal, type Shape } from "./Shape.ts"
+import type { Shape } from "./Shape.ts"
 import { differences } from "./ShapeDifference.ts"
 
 /** A shape and the number of its schema. `Infinity` if the store has none for it. */
@@ -21,26 +21,33 @@ export interface Step {
   readonly to: Numbered
 }
 
+/** Opening a collection asks about each pair of its shapes many times. */
+const knownFits = new WeakMap<Shape, WeakMap<Shape, boolean>>()
+
 /** Whether every value written under `old` reads the same under `next`. */
-export const fits = (old: Shape, next: Shape): boolean => equal(old, next) || differences(old, next).length === 0
+export const fits = (old: Shape, next: Shape): boolean => {
+  const known = knownFits.get(old) ?? new WeakMap<Shape, boolean>()
+  if (!known.has(next)) knownFits.set(old, known.set(next, differences(old, next).length === 0))
+  return known.get(next)!
+}
 
 /** Whether two shapes have the same values. */
 export const isSame = (a: Shape, b: Shape): boolean => fits(a, b) && fits(b, a)
 
-/** After a migration are its result, and the shapes that have widened the result since. */
-const sideOf = ({ number, shape }: Numbered, { from, to }: Step): "before" | "after" | undefined => {
-  if (isSame(shape, to.shape)) return "after"
-  if (number > to.number && fits(to.shape, shape) && !isSame(shape, from)) return "after"
-  return fits(shape, from) ? "before" : undefined
-}
+/**
+ * Whether a shape is the result of a migration from `from`, or has widened that result. Each release that carries the
+ * migration is a step of its own, and any of them counts: the result of the first may also fit `from`.
+ */
+export const isPast = ({ number, shape }: Numbered, from: Shape, steps: ReadonlyArray<Step>): boolean =>
+  steps.some(
+    (step) =>
+      isSame(step.from, from) &&
+      (isSame(shape, step.to.shape) || (number > step.to.number && fits(step.to.shape, shape) && !isSame(shape, from)))
+  )
 
 /** Whether a migration lies between two shapes: `a` is before it, and `b` after it. */
 export const isBefore = (a: Numbered, b: Numbered, steps: ReadonlyArray<Step>): boolean =>
-  steps.some((step) => sideOf(a, step) === "before" && sideOf(b, step) === "after")
-
-/** Whether a shape is the result of a migration from `from`, or has widened that result. */
-export const isPast = (stored: Numbered, from: Shape, steps: ReadonlyArray<Step>): boolean =>
-  steps.some((step) => isSame(step.from, from) && sideOf(stored, step) === "after")
+  steps.some(({ from }) => fits(a.shape, from) && isPast(b, from, steps) && !isPast(a, from, steps))
 
 /** Why a migration from `from` can't read the values of a stored shape. Empty if it can. */
 export const whyNotMatching = (stored: Numbered, from: Numbered, steps: ReadonlyArray<Step>): ReadonlyArray<string> => {
