@@ -40,6 +40,7 @@ import { followLaws } from "./collections/followLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
 import { versionLaws } from "./collections/versionLaws.ts"
 import { atomicityLaws } from "./collections/atomicityLaws.ts"
+import { checkHistories } from "./SchemaHistories.ts"
 import { chooseSeed } from "./Prng.ts"
 
 export interface Options<E = unknown> {
@@ -95,6 +96,9 @@ export const suite = <E>(name: string, options: Options<E>): void => {
         Effect.runPromise(law.run.pipe(Effect.provide(Store.layer(options.layer())), Effect.scoped))
       )
     }
+    it("values keep their meaning in generated histories of Schema changes", { timeout }, async () => {
+      await Effect.runPromise(checkHistories({ layer: options.layer, histories: 12 }))
+    })
     it(closingLaw.name, { timeout }, () => Effect.runPromise(closingLaw.run(() => Store.layer(options.layer()))))
     for (const law of [
       ...archiveLaws,

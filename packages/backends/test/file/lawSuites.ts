@@ -5,6 +5,7 @@ import { afterAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
+import * as SchemaHistories from "@weft/domain/testing/SchemaHistories"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { raiseEpoch } from "../raiseEpoch.ts"
 import { temporaryDirectory } from "../services/kit.ts"
@@ -41,4 +42,9 @@ export const contractSuite = (name: string, settings: Settings): void => {
 export const collectionSuite = (journal: "wal" | "rollback"): void => {
   const newStore = newStores({ journal })
   CollectionSuite.suite(`file, ${journal}`, { layer: () => FileBackend.layer(newStore()), steps: 120 })
+}
+
+export const schemaHistories = (): void => {
+  const newStore = newStores({})
+  SchemaHistories.suite("on a file", { layer: () => FileBackend.layer(newStore()), histories: 100 })
 }

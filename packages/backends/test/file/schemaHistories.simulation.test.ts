@@ -1,0 +1,3 @@
+import { schemaHistories } from "./lawSuites.ts"
+
+schemaHistories()

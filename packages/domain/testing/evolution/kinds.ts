@@ -1,0 +1,185 @@
+/** Declares each kind of collection as a release would, and gives their operations common names. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { make as storeError, type StoreError, Undecodable } from "../../src/backend/StoreError.ts"
+import * as DDoc from "../../src/collections/DDoc.ts"
+import * as DJobs from "../../src/collections/DJobs.ts"
+import * as DList from "../../src/collections/DList.ts"
+import * as DMap from "../../src/collections/DMap.ts"
+import * as DPriorityQueue from "../../src/collections/DPriorityQueue.ts"
+import * as DQueue from "../../src/collections/DQueue.ts"
+import * as DRef from "../../src/collections/DRef.ts"
+import * as DStruct from "../../src/collections/DStruct.ts"
+import * as DTopic from "../../src/collections/DTopic.ts"
+import { migration } from "../../src/collections/Migrations.ts"
+import type { Store } from "../../src/transaction/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
+import { Prng } from "../Prng.ts"
+import type { Built } from "../schemas/Plan.ts"
+import { convert, indexFields, indexKeys, type Ranks, type Release, type Root, type Version } from "./releases.ts"
+
+export type Operation<A> = Effect.Effect<A, StoreError, Store>
+
+/** An entry of the model. `position` counts in the order of `Handle.values`. */
+export interface Target {
+  readonly key: string
+  readonly position: number
+}
+
+export interface Handle {
+  readonly collection: { readonly name: string }
+  /** Sets a value without reading the one that it replaces, or appends it. */
+  readonly write: (key: string, value: unknown) => Operation<unknown>
+  readonly values: Operation<ReadonlyArray<unknown>>
+  readonly get?: (target: Target) => Operation<unknown>
+  readonly update?: (target: Target, f: (value: unknown) => unknown) => Operation<unknown>
+  /** Removes a value and returns it. A queue takes its first one. */
+  readonly take?: (target: Target) => Operation<unknown>
+  /** Removes a value, also one that this release can't read. */
+  readonly remove?: (target: Target) => Operation<unknown>
+  readonly map?: DMap.DMap<string, unknown>
+  readonly index?: DMap.MapIndex<unknown, string, unknown>
+}
+
+export interface Kind {
+  readonly name: string
+  /** `keyed`: ordered by key. `sequence`: ordered by write. `queue`: also skips what it can't read. `single`: one value. */
+  readonly layout: "keyed" | "sequence" | "queue" | "single"
+  readonly root: Root
+  readonly make: (name: string, release: Release) => Handle
+}
+
+const optionsOf = ({ migrations, version }: Release) => ({
+  value: version.schema,
+  migrations: migrations.map((from) => migration(from.schema, (value) => convert(value, from, version)))
+})
+
+const initialOf = (version: Version) => version.drawValue(new Prng(0))
+
+/** Stands for `None`. It equals no value of the model. */
+export const absent = Symbol("absent")
+
+const present = <A>(read: Operation<Option.Option<A>>): Operation<unknown> =>
+  Effect.map(
+    read,
+    Option.getOrElse(() => absent)
+  )
+
+const mapHandle = (map: DMap.DMap<string, unknown>): Handle => ({
+  collection: map,
+  map,
+  write: (key, value) => map.set(key, value),
+  values: map.values(),
+  get: ({ key }) => present(map.get(key)),
+  update: ({ key }, f) => map.modify(key, f),
+  take: ({ key }) => present(map.remove(key)),
+  remove: ({ key }) => map.removeMany([key])
+})
+
+export const mapKind: Kind = {
+  name: "DMap",
+  layout: "keyed",
+  root: "any",
+  make: (name, release) => {
+    const options = { ...optionsOf(release), key: Schema.String }
+    if (release.index === undefined) return mapHandle(DMap.make(name, options))
+    const { field, key, unique, version } = release.index
+    const of = (value: unknown) => indexFields[field](value as Ranks).map((rank): any => indexKeys[key].of(rank))
+    // Every key Schema of the table is valid, which the compiler can't see in their union.
+    const rank = { key: indexKeys[key].schema as Schema.Codec<any, string>, of, unique, version }
+    const map = DMap.indexed(name, { ...options, indexes: { rank } })
+    return { ...mapHandle(map), index: map.by.rank }
+  }
+}
+
+const queueHandle = (queue: DQueue.DQueue<unknown>): Handle => ({
+  collection: queue,
+  write: (_, value) => queue.offer(value),
+  values: queue.values(),
+  take: () => present(queue.poll)
+})
+
+const unreadableJob = storeError(new Undecodable({ message: "The job has no value", key: "job" }))
+
+/** Jobs that two processes add in one millisecond have no order. */
+const byId = (a: DJobs.Job<unknown>, b: DJobs.Job<unknown>) => Number(a.id) - Number(b.id)
+
+const recordOf = (version: Version) => ({
+  fields: (version.schema as Schema.Struct<Record<string, Built["schema"]>>).fields,
+  initial: initialOf(version) as Fields
+})
+
+type Fields = Readonly<Record<string, unknown>>
+
+const structHandle = (name: string, { migrations, version }: Release): Handle => {
+  const struct = DStruct.make(name, {
+    ...recordOf(version),
+    migrations: migrations.map((from) =>
+      DStruct.migration(recordOf(from), (old) => convert(old, from, version) as Fields)
+    )
+  })
+  return {
+    collection: struct,
+    // After a migration, that is how an old process can replace the record.
+    write: (_, value) => Tx.transact(Effect.andThen(struct.reset, struct.patch(value as Fields))),
+    values: Effect.map(struct.get, (value) => [value]),
+    get: () => struct.get
+  }
+}
+
+const kind = (name: string, layout: Kind["layout"], make: Kind["make"]): Kind => ({ name, layout, root: "any", make })
+
+export const otherKinds: ReadonlyArray<Kind> = [
+  kind("DQueue", "queue", (name, release) => queueHandle(DQueue.make(name, optionsOf(release)))),
+  kind("DPriorityQueue", "queue", (name, release) => queueHandle(DPriorityQueue.make(name, optionsOf(release)))),
+  kind("DList", "sequence", (name, release) => {
+    const list = DList.make(name, optionsOf(release))
+    return {
+      collection: list,
+      write: (_, value) => list.append(value),
+      values: list.values(),
+      get: ({ position }) => present(list.get(position)),
+      take: ({ position }) => present(list.remove(position))
+    }
+  }),
+  kind("DTopic", "sequence", (name, release) => {
+    const topic = DTopic.make(name, optionsOf(release))
+    return { collection: topic, write: (_, value) => topic.publish(value), values: topic.values() }
+  }),
+  kind("DJobs", "sequence", (name, release) => {
+    const jobs = DJobs.make(name, optionsOf(release))
+    const valueOf = ({ value }: DJobs.Job<unknown>) =>
+      Option.match(value, { onNone: () => Effect.fail(unreadableJob), onSome: Effect.succeed })
+    return {
+      collection: jobs,
+      write: (id, value) => jobs.add(value, { id }),
+      values: Effect.flatMap(jobs.list("waiting"), (all) => Effect.forEach(all.toSorted(byId), valueOf)),
+      get: ({ key }) => Effect.flatMap(jobs.get(key), (job) => valueOf(Option.getOrThrow(job))),
+      remove: ({ key }) => jobs.remove(key)
+    }
+  }),
+  {
+    name: "DRef",
+    layout: "single",
+    root: "any",
+    make: (name, release) =>
+      singleHandle(DRef.make(name, { ...optionsOf(release), initial: initialOf(release.version) }))
+  },
+  { name: "DStruct", layout: "single", root: "fixed", make: structHandle },
+  {
+    name: "DDoc",
+    layout: "single",
+    root: "document",
+    make: (name, release) =>
+      singleHandle(DDoc.make(name, { ...optionsOf(release), initial: initialOf(release.version) }))
+  }
+]
+
+const singleHandle = (single: DRef.DRef<unknown> | DDoc.DDoc<unknown>): Handle => ({
+  collection: single,
+  write: (_, value) => single.set(value),
+  values: Effect.map(single.get, (value) => [value]),
+  get: () => single.get,
+  update: (_, f) => single.update(f)
+})

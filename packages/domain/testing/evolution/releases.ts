@@ -1,0 +1,206 @@
+/** Generates the releases of an application: the Schema of one collection, its migrations and its index. */
+import * as Hash from "effect/Hash"
+import * as Schema from "effect/Schema"
+import { isSame } from "../../src/core/values/Lineage.ts"
+import * as Shape from "../../src/core/values/Shape.ts"
+import { Prng } from "../Prng.ts"
+import { drawAllowedChange, drawOtherChange } from "../schemas/changes.ts"
+import { exactText } from "../schemas/exactText.ts"
+import { build, type Built, drawPlan, drawStruct, fieldNames, formatPlan, leaf, type Plan } from "../schemas/Plan.ts"
+
+/**
+ * How a Schema follows from the one before it.
+ * - `reordered`, `extended` (a new optional field) and `widened` need no migration, by the guide.
+ * - `migrated`: any change, with a migration.
+ * - `unpromised`: a change that the guide does not allow, without a migration.
+ */
+export type Edge = "reordered" | "extended" | "widened" | "migrated" | "unpromised"
+
+export interface Version extends Built {
+  /** One more than that of the previous version. */
+  readonly number: number
+  /** How many edges up to it are `migrated`. */
+  readonly era: number
+  readonly edge: Edge | undefined
+  readonly previous: Version | undefined
+  readonly plan: Plan
+  readonly shape: Shape.Shape
+  /** Whether values are structs with the fields of `Ranks`. */
+  readonly hasRanks: boolean
+  /** The names of all fields at any depth. A name occurs once in a Schema, and is never reused. */
+  readonly fields: ReadonlyArray<string>
+}
+
+/** The fields that indexes use. Each migration adds `eraOffset` to both, as one that turns euros into cents would. */
+export interface Ranks {
+  readonly id: number
+  readonly group: number
+}
+
+export const eraOffset = 100
+
+export const indexKeys = {
+  int: { schema: Schema.Int, of: (rank: number) => rank },
+  bigint: { schema: Schema.BigInt, of: (rank: number) => BigInt(rank) },
+  string: { schema: Schema.String, of: (rank: number) => String(rank).padStart(4, "0") },
+  tuple: { schema: Schema.Tuple([Schema.String, Schema.Number]), of: (rank: number) => ["rank", rank] }
+}
+
+/** What the `of` of an index returns, before it becomes a key: one, several or none. */
+export const indexFields = {
+  id: ({ id }: Ranks) => [id],
+  group: ({ group }: Ranks) => [group],
+  both: ({ group, id }: Ranks) => [...new Set([id, group])],
+  evenIds: ({ id }: Ranks) => (id % 2 === 0 ? [id] : [])
+}
+
+export interface Index {
+  readonly field: keyof typeof indexFields
+  readonly key: keyof typeof indexKeys
+  readonly version: number
+  readonly unique: boolean
+}
+
+export interface Release {
+  readonly version: Version
+  /** The versions that it has a migration from, the oldest first. */
+  readonly migrations: ReadonlyArray<Version>
+  readonly index: Index | undefined
+}
+
+/** What a kind of collection requires of the root of its Schema. `document`: a struct. `fixed`: one whose fields stay. */
+export type Root = "any" | "document" | "fixed"
+
+/** Returns the versions after `older`, up to and including `newer`. */
+export const versionsAfter = (older: Version | undefined, newer: Version | undefined): ReadonlyArray<Version> =>
+  newer === older || newer === undefined ? [] : [...versionsAfter(older, newer.previous), newer]
+
+export const isAllowed = ({ edge }: Version): boolean => edge !== "migrated" && edge !== "unpromised"
+
+/** Gives each new field a name of its own, and lists all names. So the model can tell which fields a release lacks. */
+const withUniqueNames = (plan: Plan, number: number, names: Array<string>): Plan => {
+  const inner = (part: Plan) => withUniqueNames(part, number, names)
+  if (plan.t === "container") return { ...plan, of: inner(plan.of) }
+  if (plan.t === "tuple" || plan.t === "union") return { ...plan, of: plan.of.map(inner) }
+  if (plan.t !== "struct") return plan
+  const fields = plan.fields.map((field) => {
+    const name = fieldNames.includes(field.name) ? `v${number}f${names.length}_` : field.name
+    names.push(name)
+    return { ...field, name, plan: inner(field.plan) }
+  })
+  return { ...plan, fields }
+}
+
+const isBranch = (plan: Plan) =>
+  plan.t === "struct" ? plan.isClass !== true : plan.t === "container" && plan.name === "record"
+
+/** Returns the content of a document, which has no optional object without content, and whether it has a leaf. */
+const withoutEmptyObjects = (plan: Plan, value: unknown): { readonly value: unknown; readonly hasLeaf: boolean } => {
+  if (!isBranch(plan)) return { value, hasLeaf: true }
+  const parts = Object.entries(value ?? {}).flatMap(([name, field]) => {
+    const known = plan.t === "struct" ? plan.fields.find((each) => each.name === name) : undefined
+    const part = withoutEmptyObjects(plan.t === "container" ? plan.of : (known?.plan ?? int), field)
+    return part.hasLeaf || known?.presence === "required" ? [{ ...part, name }] : []
+  })
+  const entries = parts.map((part) => [part.name, part.value])
+  return { value: Object.fromEntries(entries), hasLeaf: parts.some(({ hasLeaf }) => hasLeaf) }
+}
+
+const versionOf = (drawn: Plan, root: Root, hasRanks: boolean, previous?: Version, edge?: Edge): Version => {
+  const number = previous === undefined ? 0 : previous.number + 1
+  const fields: Array<string> = []
+  const plan = withUniqueNames(drawn, number, fields)
+  const { drawValue: draw, schema } = build(plan)
+  const drawValue = root === "document" ? (random: Prng) => withoutEmptyObjects(plan, draw(random)).value : draw
+  const era = (previous?.era ?? 0) + Number(edge === "migrated")
+  return { schema, drawValue, number, era, edge, previous, plan, shape: Shape.of(schema), hasRanks, fields }
+}
+
+const int = leaf("int")
+const rankFields = ["id", "group"].map((name) => ({ name, presence: "required", plan: int }) as const)
+
+export const firstVersion = (random: Prng, root: Root): Version => {
+  if (root === "any" && random.chance(0.25)) return versionOf(drawPlan(random, 2), root, false)
+  const drawn = drawStruct(random, random.between(1, 2))
+  const fields = drawn.fields.filter(({ name }) => name !== "next")
+  const own = root === "fixed" ? fields.map((field) => ({ ...field, presence: "required" }) as const) : fields
+  return versionOf(
+    { t: "struct", fields: [...own, ...rankFields], isClass: root === "any" && drawn.isClass },
+    root,
+    true
+  )
+}
+
+/** The same Schema, as the first version of a new collection. It keeps its number, which is in the names of new fields. */
+export const restarted = (version: Version): Version => ({ ...version, era: 0, edge: undefined, previous: undefined })
+
+const keepsRoot = (plan: Plan, { hasRanks, plan: before }: Version, root: Root): boolean => {
+  if (!hasRanks) return true
+  if (plan.t !== "struct" || before.t !== "struct" || (root !== "any" && plan.isClass === true)) return false
+  const kept = root === "fixed" ? before.fields : rankFields
+  return (
+    (root !== "fixed" || plan.fields.length === kept.length) &&
+    kept.every(({ name }) => plan.fields.some((field) => field.name === name && field.presence === "required")) &&
+    rankFields.every(({ name }) => plan.fields.some((field) => field.name === name && field.plan === int))
+  )
+}
+
+const edgeOfKind: Readonly<Record<string, Edge>> = { "new optional field": "extended", "fields reordered": "reordered" }
+
+/** Draws the next version. Half of the migrations come with a change that old values still fit. */
+export const nextVersion = (random: Prng, last: Version, root: Root): Version | undefined => {
+  const how = random.pick(["allowed", "allowed", "migrated", "migrated", "unpromised"] as const)
+  const draw = how === "allowed" || (how === "migrated" && random.chance(0.5)) ? drawAllowedChange : drawOtherChange
+  for (let attempt = 0; attempt < 6; attempt++) {
+    const change = draw(random, last.plan)
+    if (change === undefined || !keepsRoot(change.plan, last, root)) continue
+    const edge = how === "allowed" ? (edgeOfKind[change.kind] ?? "widened") : how
+    const next = versionOf(change.plan, root, last.hasRanks, last, edge)
+    // A store can't tell equal Schemas apart, and refuses a migration between them.
+    if (edge === "reordered" || !versionsAfter(undefined, last).some(({ shape }) => isSame(shape, next.shape)))
+      return next
+  }
+  return undefined
+}
+
+/**
+ * The migrations of a release that converts the values of all versions from `oldest` on. It may leave out one whose
+ * values a later migration accepts.
+ */
+export const drawMigrations = (random: Prng, oldest: Version | undefined, version: Version): ReadonlyArray<Version> =>
+  versionsAfter(oldest?.previous, version).flatMap((next) => {
+    const from = next.previous
+    if (from === undefined || next === oldest || from.era === version.era || next.edge === "reordered") return []
+    return isAllowed(next) && random.chance(0.5) ? [] : [from]
+  })
+
+/** What a migration makes of a value. The result depends on every part of it, so a wrong input shows. */
+export const convert = (value: unknown, from: Version, to: Version): unknown => {
+  const converted = to.drawValue(new Prng(Hash.string(exactText(value))))
+  return to.hasRanks ? Object.assign(converted as object, shifted(value as Ranks, to.era - from.era)) : converted
+}
+
+export const shifted = ({ group, id }: Ranks, eras: number): Ranks => ({
+  id: id + eras * eraOffset,
+  group: group + eras * eraOffset
+})
+
+/** Adds an index, or changes one thing about it. `version` is higher than all so far. */
+export const nextIndex = (random: Prng, index: Index | undefined, version: number): readonly [string, Index] => {
+  const field = random.pick(Object.keys(indexFields) as Array<Index["field"]>)
+  const key = random.pick(Object.keys(indexKeys) as Array<Index["key"]>)
+  if (index === undefined) return ["added", { field, key, version, unique: random.chance(0.25) }]
+  return random.pick<readonly [string, Index]>([
+    ["field", { ...index, field, version }],
+    ["key", { ...index, key }],
+    ["version", { ...index, version }],
+    ["unique", { ...index, unique: !index.unique }]
+  ])
+}
+
+export const formatRelease = ({ index, migrations, version }: Release): string =>
+  [
+    `V${version.number} (${version.edge ?? "first"}) ${formatPlan(version.plan)}`,
+    ...(migrations.length === 0 ? [] : [`migrations from ${migrations.map(({ number }) => `V${number}`).join(" ")}`]),
+    ...(index === undefined ? [] : [`index ${JSON.stringify(index)}`])
+  ].join(", ")

@@ -1,0 +1,10 @@
+import * as Effect from "effect/Effect"
+import { it } from "vitest"
+import { checkHistories } from "@weft/domain/testing/SchemaHistories"
+import { openRemote } from "../support/connection.ts"
+
+let stores = 0
+
+it("on a served store: generated histories of Schema changes", async () => {
+  await Effect.runPromise(checkHistories({ layer: () => openRemote(`histories ${++stores}`), histories: 12 }))
+})
