@@ -63,7 +63,7 @@ it("a tuple that was handed to a take which then fails goes back", () => {
       const receives = requests.some(
         ({ writes }) =>
           writes.length > 0 &&
-          writes.every((write) => write._tag === "Delete") &&
+          writes.every((write) => write._tag === "Delete" || write._tag === "Add") &&
           writes.some((write) => write._tag === "Delete" && write.key.includes("flight"))
       )
       return isPartitioned && receives

@@ -155,7 +155,7 @@ for (const [name, backend] of [
     it.live(`an operation on many tuples above the store's limits is rejected as a whole, on a store ${name}`, () =>
       Effect.scoped(
         Effect.gen(function* () {
-          const small = MemoryBackend.make({ limits: { requestWrites: 60 } })
+          const small = MemoryBackend.make({ limits: { requestWrites: 64 } })
           const { sync: _, ...answersLater } = small
           const layer = Store.layer(Layer.sync(Backend, () => Backend.of(name === "in memory" ? small : answersLater)))
           const context = yield* Layer.build(layer)

@@ -32,7 +32,9 @@ const makeStore = () => {
   return {
     process: Layer.fresh(Store.layer(Layer.sync(Backend, () => Backend.of({ ...backend, sync: undefined, read })))),
     countReads: () => reads,
-    countCells: () => backend.sync!.range({ start: "", end: "\xff" }).length
+    // The capacity is counted in a fixed number of cells, of which each process draws one.
+    countCells: () =>
+      backend.sync!.range({ start: "", end: "\xff" }).filter(({ key }) => !key.includes("capacity")).length
   }
 }
 
