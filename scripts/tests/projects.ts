@@ -7,7 +7,7 @@ export const slowProjects = {
   chaos: "killed processes, failing disks and servers",
   laws: "the law suites on Redis, Raft and a server, and with other settings of the file store",
   processes: "programs and commands in processes of their own",
-  simulation: "long simulations, model checks and random histories"
+  simulation: "long simulations, model checks, random histories, large sizes"
 }
 
 const filesEndingIn = (suffix: string): Array<string> =>

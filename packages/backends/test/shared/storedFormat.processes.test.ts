@@ -12,7 +12,7 @@ const openWith = async (from: string, to: string) => {
   const folder = mkdtempSync(join(tmpdir(), "weft-format-"))
   try {
     const path = join(folder, "data.weft")
-    const script = join(import.meta.dirname, "alteredEffect.ts")
+    const script = join(import.meta.dirname, "alteredEffectWorker.ts")
     const { stdout } = await promisify(execFile)(process.execPath, [script, path, from, to])
     return { ...(JSON.parse(stdout) as object), hasFile: existsSync(path) }
   } finally {

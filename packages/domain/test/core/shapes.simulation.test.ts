@@ -21,7 +21,7 @@ import { exactText } from "../../testing/schemas/exactText.ts"
 import { build, drawPlan, formatPlan, type Plan } from "../../testing/schemas/Plan.ts"
 
 const seed = Prng.chooseSeed()
-const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/shapes.test.ts`
+const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/domain/test/core/shapes.simulation.test.ts`
 const scale = process.env["WEFT_SCALE"] === "full" ? 100 : 1
 const key = encode(["c"])
 const S = Schema
