@@ -7,8 +7,10 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Backup from "../../src/backup/Backup.ts"
 import * as DMap from "../../src/collections/DMap.ts"
 import * as DQueue from "../../src/collections/DQueue.ts"
+import * as DRef from "../../src/collections/DRef.ts"
 import * as Version from "../../src/core/commits/Version.ts"
 import { Store } from "../../src/transaction/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
 import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
@@ -196,37 +198,25 @@ it.live("does not end if the backup is another one when it is read again", () =>
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.live("a write that waits to be sent during a restore does not keep its schema number", () =>
-  Effect.gen(function* () {
-    const older = DQueue.make("items", { value: Schema.String })
-    const options = { value: Schema.Int, migrations: [DQueue.migration(Schema.String, Number)] }
-    const newer = DQueue.make("items", options)
-    const chunks = yield* onNewStore(Effect.andThen(older.offer("1"), backup))
-    const backend = yield* Backend
-    let beforeCommit: Effect.Effect<unknown> = Effect.void
-    const slow = Layer.succeed(Backend, {
-      ...backend,
-      commit: (requests) =>
-        Effect.andThen(
-          Effect.suspend(() => beforeCommit),
-          backend.commit(requests)
-        )
-    })
-    const replace = Effect.provide(restore(chunks, { replace: true }), Store.layer(Layer.succeed(Backend, backend)))
-    const write = Effect.gen(function* () {
+for (const [name, layer] of [
+  ["with", MemoryBackend.layer()],
+  ["without", withoutSyncMethods(MemoryBackend.layer())]
+] as const) {
+  it.live(`a transaction that outlasts a restore does not keep its schema number, ${name} synchronous methods`, () =>
+    Effect.gen(function* () {
+      const older = DRef.make("limit", { value: Schema.String, initial: "" })
+      const options = { value: Schema.Int, initial: -1, migrations: [DRef.migration(Schema.String, Number)] }
+      const newer = DRef.make("limit", options)
+      const chunks = yield* onNewStore(Effect.andThen(older.set("1"), backup))
       // From the third write on, a process knows its schema number and reads nothing.
-      for (let i = 0; i < 3; i++) yield* newer.offer(0)
-      // The first offer is in flight during the restore, and the second one waits for it.
-      const [isSent, isRestored] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
-      beforeCommit = Effect.andThen(isSent.open, isRestored.await)
-      const first = yield* Effect.forkChild(newer.offer(2))
-      yield* isSent.await
-      const second = yield* Effect.forkChild(newer.offer(3), { startImmediately: true })
-      yield* Effect.andThen(replace, isRestored.open)
-      yield* Fiber.joinAll([first, second])
+      for (let i = 0; i < 3; i++) yield* newer.set(0)
+      const isRestored = Latch.makeUnsafe()
+      const write = Tx.transact(Effect.andThen(newer.set(2), isRestored.await))
+      const writer = yield* Effect.forkChild(write, { startImmediately: true })
+      yield* restore(chunks, { replace: true })
+      yield* Effect.andThen(isRestored.open, Fiber.join(writer))
       // The handle that wrote a value would not decode it.
-      return yield* DQueue.make("items", options).values()
-    })
-    assert.sameMembers([...(yield* Effect.provide(write, Store.layer(slow)))], [1, 2, 3])
-  }).pipe(Effect.provide(withoutSyncMethods(MemoryBackend.layer())))
-)
+      assert.strictEqual(yield* DRef.make("limit", options).get, 2)
+    }).pipe(Effect.provide(Store.layer(layer)))
+  )
+}

@@ -222,7 +222,7 @@ export class GroupCommit {
     const requests: Array<CommitRequest> = []
     const refused: Array<PendingCommit> = []
     for (const pending of this.queue.splice(0, nextBatchLength(this.queue, engine.limits))) {
-      // A commit without reads has no base of its own, so the store would accept it in the new epoch.
+      // A commit without reads gets the newest version as its base, so the store would accept it in the new epoch.
       const isOfOldEpoch = pending.opened !== undefined && pending.opened !== engine.opened
       const checks = isOfOldEpoch ? { keys: [], ranges: [], local: false } : checksOf(pending, batch.length)
       if (!("reads" in checks)) {
