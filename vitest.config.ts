@@ -3,11 +3,13 @@ import { join } from "node:path"
 import { configDefaults, defineConfig } from "vitest/config"
 import { NotRunReporter } from "./scripts/tests/notRun.ts"
 import { projects } from "./scripts/tests/projects.ts"
+import { SuitesFirst } from "./scripts/tests/SuitesFirst.ts"
 
 export default defineConfig({
   test: {
     projects: projects.map((test) => ({ test })),
     reporters: [...configDefaults.reporters, new NotRunReporter()],
+    sequence: { sequencer: SuitesFirst },
     silent: "passed-only",
     globalSetup: "scripts/tests/temporaryDirectory.ts",
     // Many files wait for disks, servers and leases. With one worker for each core, the cores were idle a quarter of the time.
