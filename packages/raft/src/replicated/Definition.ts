@@ -68,7 +68,7 @@ export interface Options<State, C extends Commands> {
   readonly initial: NoInfer<State>
   /**
    * Promises that no command and no reader modifies a state. Weft then does not guard it. Use it for large
-   * states with byte arrays or private fields, which can't be frozen and are otherwise copied for each command.
+   * states with byte arrays or private fields, which can't be frozen and are otherwise copied for each command and read.
    */
   readonly trusted?: boolean | undefined
   readonly commands: C & { readonly read?: never }

@@ -3,7 +3,7 @@
  *
  * A command that fails or throws changes nothing, because it only prepares a new state, which takes effect when the
  * command has returned. The old state is frozen, so a command that modifies it throws. If a part can't be frozen, such
- * as a byte array, the state is kept as bytes, and each command gets a copy of its own.
+ * as a byte array, the state is kept as bytes, and each command and each reader gets a copy of its own.
  *
  * Payloads and results cross as bytes, so no object is shared with the caller.
  */
@@ -39,7 +39,7 @@ const fail = (error: unknown): never => {
 type Apply<State> = (draft: Draft<State, unknown>, payload: unknown) => unknown
 
 export class ObjectInstance<State, C extends Commands> implements Instance<State> {
-  state: State
+  private current: State
   /** The state as a snapshot, while a part of it can't be frozen. */
   private saved: ReadonlyArray<Uint8Array> | undefined = undefined
   private readonly isTrusted: boolean
@@ -50,7 +50,7 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
   private readonly functions: Readonly<Record<string, Apply<State>>>
 
   constructor({ apply, commands, initial, state, trusted = false }: Options<State, C>) {
-    this.state = initial
+    this.current = initial
     this.isTrusted = trusted
     this.codec = "encode" in state ? state : asOneChunk(state)
     this.empty = this.codec.empty ?? initial
@@ -72,24 +72,24 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
       // Its elements come from payloads and snapshots, which are frozen already.
       if (Array.isArray(state)) Object.freeze(state)
     } else {
-      this.saved = freeze(state, this.state)
+      this.saved = freeze(state, this.current)
         ? undefined
         : Array.from(this.codec.encode(state), (chunk) => chunk.slice())
     }
-    this.state = state
+    this.current = state
   }
 
-  /** The state for a command, which can't change the current one through it. */
-  private stateForCommand(): State {
+  /** Neither a command nor a reader can change the current state through it. */
+  get state(): State {
     return this.saved === undefined
-      ? this.state
+      ? this.current
       : freezeDecoded(this.saved.reduce((state, chunk) => this.codec.decode(state, chunk), this.empty))
   }
 
   apply(command: string, bytes: Uint8Array, decided: CommandContext): Uint8Array {
     const { error, payload, success } = this.commands.get(command)!
     try {
-      const draft: Draft<State, unknown> = { ...decided, state: this.stateForCommand(), fail }
+      const draft: Draft<State, unknown> = { ...decided, state: this.state, fail }
       const result = success.encode(this.functions[command]!(draft, freezeDecoded(payload.decode(bytes))))
       this.accept(draft.state)
       return encodeOutcome(Outcome.success, result)
@@ -104,7 +104,7 @@ export class ObjectInstance<State, C extends Commands> implements Instance<State
   }
 
   snapshot(): Iterable<Uint8Array> {
-    return this.saved ?? this.codec.encode(this.state)
+    return this.saved ?? this.codec.encode(this.current)
   }
 
   restore(): ChunkRestore {

@@ -150,13 +150,14 @@ describe("a command that modifies the state", () => {
     expect(ends).toEqual([ends[0], ends[0], ends[0]])
   })
 
-  it("never changes bytes that a reader has got, and a reader changes nothing for commands", () => {
+  it("never changes bytes that a reader has got, and a reader changes nothing for others", () => {
     const node = kinds.bytes.start()
     run(node, "make")
     const [read] = node.state
     run(node, "modifyAndThrow")
     expect(node.state).toEqual([Uint8Array.of(1)])
     read![0] = 50
+    expect(node.state).toEqual([Uint8Array.of(1)])
     run(node, "modify")
     expect([read, ...node.state]).toEqual([Uint8Array.of(50), Uint8Array.of(2)])
   })
