@@ -28,24 +28,26 @@ const names = Argument.String("name").pipe(
 
 type Named = { readonly name: string }
 
+const isTupleSpace = (entry: Catalog.Entry | Catalog.Unreadable): boolean =>
+  entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace")
+
+const onlyInBackups = (spaces: ReadonlyArray<Named>): string =>
+  `An export has no tuple spaces. Only \`weft backup\` copies ${spaces.map(({ name }) => name).join(", ")}.`
+
 /** The named collections, or all. Fails if one of them can't be exported. */
 const collectionsOf = Effect.fnUntraced(function* (
   entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
-  names: ReadonlyArray<string>,
-  isFirstTry: boolean
+  names: ReadonlyArray<string>
 ) {
   const wanted = entries.filter(({ name }) => names.length === 0 || names.includes(name))
   const missing = names.filter((name) => !wanted.some((entry) => entry.name === name))
   if (missing.length > 0) {
     return yield* refuse(`There is no collection ${missing.join(", ")}. Nothing was exported. \`weft list\` shows all.`)
   }
-  const spaces = wanted.filter((entry) => entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace"))
-  if (spaces.length > 0 && isFirstTry) {
-    const what = `An export has no tuple spaces. Only \`weft backup\` copies ${spaces.map(({ name }) => name).join(", ")}.`
-    yield* names.length > 0 ? refuse(`${what} Nothing was exported.`) : Console.error(what)
-  }
+  const spaces = wanted.filter(isTupleSpace)
+  if (names.length > 0 && spaces.length > 0) return yield* refuse(`${onlyInBackups(spaces)} Nothing was exported.`)
   return yield* Effect.forEach(
-    wanted.filter((entry) => !spaces.includes(entry)),
+    wanted.filter((entry) => !isTupleSpace(entry)),
     handleOf
   )
 })
@@ -72,11 +74,14 @@ export const linesOf = (
 ): Stream.Stream<string, StoreError | CliError.UserError, Store> =>
   Effect.gen(function* () {
     const entries = yield* Catalog.list
-    const pull = yield* Stream.toPull(Archive.export(yield* collectionsOf(entries, names, restarts === 0)))
+    const pull = yield* Stream.toPull(Archive.export(yield* collectionsOf(entries, names)))
     // An export has at least two lines.
     const first = yield* Pull.catchDone(pull, () => Effect.succeed([]))
     const known = new Set(entries.map(({ name }) => name))
     if (names.length > 0 || (yield* Catalog.list).every(({ name }) => known.has(name))) {
+      const leftOut = names.length > 0 ? [] : entries.filter(isTupleSpace)
+      if (leftOut.length > 0)
+        yield* Console.error(`This is not a complete copy of the store. ${onlyInBackups(leftOut)}`)
       return Stream.concat(Stream.fromIterable(first), Stream.fromPull(Effect.succeed(pull)))
     }
     if (restarts < maxRestarts) return linesOf(names, restarts + 1)
