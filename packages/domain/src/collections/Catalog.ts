@@ -27,6 +27,7 @@ import * as DRef from "./DRef.ts"
 import * as DSet from "./DSet.ts"
 import * as DStruct from "./DStruct.ts"
 import * as DTopic from "./DTopic.ts"
+import { StoredJson } from "./jobs/reportCodec.ts"
 import { toJsonBy } from "./json/toJson.ts"
 import { Codec, undecodable } from "./schema/Codec.ts"
 import type { Part } from "./schema/Key.ts"
@@ -139,9 +140,6 @@ const decodeFirstLine = Schema.decodeUnknownSync(FirstLine)
  */
 export const ofExport = (line: string): ReadonlyArray<{ readonly name: string }> =>
   decodeFirstLine(JSON.parse(line)).collections.map(({ name, schemas }) => forArchive(name, schemas[0].kind))
-
-/** JSON as it is stored, with its marks. The Schema of a job's result is not stored. */
-const StoredJson = Schema.declare(Schema.is(Schema.Json), { toCodecJson: () => undefined })
 
 interface Schemas {
   readonly key: Schema.Codec<unknown, unknown> | undefined

@@ -36,7 +36,7 @@ import { JobLimits } from "./jobs/JobLimits.ts"
 import { JobsImpl } from "./jobs/JobsImpl.ts"
 import type { DJobs } from "./jobs/JobTypes.ts"
 import { defaultRetry } from "./jobs/backoffAfter.ts"
-import { reportCodec } from "./jobs/reportCodec.ts"
+import { resultCodec } from "./jobs/reportCodec.ts"
 import { KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
 
@@ -100,9 +100,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
       completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? (result === undefined ? 0 : "1 day")),
       dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY)
     },
-    result:
-      result &&
-      reportCodec(result, (why) => `A result of ${label} does not fit its Schema: ${why}. The job is not completed`)
+    result: result && resultCodec(result, label)
   })
   return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result })
 }

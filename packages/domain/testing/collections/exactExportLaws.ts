@@ -78,7 +78,8 @@ const holdersOf = (
       (topic) => topic.values()
     ),
     holderOf(
-      DJobs.make(`${name}-jobs`, { ...options, result: value }),
+      // Migrations don't convert results.
+      DJobs.make(`${name}-jobs`, { ...options, result: migrations.length > 0 ? undefined : value }),
       (jobs, each) => Effect.andThen(jobs.add(each), jobs.process(Effect.succeed)),
       (jobs) => Effect.map(jobs.list("completed"), (found) => found.map((job) => [job.value, job.result]))
     )

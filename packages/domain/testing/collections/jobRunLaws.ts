@@ -197,6 +197,45 @@ const exactResults: Law = {
   })
 }
 
+const changedResults: Law = {
+  name: "under another Schema, the result of a job reads as it was returned, or fails with Undecodable",
+  run: Effect.gen(function* () {
+    const { Int, optionalKey, String: Text, Struct } = Schema
+    const phone = Struct({ phone: optionalKey(Text) })
+    const changes: ReadonlyArray<readonly [Schema.Codec<any, any>, Schema.Codec<any, any>, unknown, boolean]> = [
+      [phone, Struct({ ...phone.fields, zip: optionalKey(Int) }), { phone: "1" }, true],
+      [Text, Schema.Union([Schema.BigInt, Text, Schema.Null]), "007", true],
+      [Text, Int, "a", false],
+      [Text, Schema.FiniteFromString, "7", false],
+      [phone, Struct({ mobile: optionalKey(Text) }), { phone: "1" }, false],
+      [Schema.Uint8ArrayFromHex, Schema.Uint8ArrayFromBase64, Uint8Array.of(1, 2), false]
+    ]
+    const jobsOf = (result: Schema.Codec<any, any>) => DJobs.make("law-result-schemas", { value: Int, result })
+    for (const [before, after, returned, isKept] of changes) {
+      const id = yield* jobsOf(before).add(1)
+      yield* jobsOf(before).process(() => Effect.succeed(returned))
+      const read = yield* Effect.match(jobsOf(after).get(id), {
+        onSuccess: (job) => exactText(Option.getOrThrow(job).result),
+        onFailure: ({ reason }) => reason._tag
+      })
+      ensure(read === (isKept ? exactText(Option.some(returned)) : "Undecodable"), `${exactText(returned)}: ${read}`)
+      ensure(yield* jobsOf(after).remove(id), "the job can't be removed")
+    }
+  })
+}
+
+const lossyResults: Law = {
+  name: "a result that would read back as another value does not complete its job",
+  run: Effect.gen(function* () {
+    const result = Schema.OptionFromNullOr(Schema.NullOr(Schema.Int))
+    const jobs = DJobs.make("law-lossy-results", { value: Schema.Int, result })
+    const id = yield* jobs.add(1)
+    yield* jobs.process(() => Effect.succeedSome(null))
+    const { failure, state } = Option.getOrThrow(yield* jobs.get(id))
+    ensure(state !== "completed" && failure?.includes("would read back") === true, `${state}: ${failure}`)
+  })
+}
+
 const unreadableStarts: Law = {
   name: "a job that a program cannot read does not count as a start in the rate limit",
   run: Effect.gen(function* () {
@@ -281,6 +320,8 @@ export const jobRunLaws: ReadonlyArray<Law> = [
   removingItself,
   copies,
   exactResults,
+  changedResults,
+  lossyResults,
   unreadableStarts,
   brokenErrors,
   interruptingItself

@@ -26,6 +26,7 @@ const record = {
   failure: Schema.optionalKey(Schema.String),
   progress: Schema.optionalKey(Schema.Json),
   result: Schema.optionalKey(Schema.Json),
+  resultShape: Schema.optionalKey(Schema.JsonObject),
   uniqueUntil: optionalMillis,
   /** Only of a completed job. */
   started: optionalMillis,

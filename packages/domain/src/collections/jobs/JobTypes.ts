@@ -43,7 +43,7 @@ export interface Job<out A, out B = unknown> {
   readonly state: State
   /** What the handler gets. `None` if this process cannot read it. */
   readonly value: Option.Option<A>
-  /** The result of a completed job, if the queue keeps results. `None` also if this process cannot read it. */
+  /** The result of a completed job, if the queue keeps results. */
   readonly result: Option.Option<B>
   readonly priority: number
   /** How often a handler has started, including the present run. Interrupted runs don't count. */
@@ -130,7 +130,10 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> {
   readonly process: <C extends B, E, R2>(
     handler: (value: A, run: Run<B, R>) => Effect.Effect<C, E, R2>
   ) => Effect.Effect<C, E | StoreError, R | R2>
-  /** Returns a job. `View.make(jobs.get(id))` follows it. */
+  /**
+   * Returns a job. `View.make(jobs.get(id))` follows it. Fails with `Undecodable` if its result was written under a Schema
+   * that `result` can't read. So does `list`.
+   */
   readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
   /**
    * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs are

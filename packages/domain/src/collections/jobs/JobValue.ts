@@ -11,6 +11,7 @@
  * | | the job's value with its own header. Nothing if only the id is left |
  */
 import type * as Schema from "effect/Schema"
+import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
 import type { State } from "./JobTypes.ts"
@@ -32,6 +33,8 @@ export interface JobRecord {
   readonly failure?: string | undefined
   readonly progress?: Schema.Json | undefined
   readonly result?: Schema.Json | undefined
+  /** Describes the Schema that the result was written under. */
+  readonly resultShape?: Shape | undefined
   /** Until when the id is taken, even if the job is done. */
   readonly uniqueUntil?: number | undefined
   readonly session?: string | undefined

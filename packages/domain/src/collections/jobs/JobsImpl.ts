@@ -28,7 +28,7 @@ import {
 import type { JobLimits } from "./JobLimits.ts"
 import { type AddOptions, type DJobs, type Job, JobLost, type Run, type State, type WorkerOptions } from "./JobTypes.ts"
 import type { JobRecord } from "./JobValue.ts"
-import { progressCodec, type ReportCodec } from "./reportCodec.ts"
+import { decodeProgress, encodeProgress, type ResultCodec } from "./reportCodec.ts"
 import { invalidInput, newJob, startMillis } from "./newJob.ts"
 import { backoffAfter } from "./backoffAfter.ts"
 import { nextTime, storedCron, timeAfterReplacing } from "./StoredCron.ts"
@@ -58,7 +58,7 @@ export interface Settings<B> {
   /** How long completed and dead jobs are kept. */
   readonly keepMillis: { readonly completed: number; readonly dead: number }
   /** Converts results to JSON and back. `undefined`: results are not kept. */
-  readonly result: ReportCodec<B> | undefined
+  readonly result: ResultCodec<B> | undefined
 }
 
 export class JobsImpl<A, B> implements DJobs<A, B, any> {
@@ -194,11 +194,11 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   #complete(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
-      const json = this.#settings.result?.encode(result)
+      const encoded = this.#settings.result?.encode(result)
       return this.#ifStillOurs(tx, job, (stored) => {
         if (this.#settings.keepMillis.completed === 0) return this.#cells.removeFinished(tx, stored)
         const finished = tx.nowMillis()
-        const done = { ...stored.record, state: "completed", session: undefined, finished, result: json } as const
+        const done = { ...stored.record, state: "completed", session: undefined, finished, ...encoded } as const
         return this.#cells.move(tx, stored, done)
       })
     })
@@ -270,7 +270,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
         failIfLost(
           this.#base.operation("progress", (tx) =>
             this.#ifStillOurs(tx, job, (stored) =>
-              this.#cells.move(tx, stored, { ...stored.record, progress: progressCodec.encode(progress) })
+              this.#cells.move(tx, stored, { ...stored.record, progress: encodeProgress(progress) })
             )
           )
         )
@@ -293,17 +293,17 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   #toJob(tx: TxView, stored: StoredJob): Job<A, B> {
     const { id, record } = stored
-    const { added, failure, finished, priority, progress, ready, result, session, started } = record
+    const { added, failure, finished, priority, progress, ready, session, started } = record
     return {
       id,
       // Lists never contain `used`.
       state: record.state as State,
       value: Result.getSuccess(this.#decode(tx, stored)),
-      result: this.#settings.result?.decode(result) ?? Option.none(),
+      result: this.#settings.result?.decode(id, record) ?? Option.none(),
       priority,
       attempts: attemptsOf(record),
       failure,
-      progress: Option.getOrUndefined(progressCodec.decode(progress)),
+      progress: progress === undefined ? undefined : decodeProgress(id, progress),
       addedMillis: added,
       readyMillis: ready,
       startedMillis: started,
