@@ -4,8 +4,9 @@
  *
  * Structs and records are branches. Everything else is a leaf: an array, a union, a class, or an object with checks.
  *
- * Conflicts: `set` reads nothing, or the first leaf of the object around it, to see whether that exists. `get` reads what
- * it returns. Cost: one cell per leaf. Reading or setting a part costs as much as it contains.
+ * Conflicts: `set` reads nothing, or the first leaf of the object around it, to see whether that exists. If it empties
+ * a part of such an object, it reads one more leaf. `get` reads what it returns.
+ * Cost: one cell per leaf. Reading or setting a part costs as much as it contains.
  */
 import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
@@ -45,8 +46,8 @@ export interface DDoc<in out A, out R = Store> {
   /** Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. */
   readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<Part<A, K>, R>
   /**
-   * Returns this part, or `undefined` if it is absent. An optional object without content is absent. The result is
-   * frozen, so assigning to it throws: use `set` or `update`.
+   * Returns this part, or `undefined` if it is absent. The result is frozen, so assigning to it throws: use `set` or
+   * `update`.
    */
   readonly get: Effect.Effect<A, StoreError, R>
   /**
@@ -56,7 +57,10 @@ export interface DDoc<in out A, out R = Store> {
   readonly set: (value: A) => Effect.Effect<void, StoreError, R>
   /** Replaces this part by `f` of it. Writes only the leaves that differ. */
   readonly update: (f: (value: A) => A) => Effect.Effect<void, StoreError, R>
-  /** Streams every change of a leaf in this part, in commit order. The `key` is the path of the leaf. */
+  /**
+   * Streams every change of a leaf in this part, in commit order. The `key` is the path of the leaf. An optional
+   * object without content is a leaf too.
+   */
   readonly changes: (
     options?: Changes.Options
   ) => Stream.Stream<Changes.Change<ReadonlyArray<string>, unknown>, StoreError, R>
@@ -94,8 +98,8 @@ interface PartLocation {
   readonly prefix: Key
   readonly node: DocNode
   readonly path: ReadonlyArray<string>
-  /** The keys of the objects around it that may be absent. */
-  readonly optional: ReadonlyArray<Key>
+  /** The nearest object around it that may be absent. If that exists, so do all others around it. */
+  readonly optional: { readonly prefix: Key; readonly node: DocNode } | undefined
 }
 
 /** The whole object. */
@@ -124,7 +128,7 @@ class Impl<A> implements DDoc<A, any> {
   /** Makes the handle of the whole object. */
   static whole<A>(base: Collection<any>, node: DocNode, initial: unknown): Impl<A> {
     const handleOf = (top: DocNode): Impl<A> =>
-      new Impl(base, { node, initial, parts }, { prefix: base.items, node: top, path: [], optional: [] })
+      new Impl(base, { node, initial, parts }, { prefix: base.items, node: top, path: [], optional: undefined })
     const parts: Parts = new Parts(base, {
       joinerOf: (from) => {
         const old = handleOf(new DocNode(from.ast))
@@ -146,7 +150,7 @@ class Impl<A> implements DDoc<A, any> {
       prefix: this.#keyOf(prefix, key),
       node: child,
       path: [...path, key],
-      optional: node.isOptional ? [...optional, prefix] : optional
+      optional: node.isOptional ? { prefix, node } : optional
     }
     return new Impl(this.#base, this.#root, location)
   }
@@ -184,7 +188,8 @@ class Impl<A> implements DDoc<A, any> {
     const migrated = parts.migrated(tx)
     if (migrated !== undefined) return partOf(migrated, path)
     const items = this.#readItems(tx)
-    if (items.length === 0 && (node.isOptional || optional.length > 0)) return undefined
+    if (items.length === 0 && node.isOptional) return undefined
+    if (items.length === 0 && optional !== undefined && !hasCell(tx, optional.prefix)) return undefined
     // If this transaction then sets the part, that is an update.
     if (items.some(({ key }) => this.#leafAt(key) === undefined)) newerReads.noteKey(tx, prefix)
     return this.#join(items, (codec, value, key) => this.#base.decode(tx, value, key, codec))
@@ -194,7 +199,7 @@ class Impl<A> implements DDoc<A, any> {
   #join(items: ReadonlyArray<Item>, decode: (codec: Codec<any>, value: Value, key: Key) => unknown): unknown {
     const { prefix, node } = this.#location
     const values = this.#base.convertAll(items, ({ key, value }) => {
-      const codec = this.#leafAt(key)?.codec
+      const codec = this.#leafAt(key)?.cell.codec
       return codec === undefined ? undefined : decode(codec, value, key)
     })
     return this.#assemble(
@@ -220,20 +225,15 @@ class Impl<A> implements DDoc<A, any> {
   #assemble(node: DocNode, at: Key, leaves: ReadonlyArray<{ readonly key: Key; readonly value: unknown }>): unknown {
     if (node.codec !== undefined) {
       if (leaves.length > 0) return leaves[0]!.value
+      const implied = node.withoutCell()
+      if (implied._tag === "Some") return implied.value
       throw storeError(
         new Undecodable({ message: `${this.#label} has no ${format(at)}, which its Schema requires`, key: format(at) })
       )
     }
-    if (leaves[0]?.key === at) {
-      throw storeError(
-        new Undecodable({
-          message: `${format(at)} was stored as one value, because its Schema had a check then. It is unchanged. Read it with that Schema, then set it again`,
-          key: format(at)
-        })
-      )
-    }
     const parts = new Map<string, Array<{ readonly key: Key; readonly value: unknown }>>()
     for (const leaf of leaves) {
+      if (leaf.key === at) continue
       const key = decodePart(leaf.key, at.length).part as string
       const part = parts.get(key)
       if (part === undefined) parts.set(key, [leaf])
@@ -257,7 +257,8 @@ class Impl<A> implements DDoc<A, any> {
 
   /** The leaves of a value. */
   #leaves(tx: TxView, node: DocNode, at: Key, value: any): ReadonlyArray<readonly [Key, Value]> {
-    if (node.codec !== undefined) return [[at, this.#base.encode(tx, value, at, node.codec)]]
+    if (node.codec !== undefined)
+      return node.isLeftOut(value) ? [] : [[at, this.#base.encode(tx, value, at, node.codec)]]
     if (typeof value !== "object" || value === null || Array.isArray(value)) {
       throw this.#invalid(`expects an object at ${format(at)}, not ${JSON.stringify(value)}`)
     }
@@ -267,7 +268,12 @@ class Impl<A> implements DDoc<A, any> {
       const isAbsent = !Object.hasOwn(value, key) || (child.codec === undefined && value[key] === undefined)
       return child.isOptional && isAbsent ? [] : this.#leaves(tx, child, this.#keyOf(at, key), value[key])
     })
-    return leaves.flat()
+    const all = leaves.flat()
+    return all.length === 0 && node.isOptional ? [[at, this.#emptyObject(tx, node, at)]] : all
+  }
+
+  #emptyObject(tx: TxView, node: DocNode, at: Key): Value {
+    return this.#base.encode(tx, {}, at, node.cell.codec)
   }
 
   /** Encodes a new value of this part. */
@@ -276,18 +282,32 @@ class Impl<A> implements DDoc<A, any> {
     return value === undefined && node.isOptional ? [] : this.#leaves(tx, node, prefix, value)
   }
 
-  /** Checks that the objects around this part exist. Stores the initial object before the first change. */
-  #prepare(tx: TxView): void {
+  /**
+   * Checks that the objects around this part exist, and keeps them so. `isEmptied`: the part will have no leaves. Stores
+   * the initial object before the first change.
+   */
+  #prepare(tx: TxView, isEmptied: boolean): void {
+    const { optional, prefix } = this.#location
     const { initial, node, parts } = this.#root
     const isStored = tx.get(parts.marker) !== undefined
     if (isStored) parts.convert(tx)
     const isParentAbsent = isStored
-      ? this.#location.optional.some((at) => tx.range({ start: at, end: prefixEnd(at), limit: 1 }).length === 0)
+      ? optional !== undefined && !hasCell(tx, optional.prefix)
       : this.path.length > 0 && partOf(initial, this.path.slice(0, -1)) === undefined
     if (isParentAbsent) throw this.#invalid("is part of an object that is absent. Set that object as a whole first")
-    if (isStored) return
-    for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
-    parts.mark(tx)
+    if (!isStored) {
+      for (const [key, value] of this.#leaves(tx, node, this.#base.items, initial)) tx.set(key, value)
+      parts.mark(tx)
+    }
+    if (optional === undefined) return
+    const { node: around, prefix: at } = optional
+    // The cell of an empty object has its first key.
+    const first = firstCell(tx, at)!
+    if (!isEmptied) {
+      if (first.key === at) tx.delete(at)
+    } else if (first.key >= prefix && firstCell(tx, prefixEnd(prefix), prefixEnd(at)) === undefined) {
+      tx.set(at, this.#emptyObject(tx, around, at))
+    }
   }
 
   readonly set = (value: A) => {
@@ -297,7 +317,7 @@ class Impl<A> implements DDoc<A, any> {
       const next = this.#encode(tx, value)
       // The whole object can be replaced even if this process cannot read it.
       if (this.path.length === 0) this.#root.parts.mark(tx)
-      else this.#prepare(tx)
+      else this.#prepare(tx, next.length === 0)
       if (node.codec === undefined) tx.deleteRange(prefix, prefixEnd(prefix))
       else if (next.length === 0) tx.delete(prefix)
       for (const [key, leaf] of next) tx.set(key, leaf)
@@ -320,7 +340,7 @@ class Impl<A> implements DDoc<A, any> {
 
   #update(tx: TxView, value: unknown): void {
     const next = new Map(this.#encode(tx, value))
-    this.#prepare(tx)
+    this.#prepare(tx, next.size === 0)
     for (const { key, value: stored } of this.#readItems(tx)) {
       const leaf = next.get(key)
       if (leaf === undefined && !this.#isKept(key, value)) tx.delete(key)
@@ -348,11 +368,16 @@ class Impl<A> implements DDoc<A, any> {
       this.#base,
       prefix,
       (key) => decodeFrom(key, this.#base.items.length) as ReadonlyArray<string>,
-      (tx, value, key) => this.#base.decodeField(tx, value, key, this.#leafAt(key)?.codec),
+      (tx, value, key) => this.#base.decodeField(tx, value, key, this.#leafAt(key)?.cell.codec),
       options
     )
   }
 }
+
+const firstCell = (tx: TxView, start: Key, end = prefixEnd(start)): Item | undefined =>
+  tx.range({ start, end, limit: 1 })[0]
+
+const hasCell = (tx: TxView, prefix: Key): boolean => firstCell(tx, prefix) !== undefined
 
 /** The value of a part in the whole object. */
 const partOf = (whole: unknown, path: ReadonlyArray<string>): any =>

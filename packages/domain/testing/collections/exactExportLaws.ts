@@ -204,6 +204,22 @@ export const exactExportLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "export: a struct or record that a document stores in one cell is readable JSON",
+    run: Effect.gen(function* () {
+      const struct = Schema.Struct({ a: Schema.Int })
+      const value = Schema.Struct({
+        suspended: Schema.suspend(() => struct),
+        withDefault: struct.pipe(Schema.withDecodingDefault(Effect.succeed({ a: 0 }))),
+        record: Schema.Record(Schema.TemplateLiteral(["a", Schema.String]), Schema.Int)
+      })
+      const initial = { suspended: { a: 1 }, withDefault: { a: 2 }, record: { a: 3 } }
+      const doc = DDoc.make("one-cell", { value, initial })
+      yield* doc.set(initial)
+      const holders = [{ handle: doc, add: () => Effect.void, read: doc.get }]
+      assert.doesNotMatch(yield* checkCopies(holders, "one cell"), /"\$weft":"stored"/)
+    })
+  },
+  {
     name: "export: keys come back the same",
     run: Effect.gen(function* () {
       const part = Schema.Union([

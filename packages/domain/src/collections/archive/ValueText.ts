@@ -37,7 +37,7 @@ export const partsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
     const root = new DocNode(schema.ast)
     return (path) => {
       const node = path.reduce<DocNode | undefined>((above, key) => above?.child(key), root)
-      return node?.codec === undefined ? undefined : (node as Part)
+      return node?.codec !== undefined || node?.isOptional === true ? node.cell : undefined
     }
   }
   const partOf = (ast: SchemaAST.AST): Part => {

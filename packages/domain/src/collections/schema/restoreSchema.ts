@@ -8,6 +8,7 @@
 import type * as Schema from "effect/Schema"
 import * as SchemaRepresentation from "effect/SchemaRepresentation"
 import {
+  cellPath,
   type Field,
   fieldIdKey,
   fixedWidthKey,
@@ -29,8 +30,9 @@ export interface RestoredSchema {
 /** Throws `TypeError` if the Schema has a type of the user's own (`Schema.declare`) without an encoded form. */
 export const restoreSchema = (shape: Shape): RestoredSchema => {
   const builder = new Builder()
-  const representation = builder.build(shape, [])
+  const built = builder.build(shape, [])
   const { references } = builder
+  const representation = shape.cells === undefined ? built : withCells(built, shape.cells, references)
   const schema = SchemaRepresentation.fromRepresentation({ representation, references }, { revivers })
   return { schema: schema as Schema.Codec<unknown, unknown>, isExact: builder.isExact }
 }
@@ -76,7 +78,7 @@ class Builder {
         // A class without checks accepts what its fields accept. Any other transformation may refuse something.
         const isClass = shape.type.t === "declared" && shape.type.id === "class" && shape.type.checks === undefined
         if (!isClass) this.isExact = false
-        return asOneCell(this.build(shape.encoded, path))
+        return this.build(shape.encoded, path)
       }
       case "literal":
         if (shape.value.startsWith(symbolPrefix)) {
@@ -86,7 +88,7 @@ class Builder {
       case "leaf":
         return this.#leaf(shape.kind, this.#checks(shape.checks))
       case "struct": {
-        const struct: Representation = {
+        return {
           _tag: "Objects",
           propertySignatures: Object.entries(shape.fields).map(([name, field]) => ({
             name,
@@ -99,7 +101,6 @@ class Builder {
           })),
           checks: this.#checks(shape.checks)
         }
-        return shape.checks === undefined ? struct : asOneCell(struct)
       }
       case "array":
         return { _tag: "Arrays", ...this.#elements(shape, path), checks: this.#checks(shape.checks) }
@@ -114,7 +115,7 @@ class Builder {
         if (!knownIds.has(representation.id)) {
           if (shape.encoded === undefined) throw new TypeError(`the type ${shape.id} is not one of Effect's own`)
           this.isExact = false
-          return asOneCell(this.build(shape.encoded, path))
+          return this.build(shape.encoded, path)
         }
         return {
           _tag: "Declaration",
@@ -171,11 +172,32 @@ const withoutRepeats = (members: ReadonlyArray<Shape>, seen: Set<string>): Reado
     return [member.t === "union" ? { ...member, of: withoutRepeats(member.of, seen) } : member]
   })
 
-/** A `DDoc` stores a class, or a struct with checks, in one cell. A check that always passes keeps it so. */
-const asOneCell = (restored: Representation): Representation => {
-  if (restored._tag !== "Objects" || restored.checks.length > 0) return restored
+/**
+ * Makes a `DDoc` divide the Schema into the same cells as the original. It keeps a struct with checks in one cell, so
+ * each struct that is a cell gets a check that always passes.
+ */
+const withCells = (
+  root: Representation,
+  cells: ReadonlyArray<string>,
+  references: Readonly<Record<string, Representation>>
+): Representation => {
   const representation = { id: "effect/schema/isMinProperties", payload: { minProperties: 0 } }
-  return { ...restored, checks: [{ _tag: "Filter", representation, aborted: false }] }
+  const visit = (part: Representation, path: string): Representation => {
+    if (part._tag === "Reference") return visit(references[part.$ref]!, path)
+    if (part._tag === "Union") return { ...part, types: part.types.map((type) => visit(type, path)) }
+    if (part._tag !== "Objects") return part
+    if (cells.includes(path))
+      return { ...part, checks: [...part.checks, { _tag: "Filter", representation, aborted: false }] }
+    return {
+      ...part,
+      propertySignatures: part.propertySignatures.map((field) => ({
+        ...field,
+        type: visit(field.type, cellPath(path, String(field.name)))
+      })),
+      indexSignatures: part.indexSignatures.map((entry) => ({ ...entry, type: visit(entry.type, cellPath(path)) }))
+    }
+  }
+  return visit(root, "/")
 }
 
 type Leaf = Extract<Shape, { t: "leaf" }>

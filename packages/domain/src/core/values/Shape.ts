@@ -50,6 +50,9 @@ export type Shape = (
   readonly cells?: ReadonlyArray<string> | undefined
 }
 
+/** The path of a field in `cells`, or without `field` that of an entry of a record. */
+export const cellPath = (above: string, field = "*"): string => `${above}${field.replaceAll("/", "%2F")}/`
+
 export type ShapeOf<T extends Shape["t"]> = Extract<Shape, { readonly t: T }>
 
 export interface Field {

@@ -3,8 +3,12 @@
  * on a plain object, and must give the same results.
  */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import * as Archive from "../../../src/collections/Archive.ts"
 import * as DDoc from "../../../src/collections/DDoc.ts"
+import { exactText, isExactly } from "../../schemas/exactText.ts"
 import { ensure, type Law } from "../concurrentLaws.ts"
 import type { Step, Subject } from "./Subject.ts"
 
@@ -113,8 +117,54 @@ export const docSubject: Subject<DDoc.DDoc<Settings>, Model> = {
   readEverything: (doc) => ({ text: "everything", effect: doc.get, model: (m) => m.content })
 }
 
+const ensureReads = <A>(doc: DDoc.DDoc<A>, expected: NoInfer<A>) =>
+  Effect.map(doc.get, (read) => ensure(isExactly(read, expected), `${exactText(read)}, not ${exactText(expected)}`))
+
 /** Tests of documents that were never changed, or whose schema has changed. */
 export const docLaws: ReadonlyArray<Law> = [
+  {
+    name: "an empty object stays, also if it may be absent, and in an export",
+    run: Effect.gen(function* () {
+      const Cart = Schema.Struct({ items: Schema.Record(Schema.String, Schema.Int) })
+      const doc = DDoc.make("law-doc-empty", {
+        value: Schema.Record(Schema.String, Cart),
+        initial: { a: { items: {} } }
+      })
+      const items = doc.at("a").at("items")
+      yield* items.at("tea").set(1)
+      yield* items.at("milk").set(2)
+      yield* items.at("milk").set(undefined)
+      yield* ensureReads(doc, { a: { items: { tea: 1 } } })
+      const linesOf = Stream.runCollect(Archive.export([doc]))
+      ensure(!(yield* linesOf).join().includes('"path":["a"]'), "an object with a leaf is stored as empty")
+      yield* items.at("tea").update(() => undefined)
+      yield* ensureReads(items, {})
+      yield* doc.at("b").set({ items: {} })
+      yield* Stream.runDrain(Archive.import([doc], Stream.fromIterable(yield* linesOf), { replace: true }))
+      yield* ensureReads(doc, { a: { items: {} }, b: { items: {} } })
+      yield* doc.update(({ a: _, ...others }) => others)
+      yield* ensureReads(items, undefined)
+      yield* ensureReads(doc, { b: { items: {} } })
+    })
+  },
+  {
+    name: "a new field with a default, or an Option for an optional key, reads as in any other collection",
+    run: Effect.gen(function* () {
+      const before = Schema.Struct({ name: Schema.String })
+      yield* DDoc.make("law-doc-default", { value: before, initial: { name: "" } }).set({ name: "Ada" })
+      const value = Schema.Struct({
+        ...before.fields,
+        size: Schema.Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(3))),
+        nick: Schema.OptionFromOptionalKey(Schema.String)
+      })
+      const doc = DDoc.make("law-doc-default", { value, initial: { name: "", size: 0, nick: Option.none() } })
+      yield* ensureReads(doc, { name: "Ada", size: 3, nick: Option.none() })
+      for (const nick of [Option.some("A"), Option.none()]) {
+        yield* doc.at("nick").set(nick)
+        yield* ensureReads(doc.at("nick"), nick)
+      }
+    })
+  },
   {
     name: "an object has only its own parts, and a part of an absent object can't be set",
     run: Effect.gen(function* () {
