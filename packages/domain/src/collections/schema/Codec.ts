@@ -9,6 +9,7 @@
  * Numbers, strings, booleans and bigints have short formats of their own. Everything else uses `SchemaBinary`, which
  * takes half the space and time of JSON.
  */
+import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
@@ -209,6 +210,9 @@ export class Codec<A> implements LateEncoder {
   }
 }
 
+/** A value would read back differently. */
+class Loss extends Data.TaggedError("Loss")<{ readonly message: string }> {}
+
 /** Encodes, then decodes the result and compares it with the input. Stays an Exit as long as both steps are. */
 const withReadBack =
   (ast: SchemaAST.AST, encode: RunSchema, decode: RunSchema): RunSchema =>
@@ -216,11 +220,11 @@ const withReadBack =
     Effect.flatMapEager(encode(input), (encoded) => {
       const readBack = Effect.mapErrorEager(
         decode(encoded),
-        ({ message }) => new Error(`it would not read back: ${message}`)
+        ({ message }) => new Loss({ message: `it would not read back: ${message}` })
       )
       return Effect.flatMapEager(readBack, (read) => {
         const loss = findLoss(ast, input, read)
-        return loss === undefined ? Exit.succeed(encoded) : Exit.fail(new Error(formatLoss(loss)))
+        return loss === undefined ? Exit.succeed(encoded) : Exit.fail(new Loss({ message: formatLoss(loss) }))
       })
     })
 

@@ -26,7 +26,6 @@ import { isIdentity, type Migration, type PreparedMigration } from "./Migration.
 import type { ValueReader } from "./newerValues.ts"
 import * as Records from "./SchemaRecords.ts"
 
-export { incompatibilities } from "./Comparison.ts"
 export { migration, type Migration } from "./Migration.ts"
 export type { ValueReader } from "./newerValues.ts"
 export { type Description, readSchemas, type SchemaRecord, schemasPrefix } from "./SchemaRecords.ts"
