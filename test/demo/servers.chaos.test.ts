@@ -1,6 +1,6 @@
 /**
- * Runs the program on a Raft cluster, a Redis server and a Ceph cluster, with several processes, and kills some. The index
- * equals that of an undisturbed run on a file.
+ * Runs the program on a Raft cluster, a Redis server, a Weft server and a Ceph cluster, with several processes, and kills
+ * some. The index equals that of an undisturbed run on a file.
  */
 import { execFile } from "node:child_process"
 import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs"
@@ -9,8 +9,10 @@ import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { promisify } from "node:util"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
+import { Effect } from "effect"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
+import { weftServe } from "../../packages/server/test/support/serveProcess.ts"
 import { drawing } from "../../apps/demo/src/draw.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
@@ -60,6 +62,11 @@ it(`the concordance on Raft: ${name}`, () => compare("raft"), timeout)
 
 onRedis("the concordance on Redis", ({ address }) => {
   it(name, () => compare(address()), timeout)
+})
+
+it(`the concordance on a server: ${name}`, { timeout }, async () => {
+  const server = await Effect.runPromise(weftServe(`file:${join(directory, "served.weft")}`))
+  await compare(`weft://127.0.0.1:${server.port}`).finally(() => server.process.kill())
 })
 
 // The same program as on Redis, so this runs only at full size.
