@@ -22,7 +22,7 @@
  * - `status [a]`, `log [a]`.
  */
 import { encodeNumber } from "../src/core/membership/Configurations.ts"
-import { renderMessage } from "../src/core/encoding/Render.ts"
+import { renderMessage } from "./Render.ts"
 import { defaultLimits, type Limits, type Message, type Proposal, type RaftOptions } from "../src/core/Types.ts"
 import { ScenarioNode } from "./scenario/Node.ts"
 

@@ -12,7 +12,7 @@ import {
   renderRead,
   renderReply,
   renderView
-} from "../../src/core/encoding/Render.ts"
+} from "../Render.ts"
 import { Replica } from "../../src/core/clients/Replica.ts"
 import {
   defaultLimits,
