@@ -89,12 +89,16 @@ describe("processes on one file", () => {
   it(
     `give the digest of an undisturbed run with ${KILLS} kills and ${KILLS} moved directories (seed ${seed})`,
     async () => {
-      const { digest, kills, quietDigest, renames, takenOver, words } = await json(...args, ...kill, ...rename)
-      assert.deepStrictEqual([kills, renames], [KILLS, KILLS])
-      assert.isAtLeast(takenOver, 1, "no batch was taken over, so the kills tested nothing")
-      assert.notStrictEqual(digest, quiet.digest, "nothing was moved")
-      assert.strictEqual(digest, quietDigest)
-      assert.strictEqual(words, quiet.words)
+      // Every kill of a run can miss the work. Then the run is repeated.
+      for (let run = 1; ; run++) {
+        const { digest, kills, quietDigest, renames, takenOver, words } = await json(...args, ...kill, ...rename)
+        assert.deepStrictEqual([kills, renames], [KILLS, KILLS])
+        assert.notStrictEqual(digest, quiet.digest, "nothing was moved")
+        assert.strictEqual(digest, quietDigest)
+        assert.strictEqual(words, quiet.words)
+        if (takenOver > 0) return
+        assert.isBelow(run, 5, "no batch was taken over, so the kills tested nothing")
+      }
     },
     TIMEOUT
   )
