@@ -60,6 +60,9 @@ export const outdatedIndex = storeError(
 /** The value of index cells. Only their presence matters. */
 export const presenceMarker = new Value(encodeString("", 0))
 
+/** What changes an item, if not an operation of the user. */
+export type ChangedBy = "import" | "migrate"
+
 export interface CollectionOptions<A> {
   readonly name: string
   readonly kind: string
@@ -98,7 +101,7 @@ export class Collection<A> {
   opening: Opening<any>
   /** Called with the cell of an item before it changes, for collections with indexes. */
   beforeChange:
-    | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, isImport?: boolean) => void)
+    | ((tx: TxView, at: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy) => void)
     | undefined = undefined
   /** Runs when an operation has thrown `outdatedIndex`. Then the operation runs again. */
   catchUpIndexes: Effect.Effect<void, StoreError, any> | undefined = undefined
@@ -350,9 +353,9 @@ export class Collection<A> {
     stored: Value | undefined,
     value: Value,
     expiry: number | undefined,
-    isImport = false
+    by?: ChangedBy
   ): void {
-    this.beforeChange?.(tx, key, stored, value, isImport)
+    this.beforeChange?.(tx, key, stored, value, by)
     if (stored === undefined) tx.add(this.sizeKey, 1)
     tx.set(key, expiry === undefined ? value : withExpiry(value, expiry))
     // An update that keeps the expiry time leaves the index alone.

@@ -36,7 +36,8 @@ export const prepareRewrite = (base: Collection<any>, tx: TxView, items: Readonl
       const next = upgraded[i]
       if (next === undefined) return base.remove(tx, key, value)
       // A compatible value only gets another schema number, so its index keys stay.
-      if (base.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined) base.beforeChange?.(tx, key, value, next)
+      if (base.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined)
+        base.beforeChange?.(tx, key, value, next, "migrate")
       tx.set(key, next)
     })
 }

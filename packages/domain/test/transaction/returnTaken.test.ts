@@ -72,6 +72,30 @@ describe("items of a caller that was interrupted before its result arrived", () 
       }
     }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
 
+  it("return to the indexes that were built, or have caught up, while they were gone", () =>
+    Effect.gen(function* () {
+      const options = { key: Schema.Int, value: Schema.Int }
+      const plain = DMap.make("built", options)
+      const indexed = (version: number) =>
+        DMap.indexed("built", { ...options, indexes: { value: { key: Schema.Int, of: (n) => [1 / n], version } } })
+      const whileGone = <A>(map: typeof plain, between: Effect.Effect<A, StoreError, Store>) =>
+        Effect.gen(function* () {
+          const untold = (yield* Tx.transact(Effect.andThen(map.remove(1), taken)))!
+          yield* between
+          yield* Operation.make(Store, "requeue", (tx) => requeueTaken(tx, untold))
+        })
+      yield* plain.set(1, 1)
+      for (const version of [1, 2]) {
+        yield* whileGone(plain, indexed(version).by.value.entries())
+        assert.deepStrictEqual(yield* indexed(version).by.value.entries(), [[1, 1]])
+      }
+      // It has no valid index key.
+      yield* plain.set(1, 2)
+      const map = indexed(2)
+      yield* whileGone(map, map.by.value.entries())
+      assert.strictEqual((yield* Effect.flip(map.by.value.entries())).reason._tag, "Undecodable")
+    }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))
+
   it("stay where the transaction has written them, if it has", () =>
     Effect.gen(function* () {
       yield* items.set("a", 1)

@@ -227,6 +227,30 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "index change: an entry for which `of` throws is listed, can be migrated, and fails reads until it is mended",
+    run: Effect.gen(function* () {
+      const name = "changed-throws"
+      const plain = DMap.make(name, { key: Schema.Int, value: Schema.String })
+      const domain = { key: Schema.String, of: ({ email }: User) => [email.split("@")[1]!.toLowerCase()] }
+      const migrations = [DMap.migration(Schema.String, (email) => ({ email }))]
+      const users = DMap.indexed(name, { key: Schema.Int, value: User, migrations, indexes: { domain } })
+      yield* plain.setMany([1, 2].map((key) => [key, "ada@a"] as const))
+      yield* users.by.domain.entries()
+      yield* plain.set(1, "nobody")
+      assert.deepEqual(yield* problemsOf(users), ["flawed"])
+      assert.match(yield* logsOf(Migrations.migrate(users)), /lacks entry 1\b.*`of` throws/)
+      assert.equal(yield* reasonOf(users.by.domain.get("b")), "Undecodable")
+      const results = yield* users.by.domain.results()
+      assert.deepEqual(
+        results.map(([key, { _tag }]) => `${key} ${_tag}`),
+        ["2 Success", "1 Failure"]
+      )
+      yield* users.set(1, { email: "bob@b" })
+      assert.deepEqual(yield* keysOf(users.by.domain.entries()), [2, 1])
+      assert.deepEqual(yield* problemsOf(users), [])
+    })
+  },
+  {
     name: "index change: a dropped index leaves no cell, and a program that still declares it builds it again",
     run: Effect.gen(function* () {
       const name = "changed-dropped"

@@ -224,24 +224,22 @@ const laws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "an entry that cannot be indexed can't be set, and does no harm if another program has set it",
+    name: "an entry that cannot be indexed can't be set, and reads of that index fail while it is there",
     run: Effect.gen(function* () {
       const { withoutIndexes, users } = makeUserMaps("indexed-invalid")
       const long: User = { email: "x".repeat(5_000), tags: [1] }
       assert.equal((yield* Effect.flip(users.set(1, long))).reason._tag, "LimitExceeded")
-      yield* withoutIndexes.set(1, long)
       yield* users.set(2, { email: "bob", tags: [1] })
+      yield* withoutIndexes.set(1, long)
       const later = makeUserMaps("indexed-invalid").users
-      assert.deepEqual(
-        (yield* later.by.email.entries()).map(([key]) => key),
-        [2]
-      )
+      assert.match((yield* Effect.flip(later.by.email.entries())).message, /Undecodable.*lacks entry 1\b/)
       assert.equal((yield* later.by.tag.get(1)).length, 2)
       assert.ok(Option.isSome(yield* later.remove(1)))
+      assert.equal((yield* later.by.email.entries()).length, 1)
     })
   },
   {
-    name: "an entry whose key and index key are too long together can't be set, and does no harm if it is there",
+    name: "an entry whose key and index key are too long together can't be set, and is never missed silently",
     run: Effect.gen(function* () {
       const options = { key: Schema.String, value: Schema.String }
       const [key, long] = ["k".repeat(2_500), "v".repeat(2_500)]
@@ -251,9 +249,10 @@ const laws: ReadonlyArray<Law> = [
         indexes: { value: { key: Schema.String, of: (value) => [value] } }
       })
       yield* map.set("a", "b")
-      assert.deepEqual(yield* map.by.value.entries(), [["a", "b"]])
+      assert.match((yield* Effect.flip(map.by.value.entries())).message, /Undecodable.*too long/)
       assert.equal((yield* Effect.flip(map.set(`${key}2`, long))).reason._tag, "LimitExceeded")
       assert.deepEqual(yield* map.remove(key), Option.some(long))
+      assert.deepEqual(yield* map.by.value.entries(), [["a", "b"]])
     })
   },
   {

@@ -11,7 +11,7 @@ import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { generationsKey } from "../map/IndexRecords.ts"
+import { generationsKey } from "../../core/commits/Generations.ts"
 import { isTooLarge } from "../scan.ts"
 import { readStored } from "../schema/SchemaRecords.ts"
 import { ExportedSchemas } from "./ExportedSchemas.ts"
@@ -211,7 +211,7 @@ export class Importer {
     const { base } = collection
     const start = encode([base.name])
     const step = operation(collection, (tx) => {
-      const kept = generationsKey(base)
+      const kept = generationsKey(base.meta)
       for (const span of [
         { start: prefixEnd(kept), end: prefixEnd(start) },
         { start, end: kept }

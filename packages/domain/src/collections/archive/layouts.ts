@@ -62,7 +62,7 @@ const mapLayout = (base: Collection<any>): Layout => {
     cellOf: ({ key }) => cellOf(key),
     write: (tx, { expiresMillis, key, value }) => {
       const cellKey = cellOf(key)
-      base.write(tx, cellKey, tx.get(cellKey), value, expiresMillis, true)
+      base.write(tx, cellKey, tx.get(cellKey), value, expiresMillis, "import")
     }
   }
 }

@@ -5,18 +5,24 @@
  * only add the note. So there may be stale cells too, and readers compare each cell with its entry.
  */
 import * as Result from "effect/Result"
-import { make as storeError, NotUnique, SchemaMismatch, type StoreError } from "../../backend/StoreError.ts"
+import {
+  make as storeError,
+  NotUnique,
+  SchemaMismatch,
+  type StoreError,
+  Undecodable
+} from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import { cellPrefix, type Generation } from "../../core/commits/Generations.ts"
 import { uniqueMarker } from "../../core/commits/TakenItems.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
-import { decodePart, formatPart } from "../../core/keys/KeyDecode.ts"
+import { decodePart, format, formatPart } from "../../core/keys/KeyDecode.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { type Collection, isExpiredNow, presenceMarker, tryRead } from "../Collection.ts"
 import { KeyOf } from "../schema/Key.ts"
-import { cellPrefix, type Generation } from "./IndexRecords.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
 /** Stale cells that one read removes. */
@@ -28,15 +34,10 @@ const holdersPerRead = 4
 /** Index cells of one entry that are compared with what `of` returns. */
 const maxComparedCells = 4
 
-/** What an entry has in an index. */
-export interface EntryCells {
-  /** Its index cells, without the key of the entry. */
-  readonly cells: ReadonlySet<Key>
-  /** Whether `of` has thrown, or returned a key that can't be stored. */
-  readonly isLeftOut: boolean
-}
+/** The index cells of an entry, without the key of the entry. */
+export type EntryCells = ReadonlySet<Key>
 
-const noCells: EntryCells = { cells: new Set(), isLeftOut: false }
+const noCells: EntryCells = new Set()
 
 /** An index cell that fits its entry. `item` is the entry. */
 export interface Match {
@@ -57,9 +58,9 @@ export class IndexCells<K, V> {
   readonly base: Collection<V>
   /** Then follow the index key and the key of the entry. */
   readonly cells: Key
-  /** Then follows the key of an entry that another process changed. */
+  /** Then follows the key of an entry that another process changed, or that could not be indexed. */
   readonly changedEntries: Key
-  /** Then follows the key of an entry that was left out, or that shared a unique key, when it was indexed. */
+  /** Then follows the key of an entry that shared a unique key when it was indexed. */
   readonly flawedEntries: Key
   /** Up to which key a new generation is complete. */
   readonly buildProgress: Key
@@ -75,10 +76,10 @@ export class IndexCells<K, V> {
     this.label = `index ${JSON.stringify(this.name)} of map ${JSON.stringify(base.name)}`
     this.key = new KeyOf(options.key, this.label)
     this.base = base
-    this.cells = cellPrefix(base, "by", generation)
-    this.changedEntries = cellPrefix(base, "todo", generation)
-    this.flawedEntries = cellPrefix(base, "flaw", generation)
-    this.buildProgress = cellPrefix(base, "build", generation)
+    this.cells = cellPrefix(base.meta, "by", generation)
+    this.changedEntries = cellPrefix(base.meta, "todo", generation)
+    this.flawedEntries = cellPrefix(base.meta, "flaw", generation)
+    this.buildProgress = cellPrefix(base.meta, "build", generation)
     this.#entryKey = entryKey
     this.#options = options
   }
@@ -87,7 +88,7 @@ export class IndexCells<K, V> {
     return cellKey.slice(this.base.items.length)
   }
 
-  /** The index cells of an entry, or why this process cannot read it. Throws if a new value has no valid index keys. */
+  /** The index cells of an entry, or why this process cannot tell them. Throws if a new value has no valid index keys. */
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
     const { items } = this.base
@@ -101,11 +102,11 @@ export class IndexCells<K, V> {
     const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes - cellKey.length + items.length
     try {
       const found = of(read.success, Result.getOrUndefined(key) as K).map((each) => this.key.encode(this.cells, each))
-      const valid = found.filter(({ length }) => length <= maxLength)
-      return Result.succeed({ cells: new Set(valid), isLeftOut: valid.length < found.length })
+      if (found.every(({ length }) => length <= maxLength)) return Result.succeed(new Set(found))
+      return Result.fail(cannotIndex(cellKey, "its key and its index key are too long together (the limit keyBytes)"))
     } catch (error) {
       if (isNew) throw error
-      return Result.succeed({ ...noCells, isLeftOut: true })
+      return Result.fail(cannotIndex(cellKey, `\`of\` throws, or returns an invalid key: ${String(error)}`))
     }
   }
 
@@ -128,8 +129,11 @@ export class IndexCells<K, V> {
     catchUp: (ranges: ReadonlyArray<CellRange>) => void
   ): void {
     const entrySuffix = this.suffixOf(cellKey)
-    const before = Result.getOrElse(this.cellsOf(tx, cellKey, old), () => noCells).cells
-    const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true)).cells
+    const known = this.cellsOf(tx, cellKey, old)
+    // With its value, as below. Such an entry has a note instead of index cells.
+    if (Result.isFailure(known)) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
+    const before = Result.getOrElse(known, () => noCells)
+    const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
     const isKnown = old === undefined || !this.#isNewer(tx, old)
     const added = [...after].filter((cell) => !isKnown || !before.has(cell))
     if (this.isUnique && added.length > 0) {
@@ -181,7 +185,7 @@ export class IndexCells<K, V> {
     if (value === undefined) return "stale"
     if (isExpiredNow(tx, value)) return "hidden"
     const found = this.cellsOf(tx, cellKey, value)
-    if (Result.isFailure(found) || found.success.cells.has(cell)) return "current"
+    if (Result.isFailure(found) || found.success.has(cell)) return "current"
     return this.#isNewer(tx, value) ? "hidden" : "stale"
   }
 
@@ -192,7 +196,7 @@ export class IndexCells<K, V> {
   compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
     const expected = entrySuffixes.flatMap((entrySuffix) => {
       const cellKey = this.base.items + entrySuffix
-      const { cells } = Result.getOrElse(this.cellsOf(tx, cellKey, tx.get(cellKey)), () => noCells)
+      const cells = Result.getOrElse(this.cellsOf(tx, cellKey, tx.get(cellKey)), () => noCells)
       return [...cells].slice(-maxComparedCells).map((cell) => ({ entrySuffix, key: cell + entrySuffix }))
     })
     tx.prefetch(
@@ -214,9 +218,9 @@ export class IndexCells<K, V> {
 
   /**
    * The cells of a range that fit their entries, up to its limit. Removes some stale ones, so that they don't become
-   * ever more. Throws `StoreError` (`SchemaMismatch`).
+   * ever more. Leaves out the entries whose keys are `skipped`. Throws `StoreError` (`SchemaMismatch`).
    */
-  matches(tx: TxView, range: CellRange): ReadonlyArray<Match> {
+  matches(tx: TxView, range: CellRange, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> {
     const { limit = Infinity, reverse } = range
     const { items } = this.base
     const out: Array<Match> = []
@@ -233,6 +237,7 @@ export class IndexCells<K, V> {
       )
       for (const { cell, entrySuffix, key } of cells) {
         if (out.length === limit) break
+        if (skipped?.has(items + entrySuffix) === true) continue
         const status = this.#statusOf(tx, cell, entrySuffix)
         if (status === "stale" && stale.length < maxRemovedCells) stale.push({ key, entrySuffix })
         if (status !== "current") continue
@@ -252,6 +257,14 @@ export class IndexCells<K, V> {
     return out
   }
 }
+
+const cannotIndex = (cellKey: Key, why: string): StoreError =>
+  storeError(
+    new Undecodable({
+      key: format(cellKey),
+      message: `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``
+    })
+  )
 
 /** The first cells with one index key. */
 export const holdersOf = (cell: Key): CellRange => ({ start: cell, end: prefixEnd(cell), limit: holdersPerRead })

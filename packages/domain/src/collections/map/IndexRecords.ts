@@ -6,6 +6,13 @@
  */
 import * as Hash from "effect/Hash"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import {
+  cellKinds,
+  cellPrefix,
+  type Generation,
+  generationsKey,
+  generationsOf
+} from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as Lineage from "../../core/values/Lineage.ts"
@@ -14,16 +21,6 @@ import { Value } from "../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
-
-/** What every writer must know about a generation. */
-export interface Generation {
-  readonly id: number
-  readonly name: string
-  readonly version: number
-  readonly isUnique: boolean
-  /** Writers ignore a generation that is `dropping`. */
-  readonly state: "building" | "ready" | "dropping"
-}
 
 /** Everything that decides which index cells a stored entry has, except the code of `of` and of migrations. */
 export interface Definition extends Pick<Generation, "name" | "version" | "isUnique"> {
@@ -37,19 +34,6 @@ export const rangeWithin = (prefix: Key): CellRange => ({ start: prefix, end: pr
 
 export const jsonValue = (json: unknown): Value => new Value(encodeString(JSON.stringify(json), 0))
 export const jsonOf = (value: Value): unknown => JSON.parse(decodeString(value.bytes))
-
-/** The kinds of cells that a generation has for entries. */
-export const cellKinds = ["by", "todo", "flaw"] as const
-
-/** The key with which all cells of one kind begin. */
-export const cellPrefix = (
-  base: Collection<any>,
-  kind: (typeof cellKinds)[number] | "build",
-  { id, name }: Pick<Generation, "id" | "name">
-): Key => base.meta + encodePart(kind) + encodePart(name) + encodePart(id)
-
-/** The key of the list of generations. The key of each definition begins with it. */
-export const generationsKey = (base: Collection<any>): Key => base.meta + encodePart("indexes")
 
 const includesAll = (all: ReadonlyArray<Shape.Shape>, some: ReadonlyArray<Shape.Shape>): boolean =>
   some.every((shape) => all.some((each) => Lineage.isSame(each, shape)))
@@ -77,14 +61,14 @@ export class IndexRecords {
 
   constructor(base: Collection<any>) {
     this.#base = base
-    this.listKey = generationsKey(base)
+    this.listKey = generationsKey(base.meta)
   }
 
   /** Returns all generations, the oldest first. */
   list(tx: TxView): ReadonlyArray<Generation> {
     const value = tx.get(this.listKey)
     if (value === undefined) return none
-    if (this.#cached?.of !== value) this.#cached = { of: value, list: jsonOf(value) as ReadonlyArray<Generation> }
+    if (this.#cached?.of !== value) this.#cached = { of: value, list: generationsOf(value) }
     return this.#cached.list
   }
 
@@ -139,7 +123,7 @@ export class IndexRecords {
     const added: Generation = { id, name: own.name, version: own.version, isUnique: own.isUnique, state: "building" }
     tx.set(this.listKey, jsonValue([...list, added]))
     tx.set(this.#definitionKey(id), jsonValue(own))
-    tx.delete(cellPrefix(this.#base, "build", added))
+    tx.delete(cellPrefix(this.#base.meta, "build", added))
     return added
   }
 
@@ -151,7 +135,7 @@ export class IndexRecords {
   dropStep(tx: TxView, generation: Generation, limit: number): boolean {
     if (this.stateOf(tx, generation.id) !== "dropping") return true
     for (const kind of cellKinds) {
-      const cells = tx.range({ ...rangeWithin(cellPrefix(this.#base, kind, generation)), limit })
+      const cells = tx.range({ ...rangeWithin(cellPrefix(this.#base.meta, kind, generation)), limit })
       for (const { key } of cells) tx.delete(key)
       if (cells.length > 0) return false
     }
@@ -159,7 +143,7 @@ export class IndexRecords {
     if (rest.length === 0) tx.delete(this.listKey)
     else tx.set(this.listKey, jsonValue(rest))
     tx.delete(this.#definitionKey(generation.id))
-    tx.delete(cellPrefix(this.#base, "build", generation))
+    tx.delete(cellPrefix(this.#base.meta, "build", generation))
     return true
   }
 }

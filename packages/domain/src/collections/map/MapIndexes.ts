@@ -9,6 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Semaphore from "effect/Semaphore"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { cellKinds, cellPrefix, type Generation } from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -18,12 +19,12 @@ import { wholeOption } from "../../transaction/run/numbers.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { Transaction } from "../../transaction/Transaction.ts"
-import { type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../Collection.ts"
+import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
 import { inSmallSteps, isTooLarge } from "../scan.ts"
 import { holdersOf, IndexCells } from "./IndexCells.ts"
 import * as Entries from "./indexEntries.ts"
-import { cellKinds, cellPrefix, type DeclaredDefinition, type Generation, IndexRecords } from "./IndexRecords.ts"
+import { type DeclaredDefinition, IndexRecords } from "./IndexRecords.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
 /** Entries at each end of the map by which a process checks that its `of` has built the index. */
@@ -75,7 +76,7 @@ export class MapIndexes<K, V> {
         key: Shape.of(options.key)
       }
     }))
-    base.beforeChange = (tx, cellKey, before, after, isImport) => this.#update(tx, cellKey, before, after, isImport)
+    base.beforeChange = (tx, cellKey, before, after, by) => this.#update(tx, cellKey, before, after, by)
     if (this.declared.length === 0) return
     base.opening = { name: base.name, open: Effect.andThen(registration.open, this.#open), openedIn: undefined }
     base.catchUpIndexes = Effect.withFiber((fiber) => {
@@ -113,23 +114,24 @@ export class MapIndexes<K, V> {
 
   /**
    * Updates all indexes for the change of one entry. An import leaves that to the next reader, because the entries of an
-   * export need not be unique.
+   * export need not be unique. `migrate` changes no index key of this process, so it needs no valid ones.
    */
-  #update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, isImport = false): void {
+  #update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     const generations = this.records.list(tx)
-    if (after !== undefined && !isImport) {
+    if (after !== undefined && by === undefined) {
       for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
     }
     if (generations.length === 0) return
     if (before !== undefined && after !== undefined && isExpiredNow(tx, before)) {
       // Another entry may have its unique keys by now.
       this.#update(tx, cellKey, before, undefined)
-      return this.#update(tx, cellKey, undefined, after, isImport)
+      return this.#update(tx, cellKey, undefined, after, by)
     }
     for (const generation of generations) {
       if (generation.state === "dropping") continue
-      const index = isImport ? undefined : this.usedIn(tx, generation.name)
+      const index = by === "import" ? undefined : this.usedIn(tx, generation.name)
       if (index?.id === generation.id && index.mismatch === undefined) {
+        if (by === "migrate") continue
         index.update(tx, cellKey, before, after, (ranges) => {
           tx.prefetch([], [Entries.firstNotes(index), ...ranges])
           this.#catchUpExcept(tx, index, cellKey)
@@ -144,7 +146,7 @@ export class MapIndexes<K, V> {
       const index = isUnique ? this.usedIn(tx, name) : undefined
       if (index === undefined) return []
       const found = writes.map(([cellKey, value]) => index.cellsOf(tx, cellKey, value))
-      const cells = found.flatMap((each) => (Result.isSuccess(each) ? [...each.success.cells] : []))
+      const cells = found.flatMap((each) => (Result.isSuccess(each) ? [...each.success] : []))
       return [Entries.firstNotes(index), ...cells.map(holdersOf)]
     })
     if (ranges.length > 0) tx.prefetch([this.records.listKey], ranges)
@@ -158,7 +160,7 @@ export class MapIndexes<K, V> {
   }
 
   #noteChange(tx: TxView, generation: Generation, cellKey: Key, isRemoved: boolean): void {
-    const note = cellPrefix(this.base, "todo", generation) + cellKey.slice(this.base.items.length)
+    const note = cellPrefix(this.base.meta, "todo", generation) + cellKey.slice(this.base.items.length)
     // Readers of an index skip removed entries. If no process uses it any more, nobody else removes this cell.
     if (isRemoved) return tx.delete(note, presenceMarker)
     tx.set(note, presenceMarker)
@@ -177,7 +179,7 @@ export class MapIndexes<K, V> {
   clear(tx: TxView): void {
     for (const generation of this.records.list(tx)) {
       for (const kind of cellKinds) {
-        const start = cellPrefix(this.base, kind, generation)
+        const start = cellPrefix(this.base.meta, kind, generation)
         tx.deleteRange(start, prefixEnd(start))
       }
     }

@@ -149,7 +149,8 @@ export interface IndexOptions<S extends Schema.Constraint, K, V> {
   /**
    * Returns the index keys of an entry: usually one, several for a list of tags, none to leave it out. The result must
    * depend on nothing but the entry. If it throws or returns an invalid key, such as `NaN`, the entry can't be set. One
-   * that is stored already is left out, with a warning in the log.
+   * that is stored already makes the reads of this index fail with `Undecodable`, except `results`, until you change or
+   * remove it. If the index is unique, so do the writes of new keys. `Migrations.check` lists such entries.
    */
   readonly of: (value: V, key: K) => ReadonlyArray<S["Type"]>
   /**
@@ -174,7 +175,7 @@ export interface IndexOptions<S extends Schema.Constraint, K, V> {
  * Finds the entries of a map by something that their values contain. Entries with equal index keys are in the order of
  * their own keys.
  *
- * A read never misses an entry. It fails with `Undecodable` if this process cannot read an entry that may belong to the
+ * A read never misses an entry. It fails with `Undecodable` if this process cannot index an entry that may belong to the
  * result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not built
  * yet, the read builds it first. For a user who may only read, it then fails with `Denied`.
  */

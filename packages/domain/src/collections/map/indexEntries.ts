@@ -1,6 +1,7 @@
 /**
  * Indexes entries that are stored already: those that were there before the index, and those that other processes
- * changed. It can't refuse them. So it records the *flaws*: entries that share a unique key, or that it must leave out.
+ * changed. It can't refuse them. So it reports their *flaws*. It records entries that share a unique key. Those whose
+ * index keys it cannot tell stay noted as changed, so reads fail instead of missing them.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -26,7 +27,7 @@ export const maxIndexWrites = 5_000
 /** Changed entries that an operation reads first. They may be large, so only then does it read more at once. */
 const firstChangedItems = 16
 
-/** An entry that this process cannot read. It may have any index keys. */
+/** An entry that this process cannot read, or for which `of` fails. It may have any index keys. */
 export interface UnreadableEntry {
   readonly entrySuffix: Key
   readonly error: StoreError
@@ -40,7 +41,7 @@ export const mayBelongTo = (index: Index, { entrySuffix, error: { reason } }: Un
     new Undecodable({
       ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
       key: format(index.base.items + entrySuffix),
-      message: `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot read. Nothing was read or written. ${reason.message}`
+      message: `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${reason.message}`
     })
   )
 
@@ -104,7 +105,7 @@ const readEntries = (
     if (entry.isLive && Result.isFailure(entry.found)) onUnreadable?.({ entrySuffix, error: entry.found.failure })
     // Another transaction can't index what this one has changed. The caller also writes that the entry is indexed.
     if (Result.isSuccess(entry.found) && !(tx as Attempt).determines(index.changedEntries + entrySuffix)) {
-      writes += entry.found.success.cells.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
+      writes += entry.found.success.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
     }
     if (writes > maxWrites && entries.length > 0) break
     entries.push(entry)
@@ -115,13 +116,16 @@ const readEntries = (
 /** Describes the flaws of entries, by their suffixes. Reads the index as it was before these entries were added. */
 const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): ReadonlyMap<Key, string> => {
   const live = entries.flatMap(({ entrySuffix, found, isLive }) =>
-    isLive && Result.isSuccess(found) ? [{ entrySuffix, ...found.success }] : []
+    isLive && Result.isSuccess(found) ? [{ entrySuffix, cells: found.success }] : []
   )
   const flaws = new Map<Key, string>()
-  for (const { entrySuffix, isLeftOut } of live) {
-    if (!isLeftOut) continue
-    const why = "`of` throws for it, or returns a key that is invalid or too long"
-    flaws.set(entrySuffix, `The ${index.label} leaves out entry ${formatEntry(entrySuffix)}: ${why}`)
+  for (const { entrySuffix, found, isLive } of entries) {
+    if (!isLive || Result.isSuccess(found)) continue
+    const why = found.failure.reason.message
+    flaws.set(
+      entrySuffix,
+      `Reads of the ${index.label} fail, because it lacks entry ${formatEntry(entrySuffix)}. ${why}`
+    )
   }
   if (!index.isUnique) return flaws
   const claims = live.flatMap(({ cells, entrySuffix }) => [...cells].map((cell) => ({ cell, entrySuffix })))
@@ -137,19 +141,22 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): R
     holders.set(cell, entrySuffix)
     if (other === undefined) continue
     const both = `entries ${formatEntry(other)} and ${formatEntry(entrySuffix)}`
-    flaws.set(entrySuffix, `The unique ${index.label} has the same key for ${both}. Reads return both`)
+    flaws.set(
+      entrySuffix,
+      `The unique ${index.label} has the same key for ${both}. Reads return both. Change or remove one`
+    )
   }
   return flaws
 }
 
 /** Writes the index cells of the entries that this process can read, and records their flaws. */
 const addEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
-  for (const [entrySuffix, flaw] of flawsOf(index, tx, entries)) {
-    tx.set(index.flawedEntries + entrySuffix, presenceMarker)
-    warnOnce(tx, index, "flaw", () => `${flaw}. There may be more. Change or remove such entries`)
-  }
+  const flaws = flawsOf(index, tx, entries)
+  for (const flaw of flaws.values()) warnOnce(tx, index, "flaw", () => `${flaw}. There may be more such entries`)
   for (const { entrySuffix, found } of entries) {
-    if (Result.isSuccess(found)) for (const cell of found.success.cells) tx.set(cell + entrySuffix, presenceMarker)
+    if (Result.isFailure(found)) continue
+    if (flaws.has(entrySuffix)) tx.set(index.flawedEntries + entrySuffix, presenceMarker)
+    for (const cell of found.success) tx.set(cell + entrySuffix, presenceMarker)
   }
 }
 
@@ -228,6 +235,13 @@ export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, lim
     mended: mended.map(({ entrySuffix }) => index.flawedEntries + entrySuffix),
     next: entrySuffixes.length === limit ? entrySuffixes.at(-1) : undefined
   }
+}
+
+/** Describes the flaws of the first `limit` changed entries. Those that can't be indexed are left when others are. */
+export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> => {
+  const entries = readEntries(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit), Infinity)
+  const failed = entries.filter(({ found }) => Result.isFailure(found))
+  return [...flawsOf(index, tx, failed).values()]
 }
 
 /** Compares the first and the last `limit` entries of a complete index with what this process's `of` returns. */

@@ -23,7 +23,7 @@ interface Reading<K, V> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
   readonly cells: CellRange
-  /** Changed entries that this process cannot read, and so could not index. Only `results` gets any. */
+  /** Changed entries that this process could not index. Only `results` gets any. */
   readonly unreadable: ReadonlyArray<UnreadableEntry>
 }
 
@@ -71,10 +71,10 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
   const entries = ({ cells, index, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, cells))
   const results = ({ cells, index, tx, unreadable }: Reading<K, V>) => {
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
-    const placed = index.matches(tx, cells).map(({ item }) => {
-      unplaced.delete(item.key)
-      return [keyOf(item.key), tryRead(() => base.decode(tx, item.value, item.key))] as const
-    })
+    // The cells of such an entry are those of an earlier value.
+    const placed = index
+      .matches(tx, cells, unplaced)
+      .map(({ item }) => [keyOf(item.key), tryRead(() => base.decode(tx, item.value, item.key))] as const)
     return [...placed, ...[...unplaced].map(([cellKey, error]) => [keyOf(cellKey), Result.fail(error)] as const)]
   }
   const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)

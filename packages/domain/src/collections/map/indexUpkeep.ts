@@ -5,7 +5,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../scan.ts"
 import type { IndexCells } from "./IndexCells.ts"
-import { checkFlaws, maxBuildItems } from "./indexEntries.ts"
+import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
 import { type MapIndexes, outsideTransaction } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 
@@ -21,7 +21,7 @@ export interface IndexProblem {
   /**
    * - `unbuilt`: the first use builds it, if the user may write.
    * - `changed`: its `of` has changed without a new `version`, so it can't be read.
-   * - `flawed`: entries share a unique key, or were left out.
+   * - `flawed`: entries share a unique key, or can't be indexed.
    */
   readonly kind: "unbuilt" | "changed" | "flawed"
   readonly message: string
@@ -77,7 +77,8 @@ export class IndexUpkeep {
   /** Lists the first flaws of an index. With `prune`, it also removes the records of all that were mended. */
   #flaws(index: IndexCells<any, any>, prune = false): Effect.Effect<ReadonlyArray<string>, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
-      const all: Array<string> = []
+      const ofChanged = (limit: () => number) => this.#indexes.operation((tx) => flawsOfChanged(index, tx, limit()))
+      const all = prune ? [] : (yield* inSmallSteps(maxBuildItems, ofChanged)).slice(0, maxListedFlaws)
       let after: Key | undefined
       const step = inSmallSteps(maxBuildItems, (limit) =>
         this.#indexes.operation((tx) => {
@@ -88,7 +89,7 @@ export class IndexUpkeep {
       )
       do {
         const { flaws, next } = yield* step
-        all.push(...flaws.slice(0, maxListedFlaws - all.length))
+        all.push(...flaws.filter((flaw) => !all.includes(flaw)).slice(0, maxListedFlaws - all.length))
         after = next
       } while (after !== undefined && (prune || all.length < maxListedFlaws))
       return all

@@ -4,11 +4,13 @@
  *
  * Operations that remove a cell and return its value must pass that value to `TxView.delete`.
  */
+import { cellPrefix, generationsKey, generationsOf } from "./Generations.ts"
 import type { Journal } from "./Journal.ts"
 import { WriteKind } from "./JournalEntry.ts"
 import type { Range } from "./Commit.ts"
 import type { Version } from "./Version.ts"
 import { type Key, prefixEnd } from "../keys/Key.ts"
+import { encodePart } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import { Value } from "../values/Value.ts"
 import { encodeString } from "../values/ValueCodec.ts"
@@ -93,20 +95,39 @@ const hasSuccessor = (tx: View, key: Key, version: Version): boolean => {
   return tx.range({ start, end: prefixEnd(start) }).some((item) => tx.versionOf(item.key) > version)
 }
 
+const itemsPart = encodePart(true)
+const note = new Value(encodeString("", 0))
+
+/** Splits the key of an item, `(name, true, ...suffix)`. Returns nothing for other cells. */
+const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: Key }> => {
+  const { next } = decodePart(key, 0)
+  if (!key.startsWith(itemsPart, next)) return []
+  return [{ meta: key.slice(0, next) + encodePart(null), suffix: key.slice(next + itemsPart.length) }]
+}
+
+/** An index that was built after `version` lacks the entry. With the note, its next reader adds it. */
+const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): void => {
+  const listKey = generationsKey(meta)
+  const list = tx.get(listKey)
+  if (list === undefined) return
+  const hasChanged = tx.versionOf(listKey) > version
+  for (const generation of generationsOf(list)) {
+    const mayLack = generation.state === "building" || (generation.state === "ready" && hasChanged)
+    if (mayLack) tx.set(cellPrefix(meta, "todo", generation) + suffix, note)
+  }
+}
+
 /**
  * Requeues the taken cells under their old keys. Does nothing and returns false if one of them was set again in the
  * meantime, or another one has its unique key.
  */
 export const requeueTaken = (tx: View, { cells, counts, version }: TakenItems): boolean => {
-  if (cells.length > 1) {
-    tx.prefetch(
-      cells.map(({ key }) => key),
-      []
-    )
-  }
+  const items = cells.flatMap(({ key }) => itemAt(key))
+  tx.prefetch([...cells.map(({ key }) => key), ...new Set(items.map(({ meta }) => generationsKey(meta)))], [])
   for (const { key } of cells) if (tx.get(key) !== undefined) return false
   for (const { key, value } of cells) if (isUnique(value) && hasSuccessor(tx, key, version)) return false
   for (const { key, value } of cells) tx.set(key, value)
+  for (const { meta, suffix } of items) noteInNewIndexes(tx, meta, suffix, version)
   for (const { delta, key } of counts) tx.add(key, -delta)
   return true
 }
