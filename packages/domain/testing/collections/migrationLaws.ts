@@ -78,7 +78,7 @@ const choiceLaws: ReadonlyArray<Law> = [
       yield* fails(first.get("rope"), "Undecodable", /has migrated it/)
       yield* fails(maps("law-cents").first.get("rope"), "Undecodable", /has migrated it/)
       yield* gives(first.get("tea"), Option.some({ price: 3 }))
-      yield* fails(third.get("rope"), "SchemaMismatch", /another program has a migration/)
+      yield* fails(third.get("rope"), "SchemaMismatch", /another process has a migration/)
       yield* gives(first.remove("rope"), Option.none())
       yield* gives(second.keys(), ["tea"])
     })
@@ -294,7 +294,7 @@ const partLaws: ReadonlyArray<Law> = [
         yield* gives(last.get, { first: "Ada", last: "King", age: 1 })
         yield* fails(old.getField("name"), "Undecodable")
         yield* old.setField("age", 5)
-        for (const each of [next, last]) yield* fails(each.getField("age"), "Undecodable", /old program/)
+        for (const each of [next, last]) yield* fails(each.getField("age"), "Undecodable", /old process/)
         yield* next.setField("age", 6)
         yield* gives(last.get, { first: "Ada", last: "King", age: 6 })
       }
