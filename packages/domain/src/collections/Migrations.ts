@@ -28,7 +28,7 @@ import { mismatchOf } from "./schema/Comparison.ts"
 
 export type { DropProgress } from "./migrate/drop.ts"
 export type { MigrateProgress } from "./migrate/rewrite.ts"
-export { migration, type Migration } from "./schema/SchemaRegistry.ts"
+export { migration, type Migration, migrationBack } from "./schema/Migration.ts"
 
 /** Any collection, or a tuple space in a store. */
 interface Named {
@@ -145,7 +145,7 @@ export interface Mismatch {
   readonly collection: string
   /**
    * `error`: operations would fail with `SchemaMismatch`. `warning`: the collection works, but single values may be
-   * unreadable, as after a rollback, or a migration never runs, or an index is not built yet or has duplicates.
+   * unreadable, as after a rollback, or a migration matches nothing, or an index is not built yet or has duplicates.
    */
   readonly severity: "error" | "warning"
   /** What differs, and what to do. */

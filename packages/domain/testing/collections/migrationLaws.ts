@@ -110,7 +110,11 @@ const choiceLaws: ReadonlyArray<Law> = [
       yield* fails(twice.get("a"), "SchemaMismatch", /twice/)
       const typo = Schema.Struct({ prize: Schema.Int })
       const unused = DMap.make(name, { key, value: Cents, migrations: [Migrations.migration(typo, () => cents(1))] })
-      yield* fails(unused.set("b", cents(1)), "SchemaMismatch", /never run[^]*value\.price: the field is gone/)
+      yield* fails(
+        unused.set("b", cents(1)),
+        "SchemaMismatch",
+        /matches no stored schema[^]*value\.price: the field is gone/
+      )
       const other = DMap.make(name, { key, value: Schema.Int, migrations: [Migrations.migration(typo, () => 1)] })
       yield* fails(other.get("a"), "SchemaMismatch", /migration from \{ prize \} does not match[^]*value\.prize/)
       const spare = DMap.make(name, {
@@ -121,6 +125,41 @@ const choiceLaws: ReadonlyArray<Law> = [
       const [found, ...others] = yield* Migrations.check([spare])
       assert.deepEqual([found?.severity, others], ["warning", []])
       assert.match(found!.message, /from \{ prize \} does not match/)
+    })
+  },
+  {
+    name: "a migration back that is deployed first is never refused, and converts no earlier value",
+    run: Effect.gen(function* () {
+      const Noted = Schema.Struct({ price: Schema.Int, note: Schema.optionalKey(Schema.String) })
+      const Wider = Schema.Struct({ ...Noted.fields, currency: Schema.optionalKey(Schema.String) })
+      const Other = Schema.Struct({ price: Schema.Int, currency: Schema.String })
+      const toEuros = ({ price }: typeof Euros.Type) => ({ price: price / 100 })
+      const up = [Migrations.migration(Noted, ({ price }) => cents(price))]
+      const laterSchemas: ReadonlyArray<Schema.Codec<typeof Cents.Type, unknown>> = [Wider, Other]
+      for (const [i, Later] of laterSchemas.entries()) {
+        for (const hasWritten of [false, true]) {
+          const name = `law-back-first-${i}-${hasWritten}`
+          const running = () => DMap.make(name, { key, value: Noted })
+          yield* maps(name).first.set("a", { price: 1 })
+          if (hasWritten) yield* running().set("b", { price: 2 })
+          if (hasWritten && Later === Wider) {
+            const unmarked = DMap.make(name, { key, value: Noted, migrations: [Migrations.migration(Later, toEuros)] })
+            yield* fails(unmarked.get("a"), "SchemaMismatch", /migrationBack/)
+          }
+          const step1 = DMap.make(name, { key, value: Noted, migrations: [Migrations.migrationBack(Later, toEuros)] })
+          const step2 = DMap.make(name, { key, value: Later, migrations: up })
+          const prices = [1, 2, 3].map((price) => ({ price }))
+          yield* gives(Migrations.check([step1]), [])
+          yield* step1.set("b", { price: 2 })
+          yield* gives(running().values(), prices.slice(0, 2))
+          yield* step2.set("c", cents(3))
+          yield* gives(step1.values(), prices)
+          yield* gives(rewritten(step2), 2)
+          yield* gives(DMap.make(name, { key, value: Later }).values(), [1, 2, 3].map(cents))
+          yield* gives(rewritten(step1), 3)
+          yield* gives(running().values(), prices)
+        }
+      }
     })
   },
   {

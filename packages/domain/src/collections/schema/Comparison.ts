@@ -104,10 +104,15 @@ export class Comparison {
     })
   }
 
-  /** These, and those of the application. */
+  /** Those of the application that lead to its Schema. A migration back says nothing about the values before it. */
+  get #forward(): ReadonlyArray<PreparedMigration> {
+    return this.#declared.migrations.filter(({ isBack }) => isBack !== true)
+  }
+
+  /** The recorded ones, and those of the application. */
   get #steps(): ReadonlyArray<Lineage.Step> {
     const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    return [...this.#recordedSteps, ...this.#declared.migrations.map(({ shape }) => ({ from: shape, to }))]
+    return [...this.#recordedSteps, ...this.#forward.map(({ shape }) => ({ from: shape, to }))]
   }
 
   /** The Schemas that migrations convert from, if the application has these migrations or comes after them. */
@@ -117,12 +122,26 @@ export class Comparison {
     return steps.map(({ from }) => from).filter((from) => Lineage.isPast(own, from, steps))
   }
 
-  #whyNotMatching(stored: Lineage.Numbered, { shape }: PreparedMigration): ReadonlyArray<string> {
+  #whyNotMatching(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
+    if (isBack === true && this.#fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
     const record = this.#records.find((each) => {
       const { value } = descriptionOf(each)
       return value !== undefined && Lineage.isSame(value, shape)
     })
     return Lineage.whyNotMatching(stored, { shape, number: record?.number ?? Number.POSITIVE_INFINITY }, this.#steps)
+  }
+
+  /** Whether a shape fits the application's own, and is not that of a migration. */
+  #fitsOwnRatherThan(stored: Shape, from: Shape): boolean {
+    return Lineage.fits(stored, this.#declared.description.value!) && !Lineage.isSame(stored, from)
+  }
+
+  /** Whether a migration that is new to a Schema in use would convert earlier values, although it may be meant for later ones. */
+  #mayBeBack(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): boolean {
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    if (isBack === true || !this.isRegistered || stored.number > own.number) return false
+    if (!this.#fitsOwnRatherThan(stored.shape, shape) || !Lineage.fits(own.shape, shape)) return false
+    return !Lineage.isPast(own, shape, this.#recordedSteps)
   }
 
   /** The migrations that must convert the values of a shape, the best first. */
@@ -181,6 +200,13 @@ export class Comparison {
     const stored = { shape: description.value!, number }
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
     const migrations = this.migrationsFrom(stored)
+    if (migrations.length > 0 && this.#mayBeBack(stored, migrations[0]!)) {
+      return this.#fatal(
+        number,
+        `${this.#label} has a new migration from ${describe(migrations[0]!.shape)}. It would convert the values of schema number ${number}, which the current Schema has read as they are so far. ` +
+          "Nothing was read or written. If it is from a later Schema, make it with Migrations.migrationBack. If it is for these values, give it exactly their Schema"
+      )
+    }
     if (migrations.length > 0) return { number, reading: { how: "migrate", migrations } }
     const why = differences(stored.shape, own.shape)
     const steps = this.#steps
@@ -214,7 +240,7 @@ export class Comparison {
 
   #needsMigration(stored: Lineage.Numbered, why: ReadonlyArray<string>): Verdict {
     const { number } = stored
-    const details = this.#declared.migrations.map((each) => this.#unmatched(stored, each)).join("")
+    const details = this.#forward.map((each) => this.#unmatched(stored, each)).join("")
     const reading: Reading = { how: "refuse", isNewer: false, error: (key) => leftBehind(key, number, why, details) }
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const advice =
@@ -240,7 +266,8 @@ export class Comparison {
    * a process that had them has written its values.
    */
   unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<UnusedMigration> {
-    const { description, migrations } = this.#declared
+    const { description } = this.#declared
+    const migrations = this.#forward
     if (migrations.length === 0) return []
     const used = verdicts.flatMap(({ reading }) => (reading?.how === "migrate" ? reading.migrations : []))
     const inUse = verdicts.flatMap(({ mismatch, number, reading }) => {
@@ -254,7 +281,7 @@ export class Comparison {
       const others = inUse.filter((each) => !Lineage.isPast(each, migration.shape, this.#recordedSteps))
       if (used.includes(migration) || others.length === 0) return []
       const details = others.map((each) => this.#unmatched(each, migration)).join("")
-      const report = `${this.#label} has a migration that matches no stored schema, so it would never run.\n${details}`
+      const report = `${this.#label} has a migration that matches no stored schema.\n${details}`
       return [{ report, isSuspect: others.some(isReadUnconverted) }]
     })
   }

@@ -61,7 +61,7 @@ export interface Findings {
   readonly mismatches: ReadonlyArray<StoreError>
   /** Why single values may fail. */
   readonly warnings: ReadonlyArray<string>
-  /** Why a migration never runs, unless that is among the mismatches. */
+  /** Why a migration matches nothing, unless that is among the mismatches. */
   readonly unusedMigrations: ReadonlyArray<string>
 }
 
@@ -94,10 +94,10 @@ export class Registration {
     this.#historyKey = Records.historyKey(name)
     this.description = { format: 1, kind, key, value: currentCodec?.shape }
     this.text = JSON.stringify(this.description)
-    this.migrations = (options.migrations ?? []).flatMap(({ from, up }) => {
+    this.migrations = (options.migrations ?? []).flatMap(({ from, isBack, up }) => {
       const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false, currentCodec?.cellsOf)
       const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
-      return isWithoutEffect ? [] : [{ from, up, shape: codec.shape, codec }]
+      return isWithoutEffect ? [] : [{ from, isBack, up, shape: codec.shape, codec }]
     })
     this.open = this.#open(false)
   }
@@ -195,7 +195,8 @@ export class Registration {
     const { own, stored } = comparison
     const isComplete = own !== undefined && this.#historyAfterWrite(stored.history, own.number) === stored.history
     const readings = new Map(verdicts.map(({ number, reading }) => [number, reading]))
-    const advice = "Give it exactly the old Schema, or remove it"
+    const advice =
+      "If it is for these values, give it exactly their Schema. If it is from a Schema that you will deploy later, make it with Migrations.migrationBack"
     const unused = comparison.unusedMigrations(verdicts)
     // Once the schema has values, this is no longer the deploy that brought the migration. Refusing would be an outage.
     const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
@@ -232,6 +233,7 @@ export class Registration {
   /** The history once this process has written. Returns the same object if nothing changes. */
   #historyAfterWrite(history: Records.History, number: number): Records.History {
     const added = this.migrations
+      .filter(({ isBack }) => isBack !== true)
       .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
       .map(({ shape }) => ({ from: shape, to: number }))
     if (added.length === 0 && !history.retired.includes(number) && !history.dropped.includes(number)) return history
