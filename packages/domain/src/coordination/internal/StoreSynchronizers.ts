@@ -97,7 +97,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
               )
               return Effect.flatMap(passed, (passage) =>
                 passage === undefined
-                  ? Effect.fail(lockErrors.lost(`place at the barrier "${name}"`))
+                  ? Effect.fail(lockErrors.lost(`position at the barrier "${name}"`))
                   : Effect.succeed(passage)
               )
             }

@@ -5,7 +5,7 @@
 import type { EntityAddress } from "effect/cluster/EntityAddress"
 
 /**
- * How long a message is not handed out again, in milliseconds. Normally its request is answered or given back by then.
+ * How long a message is not handed out again, in milliseconds. Normally its request is answered or requeued by then.
  * This is for a message that was lost between the store and its entity.
  */
 const claimMillis = 60_000

@@ -114,25 +114,25 @@ export class Messages {
     return Effect.gen({ self: this }, function* () {
       const entities = addresses && new Set(addresses.map(entityKey))
       const found: Array<bigint> = []
-      let places = (yield* this.#locks.heldShards(shards)).map((shard) => ({
+      let positions = (yield* this.#locks.heldShards(shards)).map((shard) => ({
         shard,
         after: undefined as InboxKey | undefined
       }))
-      while (places.length > 0 && found.length < limit) {
+      while (positions.length > 0 && found.length < limit) {
         const pages = yield* this.mailbox.inbox(
-          places.map(({ after, shard }) => ({
+          positions.map(({ after, shard }) => ({
             prefix: [shard],
             after,
             until: [shard, now + 1, 0n],
             limit: requestsPerPage
           }))
         )
-        places = pages.flatMap((page, i) => {
+        positions = pages.flatMap((page, i) => {
           for (const [[, , id], entry] of page) {
             const isWanted = entities === undefined || entities.has(entityKey(entry))
             if (isWanted && entry.messageIds.some((message) => !this.claims.has(message, now))) found.push(id)
           }
-          return page.length < requestsPerPage ? [] : [{ shard: places[i]!.shard, after: page.at(-1)![0] }]
+          return page.length < requestsPerPage ? [] : [{ shard: positions[i]!.shard, after: page.at(-1)![0] }]
         })
       }
       return found
