@@ -51,6 +51,24 @@ const numbered = (count: number) => Array.from({ length: count }, (_, i) => [`k$
 
 const choiceLaws: ReadonlyArray<Law> = [
   {
+    name: "a value that is two migrations old is refused, although it fits the newest Schema",
+    run: Effect.gen(function* () {
+      const name = "law-two-migrations"
+      const Taxed = Schema.Struct({ price: Schema.Int, tax: Schema.Int })
+      const toTaxed = Migrations.migration(Euros, ({ price }) => ({ price: price * 100, tax: 0 }))
+      const fromTaxed = Migrations.migration(Taxed, ({ price, tax }) => ({ price: price + tax }))
+      const first = DMap.make(name, { key, value: Euros })
+      const third = DMap.make(name, { key, value: Cents, migrations: [fromTaxed] })
+      yield* first.set("a", { price: 1 })
+      yield* Migrations.migrate(DMap.make(name, { key, value: Taxed, migrations: [toTaxed] }))
+      yield* Migrations.migrate(third)
+      yield* fails(first.get("a"), "Undecodable")
+      yield* first.set("late", { price: 2 })
+      yield* gives(third.get("a"), Option.some({ price: 100 }))
+      yield* fails(third.get("late"), "Undecodable")
+    })
+  },
+  {
     name: "after a migration that narrows a Schema, a new optional field still takes one deploy",
     run: Effect.gen(function* () {
       const name = "law-narrowed"

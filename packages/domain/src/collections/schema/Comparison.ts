@@ -86,6 +86,7 @@ export class Comparison {
   readonly #records: ReadonlyArray<SchemaRecord>
   /** `Infinity` unless the application's own schema is among them. */
   readonly #ownNumber: number
+  #knownLines: ReadonlyArray<Lineage.Line> | undefined
 
   constructor(declared: Declared, stored: StoredSchemas) {
     this.#declared = declared
@@ -118,8 +119,7 @@ export class Comparison {
   /** The Schemas that migrations convert from, if the application has these migrations or comes after them. */
   get migratedFrom(): ReadonlyArray<Shape> {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    const steps = this.#steps
-    return steps.map(({ from }) => from).filter((from) => Lineage.isPast(own, from, steps))
+    return this.#lines.filter((line) => Lineage.isPast(own, line)).map(({ from }) => from)
   }
 
   #whyNotMatching(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
@@ -128,7 +128,7 @@ export class Comparison {
       const { value } = descriptionOf(each)
       return value !== undefined && Lineage.isSame(value, shape)
     })
-    return Lineage.whyNotMatching(stored, { shape, number: record?.number ?? Number.POSITIVE_INFINITY }, this.#steps)
+    return Lineage.whyNotMatching(stored, { shape, number: record?.number ?? Number.POSITIVE_INFINITY }, this.#lines)
   }
 
   /** Whether a shape fits the application's own, and is not that of a migration. */
@@ -209,9 +209,8 @@ export class Comparison {
     }
     if (migrations.length > 0) return { number, reading: { how: "migrate", migrations } }
     const why = differences(stored.shape, own.shape)
-    const steps = this.#steps
-    const needsMigration = Lineage.isBefore(stored, own, steps)
-    const wasMigrated = Lineage.isBefore(own, stored, steps)
+    const needsMigration = Lineage.isBefore(stored, own, this.#lines)
+    const wasMigrated = Lineage.isBefore(own, stored, this.#lines)
     if (why.length === 0 && !needsMigration && !wasMigrated) return { number, reading: undefined }
     if (needsMigration) {
       return this.#needsMigration(stored, [...why, "value: another process has a migration for these values"])
@@ -277,8 +276,10 @@ export class Comparison {
     })
     const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
       (reading === undefined || reading.how === "newer") && !Lineage.isSame(shape, description.value!)
+    const recorded = Lineage.linesOf(this.#recordedSteps)
     return migrations.flatMap((migration) => {
-      const others = inUse.filter((each) => !Lineage.isPast(each, migration.shape, this.#recordedSteps))
+      const line = recorded.find(({ from }) => Lineage.isSame(from, migration.shape))
+      const others = inUse.filter((each) => line === undefined || !Lineage.isPast(each, line))
       if (used.includes(migration) || others.length === 0) return []
       const details = others.map((each) => this.#unmatched(each, migration)).join("")
       const report = `${this.#label} has a migration that matches no stored schema.\n${details}`

@@ -34,27 +34,50 @@ export const fits = (old: Shape, next: Shape): boolean => {
 /** Whether two shapes have the same values. */
 export const isSame = (a: Shape, b: Shape): boolean => fits(a, b) && fits(b, a)
 
-/**
- * Whether a shape is the result of a migration from `from`, or has widened that result. Each release that carries the
- * migration is a step of its own, and any of them counts: the result of the first may also fit `from`.
- */
-export const isPast = ({ number, shape }: Numbered, from: Shape, steps: ReadonlyArray<Step>): boolean =>
-  steps.some(
-    (step) =>
-      isSame(step.from, from) &&
-      (isSame(shape, step.to.shape) || (number > step.to.number && fits(step.to.shape, shape) && !isSame(shape, from)))
-  )
+/** The line that the migrations from one shape draw. */
+export interface Line {
+  readonly from: Shape
+  /** What they convert to, and what later migrations convert these results to. */
+  readonly results: ReadonlyArray<Numbered>
+}
+
+/** Whether a shape is one of the results of a line, or has widened one since. It may also fit `from`. */
+export const isPast = ({ number, shape }: Numbered, { from, results }: Line): boolean =>
+  results.some((to) => fits(to.shape, shape) && (number > to.number || fits(shape, to.shape))) && !isSame(shape, from)
+
+/** Joins the steps with the same `from`: each release that carries a migration records a step of its own. */
+export const linesOf = (steps: ReadonlyArray<Step>): ReadonlyArray<Line> => {
+  const direct: Array<{ readonly from: Shape; readonly results: Array<Numbered> }> = []
+  for (const { from, to } of steps) {
+    const line = direct.find((each) => isSame(each.from, from))
+    if (line === undefined) direct.push({ from, results: [to] })
+    else line.results.push(to)
+  }
+  const successors = new Map(direct.map((line) => [line, direct.filter((next) => isPast(startOf(next), line))]))
+  return direct.map((first) => {
+    const chain = new Set([first])
+    const leadsBack = ({ results }: Line) => results.some(({ shape }) => isSame(shape, first.from))
+    for (const line of chain) for (const next of successors.get(line)!) if (!leadsBack(next)) chain.add(next)
+    return { from: first.from, results: [...chain].flatMap(({ results }) => results) }
+  })
+}
+
+/** The `from` of a line is no newer than its first result. */
+const startOf = ({ from, results }: Line): Numbered => ({
+  shape: from,
+  number: Math.min(...results.map(({ number }) => number))
+})
 
 /** Whether a migration lies between two shapes: `a` is before it, and `b` after it. */
-export const isBefore = (a: Numbered, b: Numbered, steps: ReadonlyArray<Step>): boolean =>
-  steps.some(({ from }) => fits(a.shape, from) && isPast(b, from, steps) && !isPast(a, from, steps))
+export const isBefore = (a: Numbered, b: Numbered, lines: ReadonlyArray<Line>): boolean =>
+  lines.some((line) => fits(a.shape, line.from) && isPast(b, line) && !isPast(a, line))
 
 /** Why a migration from `from` can't read the values of a stored shape. Empty if it can. */
-export const whyNotMatching = (stored: Numbered, from: Numbered, steps: ReadonlyArray<Step>): ReadonlyArray<string> => {
+export const whyNotMatching = (stored: Numbered, from: Numbered, lines: ReadonlyArray<Line>): ReadonlyArray<string> => {
   const found = differences(stored.shape, from.shape)
   if (found.length > 0 || isSame(stored.shape, from.shape)) return found
-  if (isBefore(stored, from, steps)) return ["value: an earlier migration must run first, and this process lacks it"]
-  return isBefore(from, stored, steps) ? ["value: it is the result of this migration already"] : []
+  if (isBefore(stored, from, lines)) return ["value: an earlier migration must run first, and this process lacks it"]
+  return isBefore(from, stored, lines) ? ["value: it is the result of this migration already"] : []
 }
 
 /**
