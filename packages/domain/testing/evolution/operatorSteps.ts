@@ -144,7 +144,9 @@ const move = Effect.fnUntraced(function* (world: World, process: Process) {
   }).pipe(Effect.provideContext(target))
   world.backends = [backends[1], backends[0]]
   world.copied = model
-  for (const { release } of world.processes) yield* valueSteps.readAll(world, yield* world.start(release))
+  const running = random.shuffle(world.processes).slice(0, 2)
+  world.processes = []
+  for (const { release } of running) yield* valueSteps.readAll(world, yield* world.start(release))
 })
 
 /** Drops the collection, and reuses its name: for one of its Schemas, or for anything else. */

@@ -121,7 +121,7 @@ const rankFields = ["id", "group"].map((name) => ({ name, presence: "required", 
 
 export const firstVersion = (random: Prng, root: Root): Version => {
   if (root === "any" && random.chance(0.25)) return versionOf(drawPlan(random, 2), root, false)
-  const drawn = drawStruct(random, random.between(1, 2))
+  const drawn = drawStruct(random, random.chance(0.3) ? 2 : 1)
   const fields = drawn.fields.filter(({ name }) => name !== "next")
   const own = root === "fixed" ? fields.map((field) => ({ ...field, presence: "required" }) as const) : fields
   return versionOf(

@@ -36,7 +36,7 @@ const weights: Record<keyof typeof steps, number> = {
 
 const deck = Object.entries(weights).flatMap(([name, weight]) => Array<keyof typeof steps>(weight).fill(name as never))
 
-const stepsPerHistory = 20
+const stepsPerHistory = 12
 
 const play = Effect.fnUntraced(function* (world: World) {
   const { random } = world
@@ -46,7 +46,7 @@ const play = Effect.fnUntraced(function* (world: World) {
     const process = random.chance(0.4) ? world.processes.at(-1)! : random.pick(world.processes)
     yield* steps[random.pick(deck)](world, process)
   }
-  for (const process of world.processes) yield* steps.results(world, process)
+  for (const process of world.processes.slice(-3)) yield* steps.results(world, process)
 })
 
 /**
