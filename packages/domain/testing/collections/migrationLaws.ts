@@ -51,6 +51,20 @@ const numbered = (count: number) => Array.from({ length: count }, (_, i) => [`k$
 
 const choiceLaws: ReadonlyArray<Law> = [
   {
+    name: "an old Schema that first writes after its migration is still the old one",
+    run: Effect.gen(function* () {
+      const name = "law-late-first-write"
+      const Priced = Schema.Struct({ price: Schema.Int, currency: Schema.String })
+      const drop = ({ price }: typeof Euros.Type) => ({ price: price * 100 })
+      const migrations = [Migrations.migration(Priced, drop), Migrations.migration(Cents, drop)]
+      yield* DMap.make(name, { key, value: Priced }).set("a", { price: 1, currency: "EUR" })
+      yield* DMap.make(name, { key, value: Euros, migrations }).set("b", { price: 200 })
+      yield* DMap.make(name, { key, value: Cents }).set("c", { price: 3 })
+      const last = DMap.make(name, { key, value: Euros, migrations: migrations.slice(1) })
+      yield* gives(last.values(), [{ price: 100 }, { price: 200 }, { price: 300 }])
+    })
+  },
+  {
     name: "a value that is two migrations old is refused, although it fits the newest Schema",
     run: Effect.gen(function* () {
       const name = "law-two-migrations"

@@ -1,7 +1,7 @@
 /** Generates the releases of an application: the Schema of one collection, its migrations and its index. */
 import * as Hash from "effect/Hash"
 import * as Schema from "effect/Schema"
-import { isSame } from "../../src/core/values/Lineage.ts"
+import { fits, isSame } from "../../src/core/values/Lineage.ts"
 import * as Shape from "../../src/core/values/Shape.ts"
 import { Prng } from "../Prng.ts"
 import { drawAllowedChange, drawOtherChange } from "../schemas/changes.ts"
@@ -171,7 +171,9 @@ export const drawMigrations = (random: Prng, oldest: Version | undefined, versio
   versionsAfter(oldest?.previous, version).flatMap((next) => {
     const from = next.previous
     if (from === undefined || next === oldest || from.era === version.era || next.edge === "reordered") return []
-    return isAllowed(next) && random.chance(0.5) ? [] : [from]
+    // Without its own migration, a Schema that first writes after its result would look like a widening of that result.
+    const looksNewer = versionsAfter(next, version).some(({ era, shape }) => era > from.era && fits(shape, from.shape))
+    return isAllowed(next) && random.chance(0.5) && !looksNewer ? [] : [from]
   })
 
 /** What a migration makes of a value. The result depends on every part of it, so a wrong input shows. */

@@ -34,24 +34,35 @@ export const fits = (old: Shape, next: Shape): boolean => {
 /** Whether two shapes have the same values. */
 export const isSame = (a: Shape, b: Shape): boolean => fits(a, b) && fits(b, a)
 
+/** What migrations convert to, and all shapes that they convert it from. */
+interface Result extends Numbered {
+  readonly sources: ReadonlyArray<Shape>
+}
+
 /** The line that the migrations from one shape draw. */
 export interface Line {
   readonly from: Shape
   /** What they convert to, and what later migrations convert these results to. */
-  readonly results: ReadonlyArray<Numbered>
+  readonly results: ReadonlyArray<Result>
 }
 
 /** Whether a shape is one of the results of a line, or has widened one since. It may also fit `from`. */
-export const isPast = ({ number, shape }: Numbered, { from, results }: Line): boolean =>
-  results.some((to) => fits(to.shape, shape) && (number > to.number || fits(shape, to.shape))) && !isSame(shape, from)
+export const isPast = ({ number, shape }: Numbered, { from, results }: Line): boolean => {
+  // Numbers follow the order of first writes, so an old shape can have a higher one than its result.
+  const hasWidened = (to: Result) => number > to.number && !to.sources.some((source) => isSame(shape, source))
+  return (
+    results.some((to) => fits(to.shape, shape) && (fits(shape, to.shape) || hasWidened(to))) && !isSame(shape, from)
+  )
+}
 
 /** Joins the steps with the same `from`: each release that carries a migration records a step of its own. */
 export const linesOf = (steps: ReadonlyArray<Step>): ReadonlyArray<Line> => {
-  const direct: Array<{ readonly from: Shape; readonly results: Array<Numbered> }> = []
+  const direct: Array<{ readonly from: Shape; readonly results: Array<Result> }> = []
   for (const { from, to } of steps) {
+    const result = { ...to, sources: steps.filter((step) => step.to.number === to.number).map((step) => step.from) }
     const line = direct.find((each) => isSame(each.from, from))
-    if (line === undefined) direct.push({ from, results: [to] })
-    else line.results.push(to)
+    if (line === undefined) direct.push({ from, results: [result] })
+    else line.results.push(result)
   }
   const successors = new Map(direct.map((line) => [line, direct.filter((next) => isPast(startOf(next), line))]))
   return direct.map((first) => {
