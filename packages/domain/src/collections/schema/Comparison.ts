@@ -110,10 +110,11 @@ export class Comparison {
     return this.#declared.migrations.filter(({ isBack }) => isBack !== true)
   }
 
-  /** The recorded ones, and those of the application. */
-  get #steps(): ReadonlyArray<Lineage.Step> {
+  /** The lines that these and the application's own migrations draw. */
+  get #lines(): ReadonlyArray<Lineage.Line> {
     const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    return [...this.#recordedSteps, ...this.#forward.map(({ shape }) => ({ from: shape, to }))]
+    const ownSteps = this.#declared.migrations.map(({ shape }) => ({ from: shape, to }))
+    return (this.#knownLines ??= Lineage.linesOf([...ownSteps, ...this.#recordedSteps]))
   }
 
   /** The Schemas that migrations convert from, if the application has these migrations or comes after them. */
