@@ -87,6 +87,7 @@ export class Comparison {
   /** `Infinity` unless the application's own schema is among them. */
   readonly #ownNumber: number
   #knownLines: ReadonlyArray<Lineage.Line> | undefined
+  #recordedLines: ReadonlyArray<Lineage.Line> | undefined
 
   constructor(declared: Declared, stored: StoredSchemas) {
     this.#declared = declared
@@ -110,11 +111,17 @@ export class Comparison {
     return this.#declared.migrations.filter(({ isBack }) => isBack !== true)
   }
 
-  /** The lines that these and the application's own migrations draw. */
+  /** The lines that the recorded migrations and those of the application draw. */
   get #lines(): ReadonlyArray<Lineage.Line> {
     const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
-    const ownSteps = this.#declared.migrations.map(({ shape }) => ({ from: shape, to }))
+    const ownSteps = this.#forward.map(({ shape }) => ({ from: shape, to }))
     return (this.#knownLines ??= Lineage.linesOf([...ownSteps, ...this.#recordedSteps]))
+  }
+
+  /** The line of the recorded migrations from a shape. */
+  #recordedLine(shape: Shape): Lineage.Line | undefined {
+    this.#recordedLines ??= Lineage.linesOf(this.#recordedSteps)
+    return this.#recordedLines.find(({ from }) => Lineage.isSame(from, shape))
   }
 
   /** The Schemas that migrations convert from, if the application has these migrations or comes after them. */
@@ -142,7 +149,8 @@ export class Comparison {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
     if (isBack === true || !this.isRegistered || stored.number > own.number) return false
     if (!this.#fitsOwnRatherThan(stored.shape, shape) || !Lineage.fits(own.shape, shape)) return false
-    return !Lineage.isPast(own, shape, this.#recordedSteps)
+    const line = this.#recordedLine(shape)
+    return line === undefined || !Lineage.isPast(own, line)
   }
 
   /** The migrations that must convert the values of a shape, the best first. */
@@ -277,9 +285,8 @@ export class Comparison {
     })
     const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
       (reading === undefined || reading.how === "newer") && !Lineage.isSame(shape, description.value!)
-    const recorded = Lineage.linesOf(this.#recordedSteps)
     return migrations.flatMap((migration) => {
-      const line = recorded.find(({ from }) => Lineage.isSame(from, migration.shape))
+      const line = this.#recordedLine(migration.shape)
       const others = inUse.filter((each) => line === undefined || !Lineage.isPast(each, line))
       if (used.includes(migration) || others.length === 0) return []
       const details = others.map((each) => this.#unmatched(each, migration)).join("")
