@@ -75,7 +75,8 @@ export interface MigrateOptions<E, R> {
  * what is done. Cost: it reads the collection twice, and writes each old value once.
  *
  * **Stop processes with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
- * the migration is gone, reading that value fails with `Undecodable`. Put the migration back and call `migrate` again.
+ * the migration is gone, reading that value fails with `Undecodable`, and a process that starts then can't open the
+ * collection (`SchemaMismatch`). Put the migration back and call `migrate` again.
  *
  * Errors, after which you keep the migrations and call it again:
  * - `SchemaMismatch`: a migration is missing or does not match, or an index needs a new `version`. No value was written.
