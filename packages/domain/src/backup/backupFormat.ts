@@ -239,6 +239,6 @@ const otherHeader = (found: Uint8Array): StoreError => {
   }
   const advice = text.startsWith("SQLite")
     ? "If it is a file store, back that up first: `weft backup NEW --store file:PATH`"
-    : "Use a file that `weft backup` has written"
+    : "Use a file that `weft backup` has written. For an export, use `weft import`"
   return storeError(new Corrupt({ message: `This is not a backup of Weft. Nothing was changed. ${advice}` }))
 }

@@ -25,7 +25,10 @@ export const identify = (
   knowsToken: TokenCheck | undefined
 ): Effect.Effect<Identity, StoreError.Reason> => {
   if (token !== undefined || users !== undefined) {
-    if (knowsToken === undefined) return Effect.fail(denied("needs a token. Set one that it knows"))
+    if (knowsToken === undefined)
+      return Effect.fail(
+        denied("needs a token. Put it into the URL (weft://TOKEN@host), or into WEFT_TOKEN for the command line")
+      )
     if (token !== undefined && knowsToken(token)) return Effect.succeed(undefined)
     const user = Object.entries(users ?? {}).find(([, known]) => knowsToken(known))?.[0]
     return user === undefined ? Effect.fail(denied("expects another token")) : Effect.succeed(user)

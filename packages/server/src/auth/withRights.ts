@@ -133,12 +133,16 @@ const withoutKey = (change: Change, cell: Key): Change => {
 const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
   const [, map] = /^\((".*"), null, "(?:indexes|by|todo|build|flaw)"/.exec(format(key)) ?? []
   return map === undefined || !isReadable
-    ? denied(user, key).message
+    ? denied(user, key, isReadable ? "the right to write" : undefined).message
     : `An index of ${map} is not up to date, and user ${JSON.stringify(user)} may not change it. Nothing was read or written. Let a process that declares this index, and may write to ${map}, read it once`
 }
 
-const denied = (user: string, key: Key): StoreError.Denied =>
-  new StoreError.Denied({
-    message: `User ${JSON.stringify(user)} may not use ${format(key)}. Nothing was read or written. Ask an administrator for the right`,
+const denied = (user: string, key: Key, right = "the right"): StoreError.Denied => {
+  // A backup or a restore begins at the empty key. No right covers it.
+  const [what, advice] =
+    key === "" ? ["the whole store", "Only an administrator may"] : [format(key), `Ask an administrator for ${right}`]
+  return new StoreError.Denied({
+    message: `User ${JSON.stringify(user)} may not use ${what}. Nothing was read or written. ${advice}`,
     key
   })
+}

@@ -225,7 +225,13 @@ export const imported = Command.make(
     const collections = yield* Effect.try({
       try: () => Catalog.ofExport(Option.getOrElse(first, () => "")),
       catch: String
-    }).pipe(Effect.catch((problem) => refuse(`${file} can't be imported. Nothing was changed. ${problem}`)))
+    }).pipe(
+      Effect.catch((problem) =>
+        refuse(
+          `${file} is not an export that this version can read (${problem}). Nothing was changed. For a backup, use \`weft restore\``
+        )
+      )
+    )
     const bytes = Number((yield* fs.stat(file)).size)
     yield* checkComplete(file, bytes)
     const count = yield* progress("bytes", replace && !dryRun ? 2 * bytes : bytes)

@@ -32,7 +32,7 @@ export const open = <const K extends Kind>(
     const other = names.length === 0 ? `The store has no ${kinds.join(" or ")}` : `Use one of ${names.join(", ")}`
     const what =
       found === undefined
-        ? "was never used"
+        ? "is not in this store"
         : found.kind === "unreadable"
           ? `can be read only by its applications: ${found.reason}`
           : `is a ${found.kind}`

@@ -88,7 +88,7 @@ withBackup("only an administrator can back up and restore a server, and its audi
     expect(yield* weft(admin, "restore", backup)).toMatchObject({ exitCode: 0, errors: "" })
     yield* as(admin, Rights.rights.set("eve", { read: ["*"], write: ["*"] }))
     yield* as(eve, users.set("eve", 3))
-    expect(yield* weft(eve, "backup", `${file}.eve`)).toMatchObject(failsWith("may not use"))
+    expect(yield* weft(eve, "backup", `${file}.eve`)).toMatchObject(failsWith("may not use the whole store"))
     expect(fs.readdirSync(path.dirname(file)).join()).not.toContain(".eve")
     expect(yield* weft(eve, "restore", backup, "--replace")).toMatchObject(failsWith("may not use"))
     expect((yield* Effect.flip(as(eve, Backup.raiseEpoch()))).reason._tag).toBe("Denied")

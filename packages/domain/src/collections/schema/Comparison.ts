@@ -253,7 +253,7 @@ export class Comparison {
     if (this.stored.history.retired.includes(number)) return { number, reading }
     const advice =
       details === ""
-        ? "Add a migration from the old Schema, make the change compatible (only new optional fields), or use another name"
+        ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
     const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}`
     // Then a process with a migration has written, and it may have replaced all old values.
