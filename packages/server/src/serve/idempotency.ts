@@ -23,7 +23,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { attemptOf, JsonCodec } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
-import { LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { CommitUnknown, LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { User } from "../auth/Rights.ts"
 import { ifPermitted, type Permit } from "../collections/call.ts"
@@ -229,13 +229,23 @@ interface Options<A> {
   readonly transact: boolean
 }
 
+/** A server with another Schema has stored the result. Any other error would tell the caller that nothing was done. */
+const unreadable = ({ sequence, series }: CallId, why: string): StoreError =>
+  storeError(
+    new CommitUnknown({
+      message: `Call ${sequence} has taken effect, but its response does not fit this server's Schema: ${why}. Do not repeat it`,
+      session: series,
+      sequence
+    })
+  )
+
 /**
  * Returns a function that runs the calls of one operation, each at most once for its id. What it runs joins the
  * transaction.
  */
 export const deduplicate = <A>({ label, store = Store, success, takes, transact }: Options<A>) => {
   const resultJson = Schema.fromJsonString(JsonCodec.of(success))
-  const decode = Schema.decodeEffect(resultJson)
+  const decode = Schema.decodeEffect(resultJson, { onExcessProperty: "error" })
   const encode = Schema.encodeEffect(resultJson)
   const calls = lastCallsOf(store)
   const options = { label, store }
@@ -245,9 +255,7 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
     const body = Effect.flatMap(lastOf(calls, series), (last) => {
       if (last !== undefined && last.sequence >= sequence) {
         if (last.sequence > sequence || last.result === left) return late({ sequence, series })
-        // The result was encoded by the same Schema. If an upgrade has changed it, the result cannot be returned any
-        // more.
-        return Effect.orDie(decode(last.result))
+        return Effect.mapError(decode(last.result), ({ message }) => unreadable({ sequence, series }, message))
       }
       return Effect.flatMap(run, (value) =>
         Effect.flatMap(Effect.orDie(encode(value)), (result) =>

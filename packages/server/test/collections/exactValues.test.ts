@@ -46,3 +46,14 @@ it("a retry gets the response of the first call", () =>
       expect(yield* once({ series: "a", sequence }, Effect.die("ran twice"))).toEqual(value)
     }
   }).pipe(Effect.provide(Store.layerMemory), (self) => Effect.runPromise(self as Effect.Effect<void, unknown>)))
+
+it("a retry fails if a new Schema would drop a field of the first response", () =>
+  Effect.gen(function* () {
+    share(yield* Store)
+    const once = (success: Schema.Codec<unknown, unknown>) =>
+      deduplicate({ label: "take", store: Store, success, takes: false, transact: false })
+    const id = { series: "a", sequence: 1 }
+    yield* once(Schema.Struct({ phone: Schema.String }))(id, Effect.succeed({ phone: "1" }))
+    const retry = once(Schema.Struct({ mobile: Schema.optionalKey(Schema.String) }))(id, Effect.die("ran twice"))
+    expect((yield* Effect.flip(retry)).reason._tag).toBe("CommitUnknown")
+  }).pipe(Effect.provide(Store.layerMemory), (self) => Effect.runPromise(self as Effect.Effect<void, unknown>)))
