@@ -7,7 +7,7 @@
  * number without an error. `docs/internals/COLLECTIONS.md` has the rules as a table, and `shapes.simulation.test.ts` checks them
  * against the codec.
  */
-import { equal, type Field, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
+import { cellPath, equal, type Field, oneOf, type Shape, type ShapeOf } from "./Shape.ts"
 import { checksOfLiteral, newChecks } from "./ShapeChecks.ts"
 import { kindOf, Layouts, maxRowFields, numberLayout } from "./ShapeLayout.ts"
 
@@ -19,7 +19,38 @@ export const differences = (old: Shape, next: Shape, path = "value"): ReadonlyAr
   if (equal(old, next)) return []
   const comparison = new Comparison(old, next)
   comparison.compareRoots(old, next, path)
-  return [...comparison.found, ...cellDifferences(old.cells ?? [], next.cells ?? [], path)]
+  if (old.cells === undefined) return [...comparison.found]
+  return [
+    ...comparison.found,
+    ...cellDifferences(old.cells, next.cells ?? [], path),
+    ...newlyOptional(old, next, old.cells, "/").map(
+      (cell) => `${cellText(path, cell)}: was required, and is optional. An empty one would read as absent`
+    )
+  ]
+}
+
+const cellText = (path: string, cell: string): string => path + cell.slice(0, -1).replaceAll("/", ".")
+
+/** The required objects of a `DDoc` that have become optional, and that have no cell while they are empty. */
+const newlyOptional = (old: Shape, next: Shape, cells: ReadonlyArray<string>, at: string): ReadonlyArray<string> => {
+  const [was, is] = [old, next].map((shape) =>
+    (shape.t === "union" ? shape.of : [shape]).find((each) => each.t === "struct")
+  )
+  if (was === undefined || is === undefined || cells.includes(at)) return []
+  const mayHaveNoCell = (shape: Shape, cell: string): boolean =>
+    shape.t === "struct" &&
+    !cells.includes(cell) &&
+    Object.entries(shape.fields).every(
+      ([name, field]) => field.optional || mayHaveNoCell(field.shape, cellPath(cell, name))
+    )
+  const inFields = Object.entries(was.fields).flatMap(([name, field]) => {
+    if (!Object.hasOwn(is.fields, name)) return []
+    const [{ optional, shape }, cell] = [is.fields[name]!, cellPath(at, name)]
+    const isLost = optional && !field.optional && mayHaveNoCell(field.shape, cell)
+    return isLost ? [cell] : newlyOptional(field.shape, shape, cells, cell)
+  })
+  const [before, after] = [was.index[0]?.[1], is.index[0]?.[1]]
+  return before && after ? [...inFields, ...newlyOptional(before, after, cells, cellPath(at))] : inFields
 }
 
 /** A part of a `DDoc` can't move between one cell and several. */
@@ -31,7 +62,7 @@ const cellDifferences = (
   const split = (whole: ReadonlyArray<string>, parts: ReadonlyArray<string>) =>
     whole
       .filter((cell) => parts.some((part) => part !== cell && part.startsWith(cell)))
-      .map((cell) => path + cell.slice(0, -1).replaceAll("/", "."))
+      .map((cell) => cellText(path, cell))
   return [
     ...split(old, next).map((at) => `${at}: was stored in one cell, and now has a cell for each field`),
     ...split(next, old).map((at) => `${at}: had a cell for each field, and is now stored in one cell`)

@@ -148,6 +148,19 @@ export const docLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "an object that may be empty needs a migration to become optional",
+    run: Effect.gen(function* () {
+      const tags = Schema.Record(Schema.String, Schema.Int)
+      const before = Schema.Struct({ tags })
+      yield* DDoc.make("law-doc-optional", { value: before, initial: { tags: {} } }).set({ tags: {} })
+      const options = { value: Schema.Struct({ tags: Schema.optionalKey(tags) }), initial: {} }
+      const { reason } = yield* Effect.flip(DDoc.make("law-doc-optional", options).get)
+      ensure(reason._tag === "SchemaMismatch", reason._tag)
+      const doc = DDoc.make("law-doc-optional", { ...options, migrations: [DDoc.migration(before, (old) => old)] })
+      yield* ensureReads(doc, { tags: {} })
+    })
+  },
+  {
     name: "a new field with a default, or an Option for an optional key, reads as in any other collection",
     run: Effect.gen(function* () {
       const before = Schema.Struct({ name: Schema.String })
