@@ -2,6 +2,9 @@
  * Freezes the states of replicated objects, so that neither a command nor a reader can modify them. An attempt throws a
  * `TypeError`, the same on every node.
  */
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
 
 /** Objects that are frozen with everything in them. `Object.isFrozen` tells only about the object itself. */
 const frozen = new WeakSet<object>()
@@ -59,6 +62,7 @@ const forEachPart = (object: object, earlier: unknown, visit: (part: unknown, ea
   }
   if (object instanceof Map) for (const entry of object) for (const part of entry) visit(part, undefined)
   if (object instanceof Set) for (const part of object) visit(part, undefined)
+  if (Redacted.isRedacted(object)) visit(Redacted.value(object), undefined)
   const others = isObject(earlier) && !ArrayBuffer.isView(earlier) ? earlier : {}
   for (const name of Reflect.ownKeys(object)) visit(dataOf(object, name), dataOf(others, name))
 }
@@ -92,7 +96,10 @@ const kindOfPrototype = (prototype: Parts): Kind => {
   const isBuiltIn = /\{\s*\[native code\]\s*\}$/.test(source) && !(prototype instanceof Error)
   if (inherited === "hidden" || isBuiltIn || source.includes(".#") || ids.some((id) => id.includes("Mutable")))
     return "hidden"
+  // A subclass can reach the real methods by `super`.
+  if (prototype instanceof Map || prototype instanceof Set || prototype instanceof Date) return "hidden"
   if (ids.some((id) => id.startsWith("~effect/Schema"))) return "ordinary"
+  if (Option.isOption(prototype) || Result.isResult(prototype)) return "ordinary"
   if (ids.some((id) => id.endsWith("/DateTime"))) return "time"
   return ids.length > 0 ? "effect" : inherited
 }

@@ -3,7 +3,7 @@
  * same responses as one that has run all commands.
  */
 import { describe, expect, it } from "vitest"
-import { BigDecimal, Chunk, DateTime, HashMap, Option, Schema, SchemaTransformation } from "effect"
+import { BigDecimal, Chunk, DateTime, HashMap, Option, Redacted, Schema, SchemaTransformation } from "effect"
 import * as Replicated from "../../src/Replicated.ts"
 import { type Instance, Outcome } from "../../src/replicated/Definition.ts"
 
@@ -102,6 +102,16 @@ const kinds = {
     () => Object.freeze(new Map()),
     (map) => asMap(map).set("a", 1)
   ),
+  "an Option": kind(
+    Schema.Option(Schema.Int),
+    () => Option.some(1),
+    (option) => Object.assign(option, { value: 2 })
+  ),
+  "a Redacted": kind(
+    Schema.Redacted(Names),
+    () => Redacted.make([]),
+    (secret) => Redacted.value(secret).push("a")
+  ),
   "a Set": kind(
     Schema.ReadonlySet(Schema.Int),
     () => new Set([1]),
@@ -148,6 +158,21 @@ describe("a command that modifies the state", () => {
     }
     const ends = nodes.map((node) => [run(node, "modify"), bytesOf(node)])
     expect(ends).toEqual([ends[0], ends[0], ends[0]])
+  })
+
+  it("changes nothing through a subclass of Map", () => {
+    class Counter extends Map<string, number> {
+      count() {
+        return super.set("a", 1)
+      }
+    }
+    const node = kind(
+      Counts,
+      () => new Counter(),
+      (map) => (map as Counter).count()
+    ).start()
+    run(node, "modifyAndThrow")
+    expect(node.state[0]!.size).toBe(0)
   })
 
   it("never changes bytes that a reader has got, and a reader changes nothing for others", () => {
