@@ -16,6 +16,7 @@ type AnyCodec = Schema.Codec<unknown, unknown>
 
 const { BigInt: Big, Number: Num, String: Text, Struct, Union } = Schema
 const date = new Date("2026-01-02T03:04:05.006Z")
+const oldTime = DateTime.makeZonedUnsafe(0, { timeZone: "Africa/Monrovia" })
 const bytes = new Uint8Array([1, 2, 3])
 
 class Cat extends Schema.Class<Cat>("Cat")({ name: Text }) {}
@@ -46,6 +47,13 @@ const samples: ReadonlyArray<readonly [string, AnyCodec, ...ReadonlyArray<unknow
   ["number or bytes", Union([Num, Schema.Uint8Array]), Infinity, 1, new Uint8Array(Buffer.from("Infinity", "base64"))],
   ["-0", Struct({ a: Num, b: Schema.Option(Schema.Int) }), { a: -0, b: Option.some(-0) }],
   ["-0 or a string", Union([Schema.Int, Text]), -0, "-0"],
+  ["an offset with seconds", Schema.DateTimeZoned, oldTime],
+  [
+    "such a time or a string",
+    Union([Text, Schema.Option(Schema.DateTimeZoned), Schema.DateTimeZoned]),
+    oldTime,
+    Option.some(oldTime)
+  ],
   ["-0 in JSON", Schema.Json, [-0]],
   ["literals", Schema.Literals(["1", 1n, 1]), "1", 1n, 1],
   ["null or undefined", Struct({ a: Schema.optional(Schema.NullOr(Text)) }), {}, { a: null }, { a: undefined }],

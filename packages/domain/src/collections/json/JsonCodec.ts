@@ -13,6 +13,7 @@ import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaTransformation from "effect/SchemaTransformation"
 import { type Form, formsOf, isMistakenFor, markForm, markKey } from "./forms.ts"
 import { isPlain, unknownFromJson } from "./unknownJson.ts"
+import { zonedJson } from "./zonedJson.ts"
 
 type AST = SchemaAST.AST
 
@@ -111,7 +112,7 @@ class Rewriter {
 
   #declaration(ast: SchemaAST.Declaration): AST {
     if (ast.typeParameters.length > 0 || idOf(ast) !== undefined) {
-      return changed(ast, { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
+      return changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
     }
     // A type of the user's own may encode to a union.
     const linkOf = ast.annotations?.["toCodecJson"] ?? ast.annotations?.["toCodec"]
@@ -279,7 +280,7 @@ const nameOf = (ast: AST): string => {
 
 /** Encodes a value as `{ $weft: name, value }`. */
 const marked = (ast: AST, name: string): AST => {
-  const value = Schema.make<Schema.Top>(copy(ast, { context: undefined }))
+  const value = Schema.make<Schema.Top>(copy(withExactZone(ast), { context: undefined }))
   return encodedAs(
     SchemaAST.toType(ast),
     Schema.Struct({ [markKey]: Schema.Literal(name), value }).ast,
@@ -289,6 +290,9 @@ const marked = (ast: AST, name: string): AST => {
     })
   )
 }
+
+const withExactZone = <A extends AST>(ast: A): A =>
+  idOf(ast) === "DateTimeZoned" ? copy(ast, { annotations: { ...ast.annotations, toCodecJson: zonedJson } }) : ast
 
 const SpecialNumber = Schema.Literals(["NaN", "Infinity", "-Infinity", "-0"])
 const NumberJson = Schema.Union([Schema.Finite, SpecialNumber])
