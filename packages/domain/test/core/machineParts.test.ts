@@ -393,7 +393,7 @@ describe("Machine", () => {
 describe("Limits", () => {
   it("are whole numbers of at least 1, by name", () => {
     for (const bad of [0, -1, 0.5, NaN, Infinity]) {
-      assert.throws(() => Limits.make({ sessions: bad }), /The limit clients must be a whole number of at least 1/)
+      assert.throws(() => Limits.make({ sessions: bad }), /The limit sessions must be a whole number of at least 1/)
     }
     assert.equal(Limits.make({ sessions: 7 }).sessions, 7)
   })
