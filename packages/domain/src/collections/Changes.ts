@@ -121,6 +121,15 @@ interface Source<K, V> {
   readonly valueOf: (tx: TxView, value: Value, key: Key) => V
 }
 
+/** The source for values that were read at `version`. A slow reader decodes them long after that. */
+const sourceAt = <K, V>(base: Collection<any>, source: Source<K, V>, version: Version): Source<K, V> => ({
+  ...source,
+  valueOf: (tx, value, key) => {
+    base.registration.checkSchemaOf(tx, value, key, version)
+    return source.valueOf(tx, value, key)
+  }
+})
+
 /** The change of one key. An expired old value counts as absent. */
 const changeOf = <K, V>(
   source: Source<K, V>,
@@ -182,17 +191,19 @@ const stream = <K, V>(
     const clock = yield* Clock.Clock
     if (expiring !== undefined)
       engine.evictor.scheduleEviction(expiring, clock.currentTimeMillisUnsafe(), clock, "foreignWrite")
-    const changesOf = (record: CommitRecord) =>
-      base.operation("changes", (tx) =>
+    const changesOf = (record: CommitRecord) => {
+      const committed = sourceAt(base, source, record.version)
+      return base.operation("changes", (tx) =>
         record.changes
           .filter(({ key }) => key >= start && key < end)
           .flatMap((change, index) => {
             const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
             if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
             if (isHandled(record.version, index)) return []
-            return changeOf(source, tx, record, record.id.session === engine.clientId, change, index)
+            return changeOf(committed, tx, record, record.id.session === engine.clientId, change, index)
           })
       )
+    }
     return engine.backend.changes({ from, ranges: [{ start, end }], values: true }).pipe(
       Stream.mapEffect((change): Effect.Effect<ReadonlyArray<Change<K, V>>, StoreError, any> => {
         if (change._tag === "Commit") return changesOf(change)
@@ -227,9 +238,9 @@ export const pages = <K, V>(
   key: KeyOf<K>,
   bounds?: Bounds<K>
 ): Stream.Stream<Omit<Snapshot<K, V>, "_tag">, StoreError, any> => {
-  const { keyOf, valueOf } = entriesOf(base, key)
   const decoded = ({ entries, version }: Page) =>
     base.operation("stream", (tx) => {
+      const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
       const live = entries.filter(({ cell }) => !base.isExpired(tx, cell.value))
       const values = base.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
       const readable: Array<readonly [K, V]> = []

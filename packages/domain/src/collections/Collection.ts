@@ -13,6 +13,7 @@ import type { Reading } from "./schema/Comparison.ts"
 import type { Migration, PreparedMigration } from "./schema/Migration.ts"
 import { newerReads, type ValueReader, wouldLoseFields } from "./schema/newerValues.ts"
 import { expiryOf, hasSameContent, withExpiry, withMetadataOf, withoutMetadata } from "../core/values/ValueMetadata.ts"
+import type { Version } from "../core/commits/Version.ts"
 import { fromBytes, type Key } from "../core/keys/Key.ts"
 import { encode, encodePart } from "../core/keys/KeyCodec.ts"
 import { format } from "../core/keys/KeyDecode.ts"
@@ -319,6 +320,14 @@ export class Collection<A> {
   /** Like `peek`, or returns why this process cannot read the value. Throws all errors other than `Undecodable`. */
   tryDecode(tx: TxView, value: Value, key: Key): Result.Result<A, StoreError> {
     return tryRead(() => this.peek(tx, value, key))
+  }
+
+  /** Like `tryDecode`, for a value that was read at `version`, outside this transaction. */
+  tryDecodeAt(tx: TxView, value: Value, key: Key, version: Version): Result.Result<A, StoreError> {
+    return tryRead(() => {
+      this.registration.checkSchemaOf(tx, value, key, version)
+      return this.peek(tx, value, key)
+    })
   }
 
   /** Decodes the value of a key, if there is one that has not expired. */

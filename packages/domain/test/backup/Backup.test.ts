@@ -220,3 +220,29 @@ for (const [name, layer] of [
     }).pipe(Effect.provide(Store.layer(layer)))
   )
 }
+
+it.live("a slow reader of changes does not take a value from before a restore for one of the backup's schema", () =>
+  Effect.gen(function* () {
+    const Euros = Schema.Struct({ price: Schema.Int })
+    const value = Schema.Struct({ price: Schema.Int, currency: Schema.optionalKey(Schema.String) })
+    const migrations = [DMap.migration(Euros, ({ price }) => ({ price: 100 * price }))]
+    const cents = () => DMap.make("prices", { key: Schema.Int, value, migrations })
+    const euros = DMap.make("prices", { key: Schema.Int, value: Euros })
+    const chunks = yield* onNewStore(Effect.andThen(euros.set(0, { price: 1 }), backup))
+    for (const [newEpoch, second] of [
+      [Backup.raiseEpoch(), 700],
+      [Effect.asVoid(restore(chunks, { replace: true })), "Unreadable"]
+    ] as const) {
+      const reader = cents()
+      const { version: from } = yield* Tx.versioned(reader.clear)
+      for (const key of [1, 2]) yield* cents().set(key, { price: 700 })
+      const seen = yield* reader.changes({ from }).pipe(
+        Stream.tap((change) => (change._tag === "Added" && change.key === 1 ? newEpoch : Effect.void)),
+        Stream.map((change) => (change._tag === "Added" ? change.value.price : change._tag)),
+        Stream.take(3),
+        Stream.runCollect
+      )
+      assert.deepStrictEqual(seen, [700, second, "Gap"])
+    }
+  }).pipe(Effect.provide(Store.layerMemory))
+)

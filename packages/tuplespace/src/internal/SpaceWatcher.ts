@@ -240,7 +240,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     const decoded = this.withStore(
       base.operation("hear", (tx) => {
         const live = added.filter(({ value }) => !isExpiredNow(tx, value))
-        return base.convertAll(live, ({ key, value }) => base.tryDecode(tx, value, key))
+        return base.convertAll(live, ({ key, value }) => base.tryDecodeAt(tx, value, key, change.version))
       })
     )
     return Effect.map(decoded, (tuples) => {

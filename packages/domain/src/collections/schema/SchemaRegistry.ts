@@ -6,14 +6,15 @@
  * an older version finds only schemas under which something was written. Later writes read no schema.
  */
 import * as Effect from "effect/Effect"
-import { Corrupt, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { Corrupt, LimitExceeded, make as storeError, type StoreError, Undecodable } from "../../backend/StoreError.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
 import { isSame } from "../../core/values/Lineage.ts"
 import { equal, type Shape } from "../../core/values/Shape.ts"
 import { describe } from "../../core/values/ShapeDifference.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { maxSchemaNumber } from "../../core/values/ValueCodec.ts"
+import { maxSchemaNumber, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Attempt } from "../../transaction/run/Attempt.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
@@ -285,6 +286,18 @@ export class Registration {
   // Reading ----------------------------------------------------------------------------------------------------------
 
   /**
+   * For a value that was read at `version`, outside this transaction. Throws `StoreError` (`Undecodable`) if a restore
+   * may have given its number to another schema since. Reads only if the store is in a later epoch.
+   */
+  checkSchemaOf(tx: TxView, value: Value, key: Key, version: Version): void {
+    if (epochOf(version) >= (tx as Attempt).engine.epoch) return
+    const number = schemaNumberOf(value.bytes)
+    if (number === 0) return
+    const registered = tx.versionOf(Records.recordKey(this.name, number))
+    if (registered === 0 || registered > version) throw fromBeforeRestore(key)
+  }
+
+  /**
    * Returns how to read the values of a schema number. Reads the schemas from the store if this one was registered after
    * this process opened the collection.
    */
@@ -307,6 +320,14 @@ const beingDropped = (name: string): StoreError =>
   mismatchOf(
     name,
     `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If the drop was interrupted, run it again`
+  )
+
+const fromBeforeRestore = (key: Key): StoreError =>
+  storeError(
+    new Undecodable({
+      message: `This value of ${format(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
+      key: format(key)
+    })
   )
 
 const missingSchema = (name: string, number: number): StoreError =>

@@ -73,7 +73,8 @@ export class StoreClient {
    * The collections that are open, by what opened them (`Opening`). Weak, because an application may make many handles.
    */
   opened: WeakSet<object> = new WeakSet()
-  private epoch = -1
+  /** The highest epoch that the store has reported, or -1. */
+  epoch = -1
   /** Called when another engine has committed. */
   protected onForeignCommit: (() => void) | undefined = undefined
 
