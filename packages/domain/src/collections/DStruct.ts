@@ -15,12 +15,13 @@ import type { Codec } from "./schema/Codec.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
-import { decodePart } from "../core/keys/KeyDecode.ts"
+import { decodePart, format } from "../core/keys/KeyDecode.ts"
+import { schemaNumberOf } from "../core/values/ValueCodec.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
 import { withDescription } from "./Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
-import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { InvalidInput, make as storeError, type StoreError, Undecodable } from "../backend/StoreError.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 
 /**
@@ -61,7 +62,7 @@ export interface MakeOptions<F extends Fields, Id> {
   readonly fields: F
   readonly initial: { readonly [N in keyof F]: F[N]["Type"] }
   readonly store?: StoreKey<Id> | undefined
-  /** Made by `DStruct.migration`. With migrations, `setField` and `patch` read one cell. */
+  /** Made by `DStruct.migration`. With migrations, `setField` and `patch` read before they write. */
   readonly migrations?: ReadonlyArray<Migration<any, Partial<TypeOf<NoInfer<F>>>>> | undefined
 }
 
@@ -78,7 +79,8 @@ const schemaOf = (fields: Fields) =>
  * initial values. A field that `up` leaves out gets its new initial value.
  *
  * The first write converts all fields. From then on an old process fails to read them. If it still sets a field,
- * reading that field fails with `Undecodable` until you set it again or reset the record.
+ * reading that field fails with `Undecodable` until you set it again or reset the record. If the migration has removed
+ * that field, reading those that it has added fails instead, until you set all of them in one `patch`.
  */
 export const migration = <const F extends Fields, B>(
   from: Pick<MakeOptions<F, never>, "fields" | "initial">,
@@ -127,6 +129,26 @@ const joinerOf = (base: Collection<any>, from: Schema.Constraint) => {
     )
 }
 
+/** The fields that a migration removes, by their keys, and those that it adds. It may make the one from the other. */
+interface Replacement {
+  readonly removed: ReadonlyArray<Key>
+  readonly added: ReadonlyArray<string>
+}
+
+const replacementOf = (items: Key, from: Schema.Constraint, fields: Fields): Replacement => {
+  const old = (from as ReturnType<typeof schemaOf>).fields
+  const only = (a: object, b: object) => Object.keys(a).filter((name) => !Object.hasOwn(b, name))
+  return { removed: only(old, fields).map((name) => items + encodePart(name)), added: only(fields, old) }
+}
+
+const replacedFieldWasSet = (key: Key, added: ReadonlyArray<string>): StoreError =>
+  storeError(
+    new Undecodable({
+      message: `An old process has set ${format(key)} after the record was migrated, so ${added.join(", ")} may be out of date. Nothing was changed. Stop that process, then set these fields in one patch`,
+      key: format(key)
+    })
+  )
+
 class Impl<A extends object> implements DStruct<A, any> {
   readonly name: string
   readonly #base: Collection<any>
@@ -134,6 +156,7 @@ class Impl<A extends object> implements DStruct<A, any> {
   readonly #cells: ReadonlyArray<FieldCell>
   readonly #byName: ReadonlyMap<string, FieldCell>
   readonly #parts: Parts
+  readonly #replacements: ReadonlyArray<Replacement>
 
   constructor(base: Collection<any>, fields: Fields, initial: Readonly<Record<string, unknown>>) {
     this.name = base.name
@@ -141,6 +164,7 @@ class Impl<A extends object> implements DStruct<A, any> {
     this.#initial = initial
     this.#cells = cellsOf(base.items, fields)
     this.#byName = new Map(this.#cells.map((cell) => [cell.name, cell]))
+    this.#replacements = base.registration.migrations.map(({ from }) => replacementOf(base.items, from, fields))
     this.#parts = new Parts(base, {
       joinerOf: (from) => joinerOf(base, from),
       split: (tx, whole) =>
@@ -162,10 +186,14 @@ class Impl<A extends object> implements DStruct<A, any> {
 
   #read(tx: TxView, cells: ReadonlyArray<FieldCell>): ReadonlyArray<any> {
     const keys = cells.map(({ cellKey }) => cellKey)
-    tx.prefetch([...keys, this.#parts.marker], [])
+    const replaced = this.#replacements.filter(({ added }) => cells.some(({ name }) => added.includes(name)))
+    tx.prefetch([...keys, this.#parts.marker, ...replaced.flatMap(({ removed }) => removed)], [])
     const values = keys.map((key) => tx.get(key))
     // An absent field may have been moved by the migration of a newer version of the application.
     const migrated = this.#parts.hasMigrations || values.includes(undefined) ? this.#parts.migrated(tx) : undefined
+    for (const { added, removed } of migrated === undefined ? replaced : []) {
+      for (const key of removed) if (this.#isOld(tx, key)) throw replacedFieldWasSet(key, added)
+    }
     return cells.map(({ cellKey, codec, name }, i) => {
       if (migrated !== undefined && Object.hasOwn(migrated, name)) return migrated[name]
       const value = migrated === undefined ? values[i] : undefined
@@ -175,12 +203,25 @@ class Impl<A extends object> implements DStruct<A, any> {
     })
   }
 
+  #isOld(tx: TxView, key: Key): boolean {
+    const value = tx.get(key)
+    return value !== undefined && this.#base.readingOf(tx, schemaNumberOf(value.bytes))?.how === "migrate"
+  }
+
   #write(tx: TxView, fields: ReadonlyArray<readonly [string, unknown]>): void {
     const writes = fields.map(([field, value]) => {
       const { cellKey, codec } = this.#cell(field)
       return [cellKey, this.#base.encode(tx, value, cellKey, codec)] as const
     })
-    if (this.#parts.hasMigrations) this.#parts.convert(tx)
+    if (this.#parts.hasMigrations) {
+      const setAnew = this.#replacements.filter(({ added }) =>
+        added.every((name) => fields.some(([set]) => set === name))
+      )
+      const removed = setAnew.flatMap(({ removed }) => removed)
+      tx.prefetch([this.#parts.marker, ...removed], [])
+      this.#parts.convert(tx)
+      for (const key of removed) if (this.#isOld(tx, key)) tx.delete(key)
+    }
     for (const [at, value] of writes) tx.set(at, value)
   }
 

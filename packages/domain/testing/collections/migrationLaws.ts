@@ -368,6 +368,13 @@ const partLaws: ReadonlyArray<Law> = [
         for (const each of [next, last]) yield* fails(each.getField("age"), "Undecodable", /old process/)
         yield* next.setField("age", 6)
         yield* gives(last.get, { first: "Ada", last: "King", age: 6 })
+        // The field that it sets is gone.
+        yield* old.setField("name", "Bob Ross")
+        yield* next.setField("first", "Bob")
+        yield* fails(next.getField("last"), "Undecodable", /first, last may be out of date/)
+        yield* gives(next.getField("age"), 6)
+        yield* next.patch({ first: "Bob", last: "Ross" })
+        yield* gives(Effect.all([rewritten(next), next.get]), [0, { first: "Bob", last: "Ross", age: 6 }])
       }
     })
   },
