@@ -12,6 +12,7 @@ import { TestClock } from "effect/testing"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { Catalog, DDoc, DJobs, DList, DMap, DPriorityQueue, DQueue, DRef, DStruct, DTopic } from "../../src/index.ts"
 import * as Migrations from "../../src/collections/Migrations.ts"
+import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import type { Law } from "./concurrentLaws.ts"
 
@@ -420,6 +421,21 @@ const storeLaws: ReadonlyArray<Law> = [
       yield* Migrations.drop(queue)
       yield* map.set("a", { price: 1 })
       yield* gives(map.by.price.entries(), [["a", { price: 1 }]])
+    })
+  },
+  {
+    name: "a process that has a map open does not read what a drop has left of its index",
+    run: Effect.gen(function* () {
+      const indexes = { price: { key: Schema.Int, of: ({ price }: typeof Euros.Type) => [price] } }
+      const map = DMap.indexed("law-drop-index", { key, ...before, indexes })
+      yield* map.setMany(numbered(600))
+      const { engine } = yield* Store
+      const { opened } = engine
+      yield* Effect.flip(Migrations.drop(map, { onProgress: () => Effect.fail("stop") }))
+      // As in a process that has not called `drop`.
+      engine.opened = opened
+      yield* fails(map.by.price.entries(), "SchemaMismatch", /being dropped/)
+      yield* Migrations.drop(map)
     })
   },
   {

@@ -5,7 +5,9 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { generationsKey } from "../../core/commits/Generations.ts"
 import { type Key, successor } from "../../core/keys/Key.ts"
+import { encode } from "../../core/keys/KeyCodec.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
@@ -30,6 +32,8 @@ const begin = (tx: TxView, name: string): boolean => {
   if (history.isDropping) return true
   if (records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0) return false
   writeHistory(tx, name, { ...history, isDropping: true })
+  // Index cells go before their entries. A process that has the map open must not trust what is left of them.
+  tx.delete(generationsKey(encode([name, null])))
   return true
 }
 

@@ -139,9 +139,14 @@ export class Registration {
     return opened
   }
 
-  /** The Schemas that migrations convert from. The store remembers those that have left the application. */
+  /**
+   * The Schemas that migrations convert from, for the definition of an index. The store remembers those that have left
+   * the application. Throws `StoreError` (`SchemaMismatch`) during a drop, which would remove the index while it is used.
+   */
   migratedFrom(tx: TxView): ReadonlyArray<Shape> {
-    return this.#compare(tx).migratedFrom
+    const comparison = this.#compare(tx)
+    if (comparison.stored.history.isDropping) throw beingDropped(this.name)
+    return comparison.migratedFrom
   }
 
   // Opening ----------------------------------------------------------------------------------------------------------
