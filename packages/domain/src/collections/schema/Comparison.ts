@@ -311,7 +311,7 @@ const newerValue = (key: Key, number: number, why: ReadonlyArray<string>): Store
     new Undecodable({
       message:
         `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
-        "It is unchanged. Read it with the application that wrote it, or add a migration from its Schema. You can still overwrite or remove it",
+        "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema. You can still overwrite or remove it",
       key: format(key),
       newerSchema: number
     })
