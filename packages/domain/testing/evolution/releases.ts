@@ -154,6 +154,8 @@ export const nextVersion = (random: Prng, last: Version, root: Root): Version | 
   for (let attempt = 0; attempt < 6; attempt++) {
     const change = draw(random, last.plan)
     if (change === undefined || !keepsRoot(change.plan, last, root)) continue
+    // In a document, that needs a migration if the field is an object that may be empty.
+    if (how === "allowed" && root === "document" && change.kind === "field becomes optionalKey") continue
     const edge = how === "allowed" ? (edgeOfKind[change.kind] ?? "widened") : how
     const next = versionOf(change.plan, root, last.hasRanks, last, edge)
     // A store can't tell equal Schemas apart, and refuses a migration between them.
