@@ -250,6 +250,16 @@ describe("value codec", () => {
       [Schema.Record(Schema.NonEmptyString, Schema.Int), { "": 1 }, "would read back as absent"],
       [Schema.Union([Person, Schema.Unknown]), new Employee({ name: "a", age: 1, desk: 2 }), "would read back"],
       [Schema.Redacted(Schema.Unknown), Redacted.make(NaN), "<redacted> would read back as <redacted>"],
+      [
+        Schema.Union([Schema.Record(Schema.String, Schema.Int), Schema.ReadonlyMap(Schema.String, Schema.Int)]),
+        new Map([["a", 1]]),
+        "would read back as {}"
+      ],
+      [
+        Schema.Union([Schema.Struct({ a: Schema.optionalKey(Schema.Int) }), Schema.ReadonlySet(Schema.Int)]),
+        new Set([1]),
+        "would read back as {}"
+      ],
       [Tree, nested(600), "it would not read back"]
     ] as const) {
       const reason = reasonOf(() => new Codec(schema, true).encode(value, 1, key))

@@ -171,6 +171,14 @@ export const isStorable = (plan: Plan): boolean => {
 
 const membersOf = (plan: Plan): ReadonlyArray<Plan> => (plan.t === "union" ? plan.of.flatMap(membersOf) : [plan])
 
+const acceptsAnyObject = (plan: Plan): boolean =>
+  plan.t === "struct"
+    ? plan.tag === undefined && plan.fields.every(({ presence }) => presence !== "required")
+    : plan.t === "container" && plan.name === "record"
+
+const isObject = (plan: Plan): boolean =>
+  plan.t === "leaf" ? typeof leaves[plan.name].values[0] === "object" : plan.t !== "literals"
+
 /** Some values of such a union would read back as another member, so a collection refuses to write them. */
 const hasAmbiguousUnion = (plan: Plan): boolean => {
   if (plan.t === "struct") return plan.fields.some((field) => hasAmbiguousUnion(field.plan))
@@ -180,7 +188,8 @@ const hasAmbiguousUnion = (plan: Plan): boolean => {
   const names = members.flatMap((member) => (member.t === "leaf" ? [member.name] : []))
   const stored = new Set(names.map((name) => SchemaAST.toEncoded(leaves[name].schema.ast)))
   const hasJson = members.length > 1 && names.some((name) => name === "json" || name === "unknown")
-  return hasJson || stored.size < new Set(names).size || members.some(hasAmbiguousUnion)
+  const hasOpenObject = members.some(acceptsAnyObject) && members.filter(isObject).length > 1
+  return hasJson || hasOpenObject || stored.size < new Set(names).size || members.some(hasAmbiguousUnion)
 }
 
 /** Draws a plan that a collection accepts, with at most `depth` levels below its root. */

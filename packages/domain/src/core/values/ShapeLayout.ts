@@ -124,6 +124,11 @@ export class Layouts {
   /** Whether a value of one member may be taken for a value of another. */
   hasOverlap(union: Shape): boolean {
     const stored = this.stored(union)
+    // A `Map` is stored as an array, but a record accepts it before it is encoded.
+    const given = this.members(union).flatMap((member) => (member.t === "coded" ? this.members(member.type) : [member]))
+    const declared = given.filter(({ t }) => t === "declared")
+    if (given.some((first) => first.t === "struct" && declared.some((other) => this.mayAccept(first, other))))
+      return true
     return stored.some((first) => stored.some((other) => first !== other && this.mayAccept(first, other)))
   }
 }
