@@ -123,7 +123,7 @@ export class Rewriter<E, R> {
   #begin(tx: TxView): ReadonlyArray<number> | undefined {
     const { history, records } = readStored(tx, this.#base.name)
     const others = records.filter(
-      ({ number, text }) => text !== this.#base.registration.text && this.#judge(tx, number)
+      ({ number, text }) => text !== this.#base.registration.text && this.#isOldSchema(tx, number)
     )
     if (others.length === 0) return undefined
     const numbers = others.map(({ number }) => number).filter((number) => !history.dropped.includes(number))
@@ -135,7 +135,7 @@ export class Rewriter<E, R> {
    * Whether the values of a schema are old. Those of a newer version of the application are not, unless there is a
    * migration back.
    */
-  #judge(tx: TxView, number: number): boolean {
+  #isOldSchema(tx: TxView, number: number): boolean {
     const reading = this.#base.readingOf(tx, number)
     return reading?.how !== "newer" && !(reading?.how === "refuse" && reading.isNewer)
   }
@@ -145,8 +145,8 @@ export class Rewriter<E, R> {
     return Effect.gen({ self: this }, function* () {
       for (const number of new Set(entries.map(numberOf))) {
         if (this.#isOld.has(number)) continue
-        const judged = this.#operation((tx) => number !== this.#base.registerSchema(tx) && this.#judge(tx, number))
-        this.#isOld.set(number, yield* judged)
+        const isOld = this.#operation((tx) => number !== this.#base.registerSchema(tx) && this.#isOldSchema(tx, number))
+        this.#isOld.set(number, yield* isOld)
       }
       this.#scanned += entries.filter((entry) => numberOf(entry) !== 0).length
       yield* this.#onProgress(this.#progress)
