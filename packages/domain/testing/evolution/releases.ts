@@ -116,12 +116,20 @@ const versionOf = (drawn: Plan, root: Root, hasRanks: boolean, previous?: Versio
   return { schema, drawValue, number, era, edge, previous, plan, shape: Shape.of(schema), hasRanks, fields }
 }
 
+/** A document stores the only member of an optional union as a branch, so a second member would need a migration. */
+const hasLoneBranch = (plan: Plan): boolean => {
+  if (plan.t === "struct") return plan.fields.some((field) => hasLoneBranch(field.plan))
+  if (plan.t === "container") return hasLoneBranch(plan.of)
+  return plan.t === "union" && plan.of.length === 1 && isBranch(plan.of[0]!)
+}
+
 const int = leaf("int")
 const rankFields = ["id", "group"].map((name) => ({ name, presence: "required", plan: int }) as const)
 
 export const firstVersion = (random: Prng, root: Root): Version => {
   if (root === "any" && random.chance(0.25)) return versionOf(drawPlan(random, 2), root, false)
   const drawn = drawStruct(random, random.chance(0.3) ? 2 : 1)
+  if (root === "document" && hasLoneBranch(drawn)) return firstVersion(random, root)
   const fields = drawn.fields.filter(({ name }) => name !== "next")
   const own = root === "fixed" ? fields.map((field) => ({ ...field, presence: "required" }) as const) : fields
   return versionOf(
@@ -136,6 +144,7 @@ export const restarted = (version: Version): Version => ({ ...version, era: 0, e
 
 const keepsRoot = (plan: Plan, { hasRanks, plan: before }: Version, root: Root): boolean => {
   if (!hasRanks) return true
+  if (root === "document" && hasLoneBranch(plan)) return false
   if (plan.t !== "struct" || before.t !== "struct" || (root !== "any" && plan.isClass === true)) return false
   const kept = root === "fixed" ? before.fields : rankFields
   return (
