@@ -39,9 +39,12 @@ const changeSchema = Effect.fnUntraced(function* (world: World) {
   const all = versionsAfter(undefined, last.version)
   const version = all.length < maxVersions ? nextVersion(random, last.version, kind.root) : undefined
   if (version === undefined) return
-  // Migrations that were deleted stay deleted.
+  // Migrations that were deleted usually stay deleted.
   const oldest = all.find(({ era }) => era === (last.migrations[0] ?? last.version).era)
-  const migrations = drawMigrations(random, version.edge === "unpromised" ? all[0] : oldest, version)
+  // The store can't place a Schema that never wrote, so a migration from it would also run for older values that fit.
+  const written = new Set(Array.from(world.model.writers, (release) => release.version))
+  const isKnown = versionsAfter(oldest?.previous, last.version).every((each) => written.has(each))
+  const migrations = drawMigrations(random, version.edge === "unpromised" || !isKnown ? all[0] : oldest, version)
   world.count(`Schema: ${version.edge}`)
   yield* world.deploy({ ...last, version, migrations })
 })
