@@ -12,6 +12,9 @@ import { client, directory, value } from "./file/support.ts"
 const file = Layer.unwrap(Effect.map(directory, (dir) => FileBackend.layer({ path: path.join(dir, "desk.weft") })))
 const streams = 20
 
+/** Lets the streams that woke go back to sleep. Beside a commit in each turn, they would report each one. */
+const settle = Effect.replicateEffect(Effect.yieldNow, 20, { discard: true })
+
 describe.each([
   { name: "in memory", layer: InprocBackend.layer() },
   { name: "on a file", layer: file },
@@ -22,7 +25,7 @@ describe.each([
       const backend = yield* Backend
       const { commit } = client(backend)
       const write = (...keys: ReadonlyArray<string>) =>
-        commit(keys.map((key) => ({ _tag: "Set" as const, key, value: value("new") })))
+        Effect.andThen(commit(keys.map((key) => ({ _tag: "Set" as const, key, value: value("new") }))), settle)
       yield* write("other")
       const { version } = yield* backend.read({ keys: [], ranges: [] })
       let others = 0
