@@ -7,7 +7,7 @@
  * page gives exactly the right entries, or a typed error.** Where the guide promises success, an error is a failure too.
  *
  * ```ts
- * SchemaHistories.suite("mine", { layer: () => layer({}), histories: 300 })
+ * SchemaHistories.suite("mine", { layer: () => layer({}), histories: 1_000 })
  * ```
  *
  * A failure prints the history and the command that replays it. `WEFT_SEED` is the seed of the first history, and
@@ -36,7 +36,7 @@ export interface Options<E = unknown> {
 const historiesPerStore = 50
 
 /** From this number of histories on, `suite` demands that everything in `outcomes` has occurred. */
-const historiesForCoverage = 300
+const historiesForCoverage = 1_000
 
 const outcomes: ReadonlyArray<string> = Object.entries({
   Schema: ["reordered", "extended", "widened", "migrated", "unpromised"],

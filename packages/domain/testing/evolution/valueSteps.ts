@@ -56,10 +56,13 @@ const update = Effect.fnUntraced(function* (world: World, process: Process) {
   const { entries, model, random } = world
   const { handle, release } = process
   if (handle.update === undefined || entries.length === 0) return yield* write(world, process)
-  const target = random.pick(entries)
+  const withNewFields = entries.find((each) =>
+    readingsOf(release, each).some(({ how }) => how === "without new fields")
+  )
+  const hasNewFields = withNewFields !== undefined
+  const target = withNewFields ?? random.pick(entries)
   const { key } = target
-  const next = random.chance(0.7) ? drawEntry(world, process) : undefined
-  const hasNewFields = readingsOf(release, target).some(({ how }) => how === "without new fields")
+  const next = random.chance(hasNewFields ? 0.5 : 0.7) ? drawEntry(world, process) : undefined
   const what = {
     text: `update ${key} to ${next === undefined ? "itself" : exactText(next.value)}`,
     key,
