@@ -134,9 +134,14 @@ onRedis("weft backup and weft restore", ({ address }) => {
           yield* kill(writer)
           expect(fs.readdirSync(here).join()).not.toContain(".part")
 
-          const restore = yield* started([...program, "restore", file, "--store", store, "--replace"])
+          const killedRestore = Effect.gen(function* () {
+            const restore = yield* started([...script("killedRestore.ts"), store, file])
+            expect(yield* Effect.promise(() => once(restore, "exit"))).toEqual([null, "SIGKILL"])
+          }).pipe(Effect.scoped)
           const untilRefused = Effect.retry(Effect.flip(accounts.has(0)), Schedule.spaced(1))
-          expect((yield* on(store, Effect.tap(untilRefused, kill(restore)))).message).toContain("being restored")
+          // This process has the map open when the restore begins.
+          const [, , refusal] = yield* on(store, Effect.all([accounts.has(0), killedRestore, untilRefused]))
+          expect(refusal.message).toContain("being restored")
           expect((yield* Effect.flip(on(store, accounts.size))).message).toContain("run it again")
           yield* weft("restore", file, "--store", store)
           expect(yield* on(store, sumOfAccounts)).toBe(accountCount)
