@@ -192,6 +192,8 @@ export const chaos = async (options: Options): Promise<Report> => {
         for (const sid of victim.sessions) rounds.addDeadSession(sid)
         start()
       } else {
+        // A process that is paused in a commit would keep all others from removing the dead in time.
+        while (rounds.remainingSessions > 0 && rounds.mostRounds <= LockChaos.maxRounds) await pause(5)
         faults.pauses++
         victim.child.kill("SIGSTOP")
         // The pause is longer than the lease. Another process removes this session, and the process wakes up in the
