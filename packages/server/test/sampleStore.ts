@@ -68,8 +68,8 @@ export const nightly = Coordination.mutex("nightly")
 export const calls = Coordination.semaphore("calls", { permits: 1 }).take()
 export const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 
-/** A short one, because others wait for it after the process has died. */
-export const lease = "200 millis"
+/** Others wait this long after the process has died. A shorter lease would be lost when the disk stalls. */
+export const lease = "5 seconds"
 
 /** The stores that have their data in one file. */
 export const layers = {
