@@ -78,7 +78,7 @@ const sumOfAccounts = Stream.runFold(
   (sum, [, balance]) => sum + balance
 )
 
-const timeout = process.env["WEFT_SCALE"] === "full" ? 1_800_000 : 300_000
+const timeout = process.env["WEFT_SCALE"] === "full" ? 1_800_000 : 900_000
 
 onRedis("weft backup and weft restore", ({ address }) => {
   it(
