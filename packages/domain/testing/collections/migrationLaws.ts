@@ -84,6 +84,20 @@ const choiceLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a migration that could be deleted is not asked for again after the next one",
+    run: Effect.gen(function* () {
+      const name = "law-deleted-before-next"
+      const { first, second } = maps(name)
+      const migrations = [Migrations.migration(Cents, ({ price }) => ({ total: price }))]
+      const last = () => DMap.make(name, { key, value: Schema.Struct({ total: Schema.Int }), migrations })
+      yield* first.set("a", { price: 1 })
+      yield* second.set("b", cents(2))
+      yield* fails(last().values(), "SchemaMismatch")
+      yield* second.set("a", cents(1))
+      yield* gives(last().values(), [{ total: 100 }, { total: 200 }])
+    })
+  },
+  {
     name: "after a migration that narrows a Schema, a new optional field still takes one deploy",
     run: Effect.gen(function* () {
       const name = "law-narrowed"

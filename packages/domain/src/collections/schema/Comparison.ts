@@ -257,11 +257,16 @@ export class Comparison {
         : "Give a migration exactly the old Schema, or add another one for it"
     const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}`
     // Then a process with a migration has written, and it may have replaced all old values.
-    const own = this.#declared.description.value!
-    const dependsOnValues = this.#records.some(
-      (each) => each.number > number && Lineage.fits(descriptionOf(each).value ?? stored.shape, own)
-    )
+    const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
     return { number, reading, mismatch: mismatchOf(this.#declared.name, message), dependsOnValues }
+  }
+
+  /** Whether the values of a schema fit the application's own, or one of its migrations. */
+  #canRead(record: SchemaRecord): boolean {
+    const shape = descriptionOf(record).value
+    if (shape === undefined) return false
+    const { number } = record
+    return Lineage.fits(shape, this.#declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
   }
 
   #unmatched(stored: Lineage.Numbered, migration: PreparedMigration): string {
