@@ -76,7 +76,11 @@ export const chaos = async (options: Options): Promise<Report> => {
       Array.from({ length: perNode }, (_, index) => client(member, index, prng.fork()))
     )
     const end = performance.now() + millis
-    for (let round = 0; round < rounds && performance.now() < end && cluster.errors.length === 0; round++) {
+    for (
+      let round = 0;
+      round < rounds && (round === 0 || performance.now() < end) && cluster.errors.length === 0;
+      round++
+    ) {
       const first = nodeDeck.next().value
       // Nothing else delays the election whose time is measured.
       const second = first[0] === "kill" ? [] : [networkDeck.next().value]
