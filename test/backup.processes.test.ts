@@ -135,7 +135,7 @@ onRedis("weft backup and weft restore", ({ address }) => {
           expect(fs.readdirSync(here).join()).not.toContain(".part")
 
           const killedRestore = Effect.gen(function* () {
-            const restore = yield* started([...script("killedRestore.ts"), store, file])
+            const restore = yield* started([...script("killedRestoreWorker.ts"), store, file])
             expect(yield* Effect.promise(() => once(restore, "exit"))).toEqual([null, "SIGKILL"])
           }).pipe(Effect.scoped)
           const untilRefused = Effect.retry(Effect.flip(accounts.has(0)), Schedule.spaced(1))

@@ -1,5 +1,5 @@
 /**
- * Restores a backup, and dies when it has written a part: `node killedRestore.ts STORE FILE`. A signal from another
+ * Restores a backup, and dies when it has written a part: `node killedRestoreWorker.ts STORE FILE`. A signal from another
  * process could come too late.
  */
 import { readFileSync } from "node:fs"
