@@ -102,12 +102,12 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   )
   const settings = yield* checkSettings(health, storeLabel)
   const encodeBatch: CommitContext["encodeBatch"] = (requests, refused) => (to) => {
-    to.array(7 + batchLength(requests, refused))
+    to.array(8 + batchLength(requests, refused))
       .number(limits.outcomesPerSession)
       .number(limits.sessions)
       .number(limits.recentCommits)
     to.number(options.recentBytes ?? recentBytesDefault).number(limits.deleteRangeKeys)
-    to.text(stampType).number(endBytes)
+    to.text(stampType).number(endBytes).number(limits.keyBytes)
     writeBatch(to, requests, refused)
   }
   const emptyBatch = encodeBatch([], [])

@@ -30,6 +30,7 @@ import { syncLaws } from "./backend/syncLaws.ts"
 import { readCacheLaws } from "./backend/readCacheLaws.ts"
 import { rangeLaws } from "./backend/rangeLaws.ts"
 import { readLaws } from "./backend/readLaws.ts"
+import { takeLaws } from "./backend/takeLaws.ts"
 import { useSyncMethods } from "./backend/syncMethods.ts"
 import type { Law, Store, LawContext } from "./backend/Law.ts"
 import { appendLaws, counterLaws, limitLaws } from "./backend/writeLaws.ts"
@@ -78,6 +79,7 @@ export const laws: Readonly<Record<string, ReadonlyArray<Law>>> = {
   "dependent requests": dependentLaws,
   counters: counterLaws,
   appends: appendLaws,
+  takes: takeLaws,
   ids: idLaws,
   epochs: epochLaws,
   limits: limitLaws,

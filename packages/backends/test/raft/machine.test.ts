@@ -4,10 +4,10 @@
  */
 import { strict as assert } from "node:assert"
 import { describe, it } from "vitest"
-import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
-import { BatchMaker } from "@weft/domain/testing/backend/Histories"
+import { BatchMaker, comparable } from "@weft/domain/testing/backend/Histories"
 import { Model } from "@weft/domain/testing/backend/Model"
 import { encodeCreate, encodeRaiseEpoch, StoreMachine } from "../../src/internal/raft/StoreMachine.ts"
 import { chooseSeed } from "@weft/domain/testing/Prng"
@@ -16,11 +16,11 @@ const isFull = process.env["WEFT_SCALE"] === "full"
 const given = process.env["WEFT_SEED"]
 const histories = given === undefined ? (isFull ? 10_000 : 100) : 1
 
-const commit = (replica: StoreMachine, batch: ReadonlyArray<CommitRequest>): ReadonlyArray<Reply> => {
+const commit = (replica: StoreMachine, batch: ReadonlyArray<CommitRequest>) => {
   const ticket = replica.addBatch(batch)
   replica.apply(ticket.command)
   replica.removeBatch(ticket)
-  return ticket.replies!
+  return ticket.replies!.map(comparable)
 }
 
 /** A snapshot that is written while its replica continues. */

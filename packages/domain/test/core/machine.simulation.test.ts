@@ -158,6 +158,12 @@ const partial = (model: Model, batch: ReadonlyArray<CommitRequest>): Apply.View 
     limits: model.limits,
     cell: (key) => {
       if (keys.includes(key) || ranges.some(({ end, start }) => start <= key && key < end)) return model.cell(key)
+      if (
+        batch.some(({ writes }) =>
+          writes.some((write) => write._tag === "Take" && key.startsWith(write.to ?? write.from))
+        )
+      )
+        return model.cell(key)
       assert.ok(isAppended(key), `${JSON.stringify(key)} was not named by needs`)
       return undefined
     },

@@ -3,18 +3,19 @@
  * valid, outdated, repeated or dependent on each other, with every kind of check and write. The maker looks at the
  * reference store, so that many requests succeed.
  */
-import type { CommitRequest, RangeCheck, ReadCheck, Write } from "../../src/core/commits/Commit.ts"
+import type { CommitRequest, RangeCheck, ReadCheck, Reply, Write } from "../../src/core/commits/Commit.ts"
 import { stampBytes } from "../../src/core/keys/KeyCodec.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
 import * as Version from "../../src/core/commits/Version.ts"
 import type { Prng } from "../Prng.ts"
 import type { Model } from "./Model.ts"
-import { textValue } from "./values.ts"
+import { entryToArray, textValue } from "./values.ts"
 
 /** Few keys, so that requests meet often. */
 const keyNames = ["a", "b", "b\0", "ba", "c", "d", "n", "n1"]
 const rangeBounds = ["", "a", "b", "b\0", "bb", "c", "d", "n", "o", "q", "q3", "r", "\xff"]
 const appendPrefixes = ["q", "qa"]
+const takePrefixes = ["q", "q", "qa", "b", "n", "t"]
 
 /** Weights of the kinds of requests, drawn once per history. Some are zero, so rare combinations occur. */
 interface Weights {
@@ -25,6 +26,7 @@ interface Weights {
   readonly ranges: number
   /** Requests with up to 23 writes. */
   readonly manyWrites: number
+  readonly takes: number
   /** Requests that are sent again. */
   readonly repeated: number
   /** Requests that only settle the outcome of an id. */
@@ -55,6 +57,7 @@ export class BatchMaker {
       dependent: weightUpTo(0.8),
       ranges: weightUpTo(0.5),
       manyWrites: weightUpTo(0.3),
+      takes: weightUpTo(0.4),
       repeated: weightUpTo(0.3),
       seals: weightUpTo(0.1),
       resolvedBelow: weightUpTo(0.3),
@@ -124,9 +127,7 @@ export class BatchMaker {
     const after = this.drawDependency(batch)
     let key = this.drawKey()
     if (after !== undefined && prng.chance(0.8)) {
-      const keys = (batch[after]?.writes ?? []).flatMap((write) =>
-        write._tag === "DeleteRange" || write._tag === "Append" ? [] : [write.key]
-      )
+      const keys = (batch[after]?.writes ?? []).flatMap((write) => ("key" in write ? [write.key] : []))
       if (keys.length > 0) key = prng.pick(keys)
     }
     const actual = model.cell(key)?.version ?? Version.none
@@ -170,8 +171,19 @@ export class BatchMaker {
     return prng.pick(appendPrefixes) + stampBytes(Math.max(0, model.version + 1 - prng.below(4)), prng.below(2))
   }
 
+  /** Cells go back and forth between few prefixes, some of which begin with others. */
+  private drawTake(): Write {
+    const { prng } = this
+    const from = prng.pick(takePrefixes)
+    const isInvalid = prng.chance(this.weights.invalid)
+    const to = prng.pick(isInvalid ? takePrefixes : takePrefixes.filter((prefix) => prefix[0] !== from[0]))
+    const limit = isInvalid ? prng.pick([0, 0.5, 1]) : prng.pick([1, 1, 2, 3, 5000])
+    return { _tag: "Take", from, limit, to: prng.chance(0.2) ? undefined : to, suffix: prng.pick(["", "", "1"]) }
+  }
+
   private drawWrite(): Write {
     const { prng } = this
+    if (prng.chance(this.weights.takes)) return this.drawTake()
     const kind = prng.unit()
     if (kind < 0.35)
       return {
@@ -199,3 +211,7 @@ export class BatchMaker {
     return { _tag: "DeleteRange", start, end }
   }
 }
+
+/** Returns a reply as plain data. Values cache what was decoded from them, so equal ones may differ as objects. */
+export const comparable = (reply: Reply) =>
+  reply._tag === "Committed" ? { ...reply, taken: reply.taken?.map((moved) => moved.map(entryToArray)) } : reply

@@ -69,6 +69,13 @@ export const set = (key: Key, value: string | Value): Write => ({
 export const deleteKey = (key: Key): Write => ({ _tag: "Delete", key })
 export const deleteRange = (start: Key, end: Key): Write => ({ _tag: "DeleteRange", start, end })
 export const add = (key: Key, delta: number): Write => ({ _tag: "Add", key, delta })
+export const take = (from: Key, limit: number, to?: Key, suffix: Key = ""): Write => ({
+  _tag: "Take",
+  from,
+  limit,
+  to,
+  suffix
+})
 export const append = (prefix: Key, index: number, value: string, suffix: Key = ""): Write => ({
   _tag: "Append",
   prefix,

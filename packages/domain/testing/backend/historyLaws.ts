@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import { Prng } from "../Prng.ts"
-import { BatchMaker } from "./Histories.ts"
+import { BatchMaker, comparable } from "./Histories.ts"
 import { Model } from "./Model.ts"
 import { entryToArray } from "./values.ts"
 import { assert, changesUpTo, everything, law, type Law, versionOf } from "./Law.ts"
@@ -24,8 +24,8 @@ export const historyLaws: ReadonlyArray<Law> = [
           const batch = maker.nextBatch()
           const expected = model.commit(batch)
           assert.deepEqual(
-            yield* store.commit(batch),
-            expected,
+            (yield* store.commit(batch)).map(comparable),
+            expected.map(comparable),
             `history ${historyIndex}, batch ${i}: ${JSON.stringify(batch)}`
           )
         }

@@ -9,6 +9,7 @@
  * action: it could move a value there that the server has never checked.
  */
 import type { CommitRequest, ReadRequest, Write } from "@weft/domain/core/commits/Commit"
+import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import type { Value } from "@weft/domain/core/values/Value"
@@ -118,6 +119,9 @@ const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {
       return [write.key.startsWith(prefixes.cleanup) ? allKeys : keysBelow(write.key)]
     case "DeleteRange":
       return [write]
+    case "Take":
+      // The server doesn't see the values. One that is moved among the cleanup actions would run unchecked.
+      return write.to !== undefined && mayReachCleanup(write.to) ? [allKeys] : rangesOfTake(write)
     default:
       return [allKeys]
   }

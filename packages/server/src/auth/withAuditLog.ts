@@ -10,6 +10,7 @@ import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import { Backend } from "@weft/domain/Backend"
 import type { CommitRequest, Write } from "@weft/domain/core/commits/Commit"
+import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
@@ -62,14 +63,16 @@ export const withAuditLog = (
 const namesOf = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
   const names = new Set<string>()
   for (const write of writes) {
-    const name =
-      write._tag === "DeleteRange"
-        ? nameOf(write.start, write.end)
-        : nameOf(write._tag === "Append" ? write.prefix : write.key)
-    if (name !== undefined) names.add(name)
+    for (const name of namesOfWrite(write)) if (name !== undefined && names.size < maxNames) names.add(name)
     if (names.size === maxNames) break
   }
   return [...names]
+}
+
+const namesOfWrite = (write: Write): ReadonlyArray<string | undefined> => {
+  if (write._tag === "DeleteRange") return [nameOf(write.start, write.end)]
+  if (write._tag === "Take") return rangesOfTake(write).map(({ end, start }) => nameOf(start, end))
+  return [nameOf(write._tag === "Append" ? write.prefix : write.key)]
 }
 
 const firstName = String.fromCharCode(typeBytes.string)

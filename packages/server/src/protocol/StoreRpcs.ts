@@ -54,6 +54,7 @@ const StoredValue = wire<Value>(
 )
 
 const StoredCell = wire<Cell>(Schema.Struct({ value: StoredValue, version: Version }))
+const EntryLists = Schema.Array(Schema.Array(Schema.Struct({ key: Key, cell: StoredCell })))
 const Bounds = { start: Key, end: Key }
 const Id = Schema.Struct({ session: Schema.String, sequence: Schema.Number })
 
@@ -75,7 +76,7 @@ const ReadAnswer = wire<ReadReply>(
   Schema.Struct({
     version: Version,
     cells: Schema.Array(Schema.UndefinedOr(StoredCell)),
-    ranges: Schema.Array(Schema.Array(Schema.Struct({ key: Key, cell: StoredCell }))),
+    ranges: EntryLists,
     changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")]))
   })
 )
@@ -87,6 +88,7 @@ const AnyWrite = wire<Write>(
     Schema.TaggedStruct("DeleteRange", Bounds),
     Schema.TaggedStruct("Add", { key: Key, delta: Schema.Number }),
     Schema.TaggedStruct("Append", { prefix: Key, index: Schema.Number, suffix: Key, value: StoredValue }),
+    Schema.TaggedStruct("Take", { from: Key, limit: Schema.Number, to: Schema.UndefinedOr(Key), suffix: Key }),
     // A kind that this protocol does not know. The store refuses it, and says so.
     Schema.Struct({ _tag: Schema.String })
   ])
@@ -115,7 +117,7 @@ const CommitRequestWire = wire<CommitRequest>(
 
 const CommitReply = wire<Reply>(
   Schema.Union([
-    Schema.TaggedStruct("Committed", { version: Version }),
+    Schema.TaggedStruct("Committed", { version: Version, taken: Schema.optional(EntryLists) }),
     Schema.TaggedStruct("Conflict", {
       keys: Schema.Array(Schema.Struct({ key: Key, expected: Version, actual: Version })),
       ranges: Schema.Array(Schema.Struct({ ...Bounds, expected: Version })),

@@ -10,7 +10,7 @@ import * as Stream from "effect/Stream"
 import * as Rpc from "effect/rpc/Rpc"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
 import type { ReadReply } from "@weft/domain/Backend"
-import type { Cell, Change } from "@weft/domain/core/commits/Commit"
+import type { Cell, Change, Reply } from "@weft/domain/core/commits/Commit"
 import { LimitExceeded, make as storeError, StoreError } from "@weft/domain/StoreError"
 
 /** Longest message in bytes. A batch of commits is one message. */
@@ -30,6 +30,16 @@ export const inOneMessage = (reply: ReadReply): Effect.Effect<ReadReply, StoreEr
   for (const range of reply.ranges) for (const { cell, key } of range) bytes += sizeOf(key, cell)
   if (typeof reply.changed === "object") for (const key of reply.changed) bytes += sizeOf(key)
   return bytes <= maxFrameBytes ? Effect.succeed(reply) : Effect.fail(tooLong(bytes))
+}
+
+/** Leaves out what takes have moved, where it would make the replies too long for a message. The client reads it then. */
+export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArray<Reply> => {
+  let bytes = 0
+  return replies.map((reply) => {
+    if (reply._tag !== "Committed" || reply.taken === undefined) return reply
+    for (const moved of reply.taken) for (const { cell, key } of moved) bytes += sizeOf(key, cell)
+    return bytes <= maxFrameBytes / 2 ? reply : { _tag: "Committed", version: reply.version }
+  })
 }
 
 const tooLong = (bytes: number): StoreError =>

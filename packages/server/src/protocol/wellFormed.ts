@@ -26,6 +26,8 @@ const isWrite = (write: Write): boolean => {
       return isRange(write)
     case "Append":
       return isBytes(write.prefix) && isBytes(write.suffix)
+    case "Take":
+      return isBytes(write.from) && isBytes(write.to ?? "") && isBytes(write.suffix)
     default:
       // The store refuses kinds that it does not know.
       return true

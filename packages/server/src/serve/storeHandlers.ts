@@ -9,7 +9,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend } from "@weft/domain/Backend"
 import { contendedOn } from "@weft/domain/internal"
 import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
-import { inMessages, inOneMessage } from "../protocol/messageSize.ts"
+import { inMessages, inOneMessage, repliesInOneMessage } from "../protocol/messageSize.ts"
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../protocol/wellFormed.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
@@ -50,7 +50,9 @@ export const layerHandlers: Layer.Layer<
       "Store.commit": ({ requests }, call) =>
         withoutDefects(
           "Store.commit",
-          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) => own.commit(requests)),
+          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) =>
+            Effect.map(own.commit(requests), repliesInOneMessage)
+          ),
           requests.find(({ id }) => id !== undefined)?.id
         ),
       "Store.outcome": ({ id }, call) =>

@@ -194,6 +194,16 @@ describe("a user who may write to one collection", () => {
     expect(parts(secret, beyond).map(isForbidden)).toEqual(Array(7).fill(true))
   })
 
+  it("can't take cells from others, move cells to them, or move cells among the cleanup actions", () => {
+    const mayTake = (from: Key, to: Key | undefined) =>
+      !isForbidden({ writes: [{ _tag: "Take", from, limit: 1, to, suffix: "" }] })
+    expect([mayTake(own, encode(["orders", false])), mayTake(own, undefined)]).toEqual([true, true])
+    for (const from of [secret, "", range.start.slice(0, -2)])
+      expect([mayTake(from, own), mayTake(from, undefined)]).toEqual([false, false])
+    for (const to of [secret, cleanupPrefix("session"), prefixes.cleanup.slice(0, -1)])
+      expect(mayTake(own, to)).toBe(false)
+  })
+
   it("can't have other programs change others when its session ends", () => {
     const key = cleanupPrefix("session") + encode(["x"])
     const queue = { inFlight: own, ready: own, dead: own, taken: own, maxDeliveries: 1 }

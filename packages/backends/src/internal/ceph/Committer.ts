@@ -214,7 +214,7 @@ export class Committer {
   /** Checks requests against the local state, and finds what they change. Loads what is not in memory. */
   private async validate(requests: ReadonlyArray<CommitRequest>) {
     const { localState, shards } = this.parts
-    const { keys } = Apply.needs(requests)
+    let { keys } = Apply.needs(requests)
     for (;;) {
       if (!keys.every((key) => localState.has(key))) {
         await shards.load(keys, [])
@@ -222,7 +222,12 @@ export class Committer {
       }
       try {
         const { head, loadCount } = localState
-        return { ...Apply.apply(localState, requests), head, loadCount }
+        const applied = Apply.apply(localState, requests)
+        // A take may overwrite a cell. Its key is known only now.
+        const targets = applied.replies.flatMap((reply) => (reply._tag === "Committed" && reply.taken?.flat()) || [])
+        const missing = targets.map(({ key }) => key).filter((key) => !localState.has(key))
+        if (missing.length === 0) return { ...applied, head, loadCount }
+        keys = [...keys, ...missing]
       } catch (error) {
         if (!(error instanceof RangeMissing)) throw error
         await shards.load([], [error.range])

@@ -73,7 +73,7 @@ const readRange = (from: Reader): RangeCheck => ({
 })
 
 /** The position in this list is the number in the log. Add new kinds at the end. */
-const kinds: ReadonlyArray<Write["_tag"]> = ["Set", "Delete", "DeleteRange", "Add", "Append"]
+const kinds: ReadonlyArray<Write["_tag"]> = ["Set", "Delete", "DeleteRange", "Add", "Append", "Take"]
 
 /** Whether a write can be encoded. Callers may have a newer kind. */
 export const isKnown = ({ _tag }: Write): boolean => kinds.includes(_tag)
@@ -91,6 +91,9 @@ const writeWrite = (to: Writer, write: Write): void => {
       return void to.text(write.key).number(write.delta)
     case "Append":
       return void to.text(write.prefix).number(write.index).text(write.suffix).value(write.value)
+    case "Take":
+      to.text(write.from).number(write.limit).text(write.suffix)
+      return void (write.to === undefined ? to.boolean(false) : to.text(write.to))
   }
 }
 
@@ -107,6 +110,14 @@ const readWrite = (from: Reader): Write => {
       return { _tag, key: from.text(), delta: from.number() }
     case "Append":
       return { _tag, prefix: from.text(), index: from.number(), suffix: from.text(), value: readValue(from) }
+    case "Take":
+      return {
+        _tag,
+        from: from.text(),
+        limit: from.number(),
+        suffix: from.text(),
+        to: from.takeFalse() ? undefined : from.text()
+      }
     default:
       throw new RangeError("a command has an unknown kind of write. Start a newer Weft")
   }

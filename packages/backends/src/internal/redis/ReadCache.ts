@@ -19,7 +19,7 @@ import type {
 import type { Key } from "@weft/domain/core/keys/Key"
 import { fromCounter, toCounter, Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { appendKey } from "@weft/domain/core/commits/Writes"
+import { appendKey, resolveTakes } from "@weft/domain/core/commits/Writes"
 import { CellCache } from "@weft/domain/core/machine/CellCache"
 import type { ScriptResponse, Server } from "./Server.ts"
 
@@ -102,7 +102,7 @@ export class ReadCache implements Backend.ReadCache {
       const reply = replies[i]!
       // Any other version belongs to an earlier commit, so this request changed nothing now.
       if (reply._tag !== "Committed" || reply.version !== this.cachedVersion + 1) continue
-      for (const write of requests[i]!.writes) this.write(write, reply.version)
+      for (const write of resolveTakes(requests[i]!.writes, reply.taken)) this.write(write, reply.version)
       this.cachedVersion = reply.version
     }
   }
@@ -125,6 +125,7 @@ export class ReadCache implements Backend.ReadCache {
         break
       }
       case "DeleteRange":
+      case "Take":
         this.clear()
     }
   }

@@ -6,6 +6,7 @@
  */
 import type {
   CommitRequest,
+  Committed,
   Conflict,
   RangeCheck,
   ReadCheck,
@@ -13,7 +14,7 @@ import type {
   Reply,
   Write
 } from "@weft/domain/core/commits/Commit"
-import { maxKeyBytes, type Key } from "@weft/domain/core/keys/Key"
+import { maxKeyBytes, prefixEnd, type Key } from "@weft/domain/core/keys/Key"
 import { stampBytes, stampLength } from "@weft/domain/core/keys/KeyCodec"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { tooOld } from "@weft/domain/core/commits/Apply"
@@ -91,7 +92,7 @@ const writeRequest = (to: Writer, batch: ReadonlyArray<CommitRequest>, request: 
 }
 
 /** Number of elements of each kind of write. */
-const elementCounts = { Set: 3, Delete: 2, DeleteRange: 4, Add: 3, Append: 5 } as const
+const elementCounts = { Set: 3, Delete: 2, DeleteRange: 4, Add: 3, Append: 5, Take: 7 } as const
 
 const writeRead = (to: Writer, batch: ReadonlyArray<CommitRequest>, { after, key, version }: ReadCheck): void => {
   to.text(key)
@@ -152,6 +153,14 @@ const writeWrite = (to: Writer, write: Write): void => {
       break
     case "Append":
       to.number(5).text(write.prefix).number(write.index).text(write.suffix).value(write.value)
+      break
+    case "Take": {
+      const rangeEnd = prefixEnd(write.from)
+      to.number(6).text(write.from).text(rangeEnd).number(commonPrefixLength(write.from, rangeEnd))
+      to.number(write.limit).text(write.suffix)
+      if (write.to === undefined) to.boolean(false)
+      else to.text(write.to)
+    }
   }
 }
 
@@ -181,10 +190,23 @@ export const readReplies = (
         return readConflict(from, request)
       case 2:
         return tooOld(context.versionWatermark, from.number())
+      case 4:
+        return readTaken(from)
       default:
         return readRefusal(from, context.limits)
     }
   })
+}
+
+const readTaken = (from: Reader): Committed => {
+  const version = from.number()
+  const taken = Array.from({ length: from.array() }, () =>
+    Array.from({ length: from.array() / 2 }, () => ({
+      key: from.text(),
+      cell: { value: new Value(from.bytes()!), version }
+    }))
+  )
+  return { _tag: "Committed", version, taken }
 }
 
 const readConflict = (from: Reader, request: CommitRequest): Conflict => {
@@ -215,6 +237,8 @@ const readRefusal = (from: Reader, limits: Limits.Limits): Refused => {
       return Writes.add(fromCounter(from.number()), from.number(), key) as Refused
     case 3:
       return Limits.exceeded("deleteRangeKeys", limits, from.number(), key)
+    case 5:
+      return Limits.exceeded("keyBytes", limits, from.number(), key)
     default:
       return duplicateAppend(key, from.number())
   }

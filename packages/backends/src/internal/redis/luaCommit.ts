@@ -14,8 +14,8 @@ import { writeLua } from "./luaWrite.ts"
 
 /**
  * `ARGUMENT` is the decoded argument of the script. ARGUMENT[6] is the batch: { outcomes that a client keeps, maximum
- * number of clients, recentCommits, recentBytes, deleteRangeKeys, stamp, endBytes, number of requests, ... }. Then
- * come the requests, as `commitCodec.ts` writes them.
+ * number of clients, recentCommits, recentBytes, deleteRangeKeys, stamp, endBytes, keyBytes, number of requests, ... }.
+ * Then come the requests, as `commitCodec.ts` writes them.
  *
  * The reply to a request is one of these:
  * - a version: committed
@@ -23,11 +23,12 @@ import { writeLua } from "./luaWrite.ts"
  * - { 1, ... }: conflict
  * - { 2, ... }: too old
  * - { 3, ... }: refused after a look at the stored cells, for example because a cell is not a counter
+ * - { 4, version, { { key, value, ... }, ... } }: committed, with what each take has moved
  */
 export const commitScriptText = `${openLua}${String.raw`
 local BATCH = ARGUMENT[6]
 local WINDOW, MAX_CLIENTS, RECENT_COMMITS, RECENT_BYTES, MAX_DELETED = BATCH[1], BATCH[2], BATCH[3], BATCH[4], BATCH[5]
-local STAMP, END_BYTES = BATCH[6], BATCH[7]
+local STAMP, END_BYTES, KEY_BYTES = BATCH[6], BATCH[7], BATCH[8]
 local versionBefore, versionWatermark, kept, usesBefore, halfVersion, bytes = 0, 0, 0, 0, 0, 0
 local history = ARGUMENT[5]
 -- The store keeps the commits after version "kept". Whenever "bytes" reaches half of RECENT_BYTES, it forgets those up to
@@ -94,7 +95,8 @@ local function validate(from, to)
   if keys or changedRanges or dependsOn >= 0 then return { 1, version, keys or {}, changedRanges or {}, dependsOn } end
 end
 
--- What each key would hold after the writes BATCH[j] to BATCH[last], and the keys in order; or nil and why they are refused.
+-- What each key would hold after the writes BATCH[j] to BATCH[last], the keys in order, and what takes have moved.
+-- Or nil and why they are refused.
 local function planWrites(j, last)
   if BATCH[j] == 1 and j + 2 == last then return { [BATCH[j + 1]] = BATCH[last] }, { BATCH[j + 1] } end
   local newValues, keys = {}, {}
@@ -102,7 +104,7 @@ local function planWrites(j, last)
     if newValues[k] == nil then keys[#keys + 1] = k end
     newValues[k] = x
   end
-  local appendedKeys
+  local appendedKeys, takes
   while j <= last do
     local op, k = BATCH[j], BATCH[j + 1]
     if op == 1 then
@@ -129,6 +131,11 @@ local function planWrites(j, last)
       if math.abs(sum) > 9007199254740991 then return nil, { 3, 2, k, number, delta } end
       put(k, '\1\0\0' .. spack('>d', sum))
       j = j + 3
+    elseif op == 6 then
+      takes = takes or { taken = {}, keys = 0, bytes = 0 }
+      local refused = rangeFunctions().take(j, takes, newValues, keys, put)
+      if refused then return nil, refused end
+      j = j + 7
     else
       local next = version + 1
       local index, suffix = BATCH[j + 2], BATCH[j + 3]
@@ -141,7 +148,7 @@ local function planWrites(j, last)
       j = j + 5
     end
   end
-  return newValues, keys
+  return newValues, keys, takes
 end
 
 -- The outcomes of a client's commits are stored as sequence watermark, version watermark, and a mark for each sequence
@@ -189,6 +196,8 @@ local function recordOutcome(client, position, mark, newWatermark)
 end
 
 local records = {}
+-- What the takes of a committed request have moved, by its index.
+local takenBy
 
 -- Returns the reply to request i, and plans its writes. From BATCH[position] on, the request is { client or false,
 -- sequence, resolvedBelow, base, atMillis, isSeal, number of reads' elements }, then the reads, the number of ranges,
@@ -212,10 +221,14 @@ local function decide(i, position, ranges, writes, last)
     recordOutcome(client, position, -(version + 1), version + 1)
     return conflict
   end
-  local newValues, keys = planWrites(writes, last)
+  local newValues, keys, takes = planWrites(writes, last)
   if not newValues then
     recordOutcome(client, position, -(version + 1), version + 1)
     return keys
+  end
+  if takes then
+    takenBy = takenBy or {}
+    takenBy[i] = takes.taken
   end
   local next = version + 1
   local stamp = spack('>d', next)
@@ -249,8 +262,8 @@ local function decide(i, position, ranges, writes, last)
 end
 
 local versionWatermarkBefore = versionWatermark
-local position = 9
-for i = 1, BATCH[8] do
+local position = 10
+for i = 1, BATCH[9] do
   if BATCH[position] == 0 then
     replies[i] = false
     position = position + 1
@@ -262,4 +275,5 @@ for i = 1, BATCH[8] do
     position = last + 1
   end
 end
+if takenBy then for i, taken in pairs(takenBy) do replies[i] = { 4, replies[i], taken } end end
 `}${writeLua}`

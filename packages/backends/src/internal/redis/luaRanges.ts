@@ -1,9 +1,11 @@
 /**
- * Lua functions that check and delete ranges of keys. They are a part of the script that commits a batch in Redis.
+ * Lua functions that check ranges of keys, delete them and take from them. They are a part of the script that commits a
+ * batch in Redis.
  *
  * Few batches have ranges, and creating these functions takes as long as checking several requests. So
  * `rangeFunctions()` creates them when they are first needed.
  */
+import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { loadLua } from "./luaOpen.ts"
 
 export const rangesLua = String.raw`
@@ -110,7 +112,46 @@ ${loadLua}
     end
     return removed
   end
-  createdFunctions = { isUnchanged = isUnchanged, isUnchangedAfter = isUnchangedAfter, delete = delete }
+
+  -- The keys of [s, e) that may be among its first "limit", in order. Some of them may be absent by now.
+  local function candidates(s, e, n, limit, keys)
+    local own, isListed = {}, {}
+    for _, list in ipairs({ changed, keys }) do
+      for _, k in ipairs(list) do if isInRange(k, s, e, n) then own[#own + 1] = k end end
+    end
+    local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, limit + #own)
+    local stored = #found
+    for _, k in ipairs(found) do isListed[k] = true end
+    for _, k in ipairs(own) do if not isListed[k] then found[#found + 1], isListed[k] = k, true end end
+    if #found > stored then table.sort(found, function(a, b) return isBelow(a, b, n + 1) end) end
+    return found
+  end
+  -- Plans the take at BATCH[j]: { 6, start, end, length of their common prefix, limit, suffix, to or false }. Returns
+  -- why it is refused, if it is. Values are read one by one, because a few may reach the limit in bytes.
+  local function take(j, takes, newValues, keys, put)
+    local s, suffix, to, moved = BATCH[j + 1], BATCH[j + 5], BATCH[j + 6], {}
+    local limit = max(1, math.min(BATCH[j + 4], ${maxTakenKeys} - takes.keys))
+    for _, k in ipairs(candidates(s, BATCH[j + 2], BATCH[j + 3], limit, keys)) do
+      local value = newValues[k]
+      if value == nil then
+        local r = currentCell(k)
+        value = r and sub(r, 9)
+      end
+      if value then
+        local key = to and to .. sub(k, #s + 1) .. suffix or k
+        if #moved > 0 and takes.bytes + #key + #value > ${maxTakenBytes} then break end
+        if #key > KEY_BYTES then return { 3, 5, k, #key } end
+        put(k, false)
+        if to then put(key, value) end
+        moved[#moved + 1] = key
+        moved[#moved + 1] = value
+        takes.keys, takes.bytes = takes.keys + 1, takes.bytes + #key + #value
+        if #moved == 2 * limit then break end
+      end
+    end
+    takes.taken[#takes.taken + 1] = moved
+  end
+  createdFunctions = { isUnchanged = isUnchanged, isUnchangedAfter = isUnchangedAfter, delete = delete, take = take }
   return createdFunctions
 end
 `

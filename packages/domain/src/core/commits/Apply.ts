@@ -14,7 +14,7 @@
  * 4. The request is a `seal`: the id is rejected from now on.
  * 5. `Conflict`: lists every read and range that has changed, and the first request that it depends on and that failed.
  * 6. `Refused`: an `Add` to a cell that is not a counter, or with a result outside the safe integers; a `DeleteRange`
- *    of too many keys; two appends with the same key. The id is rejected.
+ *    of too many keys; two appends with the same key; a `Take` that would make a key too long. The id is rejected.
  * 7. `Committed`: at the next version, or at the current one if no cell changes.
  *
  * Invariants: There is one reply per request, in order. The version rises by one for each request that changes a cell.
@@ -24,6 +24,7 @@ import type {
   CommitId,
   CommitRecord,
   CommitRequest,
+  Committed,
   Cell,
   Conflict,
   Entry,
@@ -35,12 +36,12 @@ import type {
   TooOld,
   Write
 } from "./Commit.ts"
-import type { Key } from "../keys/Key.ts"
+import { type Key, prefixEnd } from "../keys/Key.ts"
 import * as Limits from "./Limits.ts"
 import { type Known, Client, type ClientView } from "./ClientInBatch.ts"
 import type { Value } from "../values/Value.ts"
 import * as Version from "./Version.ts"
-import { plan } from "./Plan.ts"
+import { plan, Takes } from "./Plan.ts"
 import * as Writes from "./Writes.ts"
 
 /**
@@ -89,14 +90,15 @@ export interface Delta {
 /** Everything that `apply` may read. A store that holds only part of its data in memory loads this first. */
 export interface Needs {
   readonly keys: ReadonlyArray<Key>
-  /** Ranges to be deleted, and ranges to be checked for which the recent commits don't suffice. */
+  /** Ranges to be deleted or taken from, and ranges to be checked for which the recent commits don't suffice. */
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
   readonly clients: ReadonlyArray<string>
 }
 
 /**
  * Returns the keys, ranges and clients that `apply(view, batch)` may read. Cost: O(batch). The keys of appends are not
- * included: they are always new, so a partial view reports them as absent.
+ * included: they are always new, so a partial view reports them as absent. Nor are the keys that a take moves cells
+ * to. A partial view finds them in `taken` of the replies, loads those that it lacks, and applies the batch again.
  */
 export const needs = (batch: ReadonlyArray<CommitRequest>): Needs => {
   const keys = new Set<Key>()
@@ -108,6 +110,7 @@ export const needs = (batch: ReadonlyArray<CommitRequest>): Needs => {
     for (const { end, start } of request.ranges) ranges.push({ start, end })
     for (const write of request.writes) {
       if (write._tag === "DeleteRange") ranges.push({ start: write.start, end: write.end })
+      else if (write._tag === "Take") ranges.push({ start: write.from, end: prefixEnd(write.from) })
       else if (write._tag !== "Append") keys.add(write.key)
     }
   }
@@ -163,12 +166,13 @@ class BatchState {
 
   entries(start: Key, end: Key, limit = Infinity): ReadonlyArray<Entry> {
     if (!(start < end)) return []
+    const own: Array<readonly [Key, Cell | undefined]> = []
+    for (const [key, cell] of this.cells) if (start <= key && key < end) own.push([key, cell])
     // Each cell changed by an earlier request may hide a stored entry.
-    const stored = this.view.entries(start, end, limit + this.cells.size)
-    if (this.cells.size === 0) return stored
+    const stored = this.view.entries(start, end, limit + own.length)
+    if (own.length === 0) return stored
     const merged = new Map(stored.map((entry) => [entry.key, entry.cell]))
-    for (const [key, cell] of this.cells) {
-      if (key < start || key >= end) continue
+    for (const [key, cell] of own) {
       if (cell === undefined) merged.delete(key)
       else merged.set(key, cell)
     }
@@ -227,12 +231,14 @@ const applyRequest = (state: BatchState, batch: ReadonlyArray<CommitRequest>, re
     state.recordOutcome(request, false, false)
     return conflict
   }
-  const changes = changesOf(state, request.writes)
+  const takes = new Takes()
+  const changes = changesOf(state, request.writes, takes)
   if (!Array.isArray(changes)) {
     state.recordOutcome(request, false, false)
     return changes
   }
-  return applyChanges(state, request, index, changes)
+  const reply = applyChanges(state, request, index, changes)
+  return takes.taken.length === 0 ? reply : { ...reply, taken: takes.taken }
 }
 
 const rejected = (version: Version.Version): Conflict => ({ _tag: "Conflict", keys: [], ranges: [], version })
@@ -324,7 +330,7 @@ const isUnchangedAfter = (
 }
 
 /** Returns the changes of a request in key order, or why it is refused. */
-const changesOf = (state: BatchState, writes: ReadonlyArray<Write>): Array<KeyChange> | Refused => {
+const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, takes: Takes): Array<KeyChange> | Refused => {
   const changes: Array<KeyChange> = []
   const [single] = writes
   if (writes.length === 1 && (single!._tag === "Set" || single!._tag === "Delete")) {
@@ -332,7 +338,7 @@ const changesOf = (state: BatchState, writes: ReadonlyArray<Write>): Array<KeyCh
     addChange(state, changes, single!.key, single!._tag === "Set" ? single!.value : undefined)
     return changes
   }
-  const planned = plan(state, state.view.limits, writes)
+  const planned = plan(state, state.view.limits, writes, takes)
   if (!(planned instanceof Map)) return planned
   for (const [key, value] of planned) addChange(state, changes, key, value)
   return changes.sort((a, b) => (a.key < b.key ? -1 : 1))
@@ -354,7 +360,7 @@ const applyChanges = (
   request: CommitRequest,
   index: number,
   changes: ReadonlyArray<KeyChange>
-): Reply => {
+): Committed => {
   if (changes.length === 0) {
     state.recordOutcome(request, true, false)
     return { _tag: "Committed", version: state.version }

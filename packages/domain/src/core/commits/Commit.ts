@@ -86,7 +86,7 @@ export interface RangeCheck {
 }
 
 /** The writes of a request, in order. The last write of a key wins, except that `Add`s accumulate. */
-export type Write = Set | Delete | DeleteRange | Add | Append
+export type Write = Set | Delete | DeleteRange | Add | Append | Take
 
 export interface Set {
   readonly _tag: "Set"
@@ -129,6 +129,29 @@ export interface Append {
   readonly value: Value
 }
 
+/**
+ * Moves the first `limit` cells whose keys begin with `from`, each to the key `to + rest + suffix`. `rest` is the key
+ * without `from`. The store chooses the cells when the request takes effect, so takes don't conflict. Finding none is no
+ * error.
+ *
+ * The takes of a request together stop at `maxTakenKeys` and `maxTakenBytes`, but each moves one cell if there is one.
+ * Neither prefix may begin with the other. A cell at a new key is overwritten.
+ */
+export interface Take {
+  readonly _tag: "Take"
+  readonly from: Key
+  readonly limit: number
+  /** `undefined`: the cells are deleted instead. If the reply is lost, nothing tells which. */
+  readonly to: Key | undefined
+  readonly suffix: Key
+}
+
+/**
+ * For each `Take` of a request, the cells that it took, in the order of their old keys. They have their new keys, or the
+ * old ones if they were deleted, and the version of the commit.
+ */
+export type Taken = ReadonlyArray<ReadonlyArray<Entry>>
+
 /** The commit of one transaction. It takes effect completely or not at all. */
 export interface CommitRequest {
   /** `undefined` only if there are no writes. */
@@ -169,6 +192,11 @@ export type Reply = Committed | Conflict | TooOld | Refused
 export interface Committed {
   readonly _tag: "Committed"
   readonly version: Version
+  /**
+   * What the takes of the request have moved. Missing if it has none, if it was sent before, or if a server finds the
+   * reply too large. The caller then reads the cells at their new keys.
+   */
+  readonly taken?: Taken | undefined
 }
 
 /** Something that the transaction read has changed. Nothing was written. */

@@ -9,6 +9,7 @@ import { prefixEnd, type Key } from "../keys/Key.ts"
 import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
 import * as SystemKeys from "../SystemKeys.ts"
+import { rangesOfTake } from "./Writes.ts"
 
 /** Most keys and ranges that are listed. A larger read set covers all keys. */
 export const maxFootprintKeys = 4_096
@@ -50,6 +51,7 @@ export class Footprint {
     if (this.coversAll) return writes.length > 0
     return writes.some((write) => {
       if (write._tag === "DeleteRange") return this.overlaps(write.start, write.end)
+      if (write._tag === "Take") return rangesOfTake(write).some(({ end, start }) => this.overlaps(start, end))
       if (write._tag === "Append") return this.overlaps(write.prefix, prefixEnd(write.prefix))
       return this.keys.has(write.key) || this.ranges.some(({ end, start }) => write.key >= start && write.key < end)
     })

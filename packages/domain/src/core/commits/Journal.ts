@@ -4,11 +4,11 @@
  *
  * Laws:
  * - A key that was read returns the same value until the transaction writes it.
- * - `writes` returns the final write of each key, after the deleted ranges.
+ * - `writes` returns the final write of each key, after the deleted ranges and before the takes.
  * - `rollback` undoes one operation: its writes, and its reads if it is to run again. Otherwise they still count.
  * - `merge` has the same effect as doing everything in the nested journal here and now.
  */
-import type { Cell, Entry, Range, RangeCheck, ReadCheck, Write } from "./Commit.ts"
+import type { Cell, Entry, Range, RangeCheck, ReadCheck, Take, Write } from "./Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import type { AppendedKey, FailedAddition } from "./JournalEntry.ts"
 import { JournalEntry, placeholderOf, WriteKind, writeOf } from "./JournalEntry.ts"
@@ -16,7 +16,7 @@ import { JournalOrder } from "./JournalOrder.ts"
 import { KeyRanges } from "../keys/KeyRanges.ts"
 import { fromCounter, toCounter, type Value } from "../values/Value.ts"
 import type { Version } from "./Version.ts"
-import { keyAndVersion } from "./Writes.ts"
+import { combineTakes, keyAndVersion } from "./Writes.ts"
 
 export { type JournalEntry } from "./JournalEntry.ts"
 
@@ -42,6 +42,7 @@ const undoRead = 1
 const undoRange = 2
 const undoDeletedRange = 3
 const undoEmptyRange = 4
+const undoTake = 5
 
 /** Up to this many entries and deleted ranges are searched one by one. Beyond it, by a map or an order. */
 const maxScannedEntries = 8
@@ -64,6 +65,8 @@ export class Journal {
   private byKey: Map<Key, JournalEntry> | undefined = undefined
   ranges: Array<RangeRead> | undefined = undefined
   deletedRanges: Array<DeletedRange> | undefined = undefined
+  /** The store decides what they move, so the reads of the transaction don't see them. */
+  private takes: Array<Take> | undefined = undefined
   /** Number of entries to be written. */
   writeCount = 0
   /** Rises with every change of the writes. */
@@ -97,7 +100,7 @@ export class Journal {
   }
 
   get hasWrites(): boolean {
-    return this.writeCount > 0 || this.deletedRanges !== undefined
+    return this.writeCount > 0 || this.deletedRanges !== undefined || this.takes !== undefined
   }
 
   // Reads ------------------------------------------------------------------------------------------------------------
@@ -216,12 +219,17 @@ export class Journal {
     this.write(entry, WriteKind.append, value, 0)
   }
 
+  take(take: Take): void {
+    ;(this.takes ??= []).push(take)
+    this.undo?.push(undoTake, undefined, 0, undefined, 0)
+  }
+
   // Undoing ----------------------------------------------------------------------------------------------------------
 
   /** Starts an operation. `rollback` undoes everything from here on. */
   beginOperation(): void {
     if (this.undo !== undefined) this.undo.length = 0
-    else if (this.entries.length > 0 || this.ranges !== undefined || this.deletedRanges !== undefined) this.undo = []
+    else if (this.entries.length > 0 || this.ranges !== undefined || this.hasWrites) this.undo = []
   }
 
   /** Undoes the writes of the current operation. With `reads`, also its reads. */
@@ -240,6 +248,10 @@ export class Journal {
           this.deletedRanges!.pop()
           if (this.deletedRanges!.length === 0) this.deletedRanges = undefined
           this.sortedDeletedRanges = undefined
+          break
+        case undoTake:
+          this.takes!.pop()
+          if (this.takes!.length === 0) this.takes = undefined
           break
         case undoEmptyRange:
           this.order?.emptyRanges.cut(undo[at + 1] as Key)
@@ -260,6 +272,7 @@ export class Journal {
   private rollbackAll(reads: boolean): void {
     this.deletedRanges = undefined
     this.sortedDeletedRanges = undefined
+    this.takes = undefined
     this.order = undefined
     for (const entry of this.entries) {
       if (entry.kind !== WriteKind.none) this.write(entry, WriteKind.none, undefined, 0)
@@ -304,6 +317,7 @@ export class Journal {
         if (reason !== undefined) return { key, delta, reason }
       } else if (kind === WriteKind.append) this.append(key, appendedKey!, value!)
     }
+    for (const take of branch.takes ?? none) this.take(take)
     return undefined
   }
 
@@ -348,8 +362,8 @@ export class Journal {
   }
 
   writes(): Array<Write> {
-    const { deletedRanges, entries } = this
-    if (deletedRanges === undefined && this.writeCount === 1) {
+    const { deletedRanges, entries, takes } = this
+    if (deletedRanges === undefined && takes === undefined && this.writeCount === 1) {
       for (const entry of entries) if (entry.kind !== WriteKind.none) return [writeOf(entry)]
     }
     // Allocated at its final length. An array that grows by itself would allocate room for 17.
@@ -357,7 +371,7 @@ export class Journal {
     let count = 0
     for (const { start, end } of deletedRanges ?? none) writes[count++] = { _tag: "DeleteRange", start, end }
     for (const entry of entries) if (entry.kind !== WriteKind.none) writes[count++] = writeOf(entry)
-    return writes
+    return takes === undefined ? writes : [...writes, ...combineTakes(takes)]
   }
 
   /** Returns the entries that were read. */

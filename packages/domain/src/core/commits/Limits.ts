@@ -5,7 +5,8 @@
  * The check depends only on the request, so every store and replica refuses the same ones. The id of a refused request
  * is not recorded.
  */
-import type { CommitId, CommitRequest, Refused, Write } from "./Commit.ts"
+import type { CommitId, CommitRequest, Refused, Take, Write } from "./Commit.ts"
+import { sizeOf as sizeOfWrite } from "./Writes.ts"
 import type { Key } from "../keys/Key.ts"
 import { stampLength } from "../keys/KeyCodec.ts"
 import { format } from "../keys/KeyDecode.ts"
@@ -59,6 +60,12 @@ const maxClientIdBytes = 255
 
 /** Highest `index` of an append. */
 export const maxAppendIndex = 0xffff
+
+/** The takes of one request stop when they have moved so many cells. */
+export const maxTakenKeys = 1024
+
+/** They also stop before a cell with which their new keys and values would exceed so many bytes: 1 MiB. */
+export const maxTakenBytes = 1024 * 1024
 
 const refused = (reason: Refused["reason"], message: string, key?: Key): Refused =>
   key === undefined ? { _tag: "Refused", reason, message } : { _tag: "Refused", reason, message, key }
@@ -155,11 +162,24 @@ const sizeOf = (limits: Limits, write: Write): number | Refused => {
         )
       }
       return sizeOfCell(limits, write.prefix, write.prefix.length + stampLength + write.suffix.length, write.value.size)
+    case "Take":
+      return checkTake(limits, write) ?? sizeOfWrite(write)
     default:
       return invalid(
         `This store does not support writes of the kind "${(write as { readonly _tag: string })._tag}". Upgrade the store`
       )
   }
+}
+
+const checkTake = (limits: Limits, { from, limit, suffix, to }: Take): Refused | undefined => {
+  if (!(Number.isSafeInteger(limit) && limit >= 1))
+    return invalid(`The limit of a take must be a whole number of at least 1, not ${limit}`, from)
+  if (from.length > limits.keyBytes) return exceeded("keyBytes", limits, from.length, from)
+  if (to === undefined) return undefined
+  if (from.startsWith(to) || to.startsWith(from))
+    return invalid("A take must move cells out of their prefix, but one of its prefixes begins with the other", from)
+  const keyBytes = to.length + suffix.length
+  return keyBytes > limits.keyBytes ? exceeded("keyBytes", limits, keyBytes, to) : undefined
 }
 
 const sizeOfCell = (limits: Limits, key: Key, keyBytes: number, valueBytes: number): number | Refused => {

@@ -1,6 +1,6 @@
 /** Computes what the writes of one commit request do to each key, or why they are refused. */
-import type { Cell, Entry, Refused, Write } from "./Commit.ts"
-import type { Key } from "../keys/Key.ts"
+import type { Cell, Entry, Refused, Take, Write } from "./Commit.ts"
+import { type Key, prefixEnd } from "../keys/Key.ts"
 import * as Limits from "./Limits.ts"
 import { fromCounter, type Value } from "../values/Value.ts"
 import * as Version from "./Version.ts"
@@ -13,11 +13,19 @@ interface State {
   readonly entries: (start: Key, end: Key, limit: number) => ReadonlyArray<Entry>
 }
 
-/** Returns the new value of each key, or why the request is refused. */
+/** What the takes of one request have moved so far. */
+export class Takes {
+  readonly taken: Array<ReadonlyArray<Entry>> = []
+  keys = 0
+  bytes = 0
+}
+
+/** Returns the new value of each key, or why the request is refused. Adds what it moves to `takes`. */
 export const plan = (
   state: State,
   limits: Limits.Limits,
-  writes: ReadonlyArray<Write>
+  writes: ReadonlyArray<Write>,
+  takes: Takes
 ): Map<Key, Value | undefined> | Refused => {
   const planned = new Map<Key, Value | undefined>()
   let appended: Set<Key> | undefined
@@ -42,6 +50,11 @@ export const plan = (
         )
         if (typeof sum !== "number") return sum
         planned.set(write.key, fromCounter(sum))
+        break
+      }
+      case "Take": {
+        const refused = planTake(state, limits, planned, write, takes)
+        if (refused !== undefined) return refused
         break
       }
       case "Append": {
@@ -90,4 +103,50 @@ const planDeleteRange = (
     planned.set(key, undefined)
   }
   return Math.min(removed, max)
+}
+
+/** Plans the moves of a take. It sees the earlier writes of its request. */
+const planTake = (
+  state: State,
+  limits: Limits.Limits,
+  planned: Map<Key, Value | undefined>,
+  take: Take,
+  takes: Takes
+): Refused | undefined => {
+  const limit = Math.max(1, Math.min(take.limit, Limits.maxTakenKeys - takes.keys))
+  const version = Version.next(state.version)
+  const moved: Array<Entry> = []
+  for (const [source, value] of firstCells(state, planned, take.from, limit)) {
+    const key = Writes.targetOf(take, source)
+    const bytes = key.length + value.size
+    if (moved.length > 0 && takes.bytes + bytes > Limits.maxTakenBytes) break
+    if (key.length > limits.keyBytes) return Limits.exceeded("keyBytes", limits, key.length, source)
+    planned.set(source, undefined)
+    if (take.to !== undefined) planned.set(key, value)
+    moved.push({ key, cell: { value, version } })
+    takes.keys++
+    takes.bytes += bytes
+  }
+  takes.taken.push(moved)
+  return undefined
+}
+
+/** Returns the first `limit` keys with a prefix and their values, as the planned writes leave them. */
+const firstCells = (
+  state: State,
+  planned: ReadonlyMap<Key, Value | undefined>,
+  start: Key,
+  limit: number
+): ReadonlyArray<readonly [Key, Value]> => {
+  const end = prefixEnd(start)
+  const cells: Array<readonly [Key, Value]> = []
+  let hidden = 0
+  for (const [key, value] of planned) {
+    if (key < start || key >= end) continue
+    if (value === undefined) hidden++
+    else cells.push([key, value])
+  }
+  for (const { cell, key } of state.entries(start, end, limit + hidden))
+    if (!planned.has(key)) cells.push([key, cell.value])
+  return cells.sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, limit)
 }

@@ -2,7 +2,7 @@
  * Answers questions about the writes of a commit request without looking at the store: which keys they leave present,
  * how large they are, whether they may write in a range.
  */
-import type { CommitRequest, Entry, KeyChange, RangeCheck, Refused, Write } from "./Commit.ts"
+import type { CommitRequest, Entry, KeyChange, RangeCheck, Refused, Take, Taken, Write } from "./Commit.ts"
 import { prefixEnd, type Key } from "../keys/Key.ts"
 import { stampBytes } from "../keys/KeyCodec.ts"
 import { toCounter, type Value } from "../values/Value.ts"
@@ -10,6 +10,7 @@ import type { Version } from "./Version.ts"
 
 /**
  * Whether `key` is present after a request that took effect at `version`. The request's last write to the key decides.
+ * Takes don't count, because a transaction can't read what they will move.
  */
 export const leavesPresent = (request: CommitRequest, version: Version, key: Key): boolean => {
   for (let i = request.writes.length - 1; i >= 0; i--) {
@@ -27,6 +28,8 @@ export const leavesPresent = (request: CommitRequest, version: Version, key: Key
         break
       case "Append":
         if (appendKey(write, version) === key) return true
+        break
+      case "Take":
     }
   }
   return false
@@ -41,6 +44,8 @@ export const sizeOf = (write: Write): number => {
       return write.prefix.length + write.suffix.length + write.value.size
     case "DeleteRange":
       return write.start.length + write.end.length
+    case "Take":
+      return write.from.length + (write.to?.length ?? 0) + write.suffix.length
     default:
       return write.key.length
   }
@@ -50,6 +55,44 @@ export const sizeOf = (write: Write): number => {
 export const appendKey = (write: Extract<Write, { readonly _tag: "Append" }>, version: Version): Key =>
   write.prefix + stampBytes(version, write.index) + write.suffix
 
+/** The key to which a take moves the cell of `key`. `key` itself if it only deletes. */
+export const targetOf = ({ from, suffix, to }: Take, key: Key): Key =>
+  to === undefined ? key : to + key.slice(from.length) + suffix
+
+/** The key from which a take has moved a cell to `key`. */
+export const sourceOf = ({ from, suffix, to }: Omit<Take, "_tag" | "limit">, key: Key): Key =>
+  to === undefined ? key : from + key.slice(to.length, key.length - suffix.length)
+
+/** The ranges in which a take may write. */
+export const rangesOfTake = ({ from, to }: Take): ReadonlyArray<{ readonly start: Key; readonly end: Key }> =>
+  (to === undefined ? [from] : [from, to]).map((start) => ({ start, end: prefixEnd(start) }))
+
+/** Makes one take of all that differ only in their limit. */
+export const combineTakes = (takes: ReadonlyArray<Take>): Iterable<Take> => {
+  const combined = new Map<string, Take>()
+  for (const take of takes) {
+    const { from, suffix, to } = take
+    const name = `${from.length} ${to?.length} ${from}${to}${suffix}`
+    const limit = Math.min((combined.get(name)?.limit ?? 0) + take.limit, Number.MAX_SAFE_INTEGER)
+    combined.set(name, { ...take, limit })
+  }
+  return combined.values()
+}
+
+/** Replaces each take of a committed request by the deletions and sets that it has made, if the reply tells them. */
+export const resolveTakes = (writes: ReadonlyArray<Write>, taken: Taken | undefined): ReadonlyArray<Write> => {
+  if (taken === undefined) return writes
+  let count = 0
+  return writes.flatMap((write) =>
+    write._tag === "Take"
+      ? taken[count++]!.flatMap(({ cell, key }): ReadonlyArray<Write> => [
+          { _tag: "Delete", key: sourceOf(write, key) },
+          ...(write.to === undefined ? [] : [{ _tag: "Set" as const, key, value: cell.value }])
+        ])
+      : write
+  )
+}
+
 /** Whether a commit changed a key of [start, end). */
 export const changesKeyIn = (changes: ReadonlyArray<KeyChange>, start: Key, end: Key): boolean =>
   changes.some(({ key }) => start <= key && key < end)
@@ -58,6 +101,7 @@ export const changesKeyIn = (changes: ReadonlyArray<KeyChange>, start: Key, end:
 export const mayWriteIn = (request: CommitRequest, start: Key, end: Key): boolean =>
   request.writes.some((write) => {
     if (write._tag === "DeleteRange") return write.start < end && start < write.end && write.start < write.end
+    if (write._tag === "Take") return rangesOfTake(write).some((range) => range.start < end && start < range.end)
     if (write._tag !== "Append") return start <= write.key && write.key < end
     return write.prefix < end && start < prefixEnd(write.prefix)
   })

@@ -3,7 +3,7 @@
  * to the state of the store, without a copy. If you change a rule, change it in both files. A test compares them on
  * random histories.
  *
- * A request qualifies if each of its writes has a different key, it deletes no range, and none of its range checks
+ * A request qualifies if each of its writes has a different key, it deletes no range, takes nothing, and none of its range checks
  * depends on another request of the batch.
  */
 import type { Append, CommitRequest, Conflict, RangeCheck, Refused, Reply, Write } from "../commits/Commit.ts"
@@ -36,7 +36,7 @@ export const isSimple = ({ ranges, writes }: CommitRequest): boolean => {
   if (writes.length > maxComparedWrites) return isSimpleBulk(writes)
   for (let i = 0; i < writes.length; i++) {
     const write = writes[i]!
-    if (write._tag === "DeleteRange") return false
+    if (write._tag === "DeleteRange" || write._tag === "Take") return false
     for (let j = 0; j < i; j++) if (mayHaveSameKey(writes[j]!, write)) return false
   }
   return true
@@ -46,7 +46,7 @@ export const isSimple = ({ ranges, writes }: CommitRequest): boolean => {
 const isSimpleBulk = (writes: ReadonlyArray<Write>): boolean => {
   const keys = new Set<Key>()
   for (const write of writes) {
-    if (write._tag === "Append" || write._tag === "DeleteRange") return false
+    if (write._tag === "Append" || write._tag === "DeleteRange" || write._tag === "Take") return false
     keys.add(write.key)
   }
   return keys.size === writes.length
@@ -54,7 +54,7 @@ const isSimpleBulk = (writes: ReadonlyArray<Write>): boolean => {
 
 /** Whether two writes may have the same key. The stamp of an append is not known yet. */
 const mayHaveSameKey = (a: Write, b: Write): boolean => {
-  if (a._tag === "DeleteRange" || b._tag === "DeleteRange") return true
+  if (a._tag === "DeleteRange" || b._tag === "DeleteRange" || a._tag === "Take" || b._tag === "Take") return true
   if (a._tag !== "Append") return b._tag === "Append" ? mayBeKeyOf(a.key, b) : a.key === b.key
   if (b._tag !== "Append") return mayBeKeyOf(b.key, a)
   if (a.prefix.length !== b.prefix.length)
@@ -237,7 +237,8 @@ const committedWithoutChange = (machine: Machine, { id, resolvedBelow }: CommitR
 
 const keyOf = (write: Write, version: Version.Version): Key => {
   if (write._tag === "Append") return Writes.appendKey(write, version)
-  // Requests that delete a range don't get here.
+  // Requests that delete a range or take don't get here.
+  if (write._tag === "Take") return write.from
   return write._tag === "DeleteRange" ? write.start : write.key
 }
 

@@ -16,7 +16,7 @@ export class LastWriters {
   private readonly byKey = new OrderedKeys<LastWriter>()
   /** All commits up to this position are here. */
   private position = -1
-  /** Position of the newest commit that deletes a range. Its keys are not known. */
+  /** Position of the newest commit that deletes a range or takes. Its keys are not known. */
   private deletedRangeAt = -1
 
   /** Adds those of the latest commits that are new, in order. */
@@ -28,7 +28,7 @@ export class LastWriters {
       this.position = pending.position
       for (const write of pending.writes) {
         if ("key" in write) this.set(write.key, pending)
-        else if (write._tag === "DeleteRange") this.deletedRangeAt = pending.position
+        else if (write._tag !== "Append") this.deletedRangeAt = pending.position
       }
       this.committed(pending)
     }

@@ -2,14 +2,22 @@
  * A commit of this process, from the queue until its outcome is known. Also makes the conditions that the store checks
  * before it commits.
  */
-import type { Cell, CommitRequest, Durability, RangeCheck, ReadCheck, Reply, Write } from "../../core/commits/Commit.ts"
+import type {
+  Cell,
+  CommitRequest,
+  Committed,
+  Durability,
+  RangeCheck,
+  ReadCheck,
+  Reply,
+  Write
+} from "../../core/commits/Commit.ts"
 import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journal.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { keyAndVersion } from "../../core/commits/Writes.ts"
-import { sizeOf } from "../../core/commits/Writes.ts"
+import { keyAndVersion, resolveTakes, sizeOf } from "../../core/commits/Writes.ts"
 import * as StoreError from "../../backend/StoreError.ts"
 
 /** Why an attempt can't commit. */
@@ -30,13 +38,15 @@ export interface Lineage {
 
 /** The outcome of a commit, as its transaction receives it. */
 export type Resolution =
-  | { readonly _tag: "Committed"; readonly version: Version }
+  | Committed
   | { readonly _tag: "Stale"; readonly stale: Stale }
   | { readonly _tag: "Failed"; readonly error: StoreError.StoreError }
 
 type Observer = (resolution: Resolution) => void
 
 const none: ReadonlyArray<never> = []
+
+const bytesOf = (writes: ReadonlyArray<Write>): number => writes.reduce((bytes, write) => bytes + sizeOf(write), 0)
 
 /** A commit that is queued, sent or resolved. */
 export class PendingCommit {
@@ -48,8 +58,10 @@ export class PendingCommit {
   reads: ReadonlyArray<JournalEntry>
   ranges: ReadonlyArray<RangeRead>
   readonly writes: ReadonlyArray<Write>
+  /** Its writes. Once it is committed, each take is replaced by what it did, if the reply tells. */
+  effects: ReadonlyArray<Write>
   /** Bytes of its writes. */
-  readonly bytes: number
+  bytes: number
   /** Wall time of the commit. If negative, the time at which its batch is built, by the store's clock. */
   atMillis = -1
   durability: Durability | undefined = undefined
@@ -60,7 +72,7 @@ export class PendingCommit {
   /** Whether the transaction has read unacknowledged writes. */
   isChained = false
   /** Whether it is certain to get a version of its own. Deleting cells that may be absent isn't enough. */
-  readonly takesVersion: boolean
+  takesVersion: boolean
   /** Sequence of its commit id, and its position in the batch. Set when the batch is built. */
   sequence = -1
   batchIndex = -1
@@ -83,9 +95,10 @@ export class PendingCommit {
     this.reads = journal.reads()
     this.ranges = journal.ranges ?? none
     this.writes = writes
-    this.bytes = writes.reduce((bytes, write) => bytes + sizeOf(write), 0)
+    this.effects = writes
+    this.bytes = bytesOf(writes)
     this.takesVersion = writes.some((write) => {
-      if (write._tag !== "Delete") return write._tag !== "DeleteRange"
+      if (write._tag !== "Delete") return write._tag !== "DeleteRange" && write._tag !== "Take"
       return this.reads.some(({ base, key }) => key === write.key && base !== undefined)
     })
   }
@@ -132,6 +145,9 @@ export class PendingCommit {
     if (resolution._tag === "Committed") {
       this.status = "committed"
       this.version = resolution.version
+      this.effects = resolveTakes(this.writes, resolution.taken)
+      if (this.effects !== this.writes) this.bytes = bytesOf(this.effects)
+      this.takesVersion ||= resolution.taken?.some((moved) => moved.length > 0) === true
       if (this.cells !== undefined) for (const cell of this.cells) cell.version = resolution.version
     } else this.status = "failed"
     this.cells = undefined

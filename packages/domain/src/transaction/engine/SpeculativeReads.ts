@@ -9,13 +9,13 @@
  * `rows` caches the ranges that were read, and every write updates it. So a consumer finds the head of a queue where
  * the last one left it, and a range costs no more than the rows it returns.
  */
-import type { Entry, Range } from "../../core/commits/Commit.ts"
+import type { Entry, Range, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { prefixEnd, type Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import { KnownRows } from "../../core/machine/KnownRows.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import { appendKey } from "../../core/commits/Writes.ts"
+import { appendKey, rangesOfTake } from "../../core/commits/Writes.ts"
 import type { AttemptState } from "./AttemptState.ts"
 import { LastWriters } from "./LastWriters.ts"
 import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./UnacknowledgedWrites.ts"
@@ -174,13 +174,15 @@ export class SpeculativeReads {
   private changesSince(version: Version, position: number): ReadonlyArray<Change> {
     const changes: Array<Change> = []
     for (let i = this.recent.length - 1; i >= 0 && this.recent[i]!.position > position; i--) {
-      const { status, version: committedAt, writes } = this.recent[i]!
+      const { status, version: committedAt, effects } = this.recent[i]!
       const isStored = status === "committed"
       // Commits take effect in order, so all earlier ones are in the store as well.
       if (isStored && committedAt <= version) break
       if (status === "failed") continue
-      for (const write of writes) {
+      for (const write of effects) {
         if (write._tag === "DeleteRange") changes.push({ isStored, key: undefined, start: write.start, end: write.end })
+        else if (write._tag === "Take")
+          for (const range of rangesOfTake(write)) changes.push({ isStored, key: undefined, ...range })
         else if (isStored || write._tag !== "Append") {
           const key = write._tag === "Append" ? appendKey(write, committedAt) : write.key
           changes.push({ isStored, key, start: key, end: `${key}\0` })
@@ -270,11 +272,7 @@ export class SpeculativeReads {
     const { lineage } = this
     if (pending.lineage !== undefined && pending.lineage !== lineage) pending.lineage.isBroken = true
     if (version > lineage.version) {
-      if (
-        version !== lineage.version + 1 ||
-        !pending.takesVersion ||
-        pending.writes.some(({ _tag }) => _tag === "DeleteRange")
-      ) {
+      if (version !== lineage.version + 1 || !pending.takesVersion || !this.canFollow(pending)) {
         lineage.isBroken = true
         this.restart(version)
       } else {
@@ -283,10 +281,25 @@ export class SpeculativeReads {
           if (write._tag === "Append")
             this.rows.set({ key: appendKey(write, version), cell: { value: write.value, version } })
         }
+        for (const write of movesOf(pending)) {
+          if (write._tag === "Set") this.rows.set({ key: write.key, cell: { value: write.value, version } })
+          else if (write._tag === "Delete") this.rows.delete(write.key)
+        }
       }
     }
     this.rows.trim()
     this.forgetResolved(pending)
+  }
+
+  /**
+   * Whether the rows can be updated after a commit. Its keys must be known. And no later commit may write a key that it
+   * has moved, because the rows already show that write on top of the old cell.
+   */
+  private canFollow(pending: PendingCommit): boolean {
+    return (
+      !pending.effects.some(({ _tag }) => _tag === "DeleteRange" || _tag === "Take") &&
+      !movesOf(pending).some((write) => "key" in write && this.unacknowledged.get(write.key) !== undefined)
+    )
   }
 
   /** Called when a commit failed. Whatever was read from it is invalid. */
@@ -300,8 +313,8 @@ export class SpeculativeReads {
   }
 
   /** Forgets the oldest commits once enough writes are resolved. */
-  private forgetResolved({ bytes, writes }: PendingCommit): void {
-    this.resolvedWriteCount += writes.length
+  private forgetResolved({ bytes, effects }: PendingCommit): void {
+    this.resolvedWriteCount += Math.max(1, effects.length)
     this.resolvedBytes += bytes
     if (this.resolvedWriteCount <= maxRememberedWrites && this.resolvedBytes <= maxRememberedBytes) return
     const open = this.recent.findIndex(({ isResolved }) => !isResolved)
@@ -313,3 +326,9 @@ export class SpeculativeReads {
     this.resolvedBytes = 0
   }
 }
+
+/** The deletions and sets that the takes of a commit have made. Takes are the last writes of a commit. */
+const movesOf = ({ effects, writes }: PendingCommit): ReadonlyArray<Write> =>
+  effects === writes ? noWrites : effects.slice(writes.findIndex(({ _tag }) => _tag === "Take"))
+
+const noWrites: ReadonlyArray<Write> = []

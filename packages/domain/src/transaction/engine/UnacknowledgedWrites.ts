@@ -1,6 +1,6 @@
 /**
  * The writes of this process that the store has not acknowledged yet, sorted by key. The newest write of a key wins.
- * Appends and deleted ranges are kept as ranges, because their keys are not known yet. Each call costs O(log n), except
+ * Appends, takes and deleted ranges are kept as ranges, because their keys are not known yet. Each call costs O(log n), except
  * `computeValue`.
  */
 import type { Cell, Write } from "../../core/commits/Commit.ts"
@@ -11,6 +11,7 @@ import { OrderedKeys } from "../../core/keys/OrderedKeys.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { rangesOfTake } from "../../core/commits/Writes.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
 /** The newest pending write of a key. */
@@ -34,7 +35,7 @@ interface WrittenKey {
   newest: UnacknowledgedWrite
 }
 
-/** Keys that are not known yet: those of appends with one prefix, or of a deleted range. */
+/** Keys that are not known yet: those of appends with one prefix, of a take, or of a deleted range. */
 interface UnknownKeys {
   readonly start: Key
   readonly end: Key
@@ -50,10 +51,11 @@ export class UnacknowledgedWrites {
   /** Appends by their prefix. */
   private readonly appends = new OrderedKeys<UnknownKeys>()
   private readonly appendsByRange = new RangeMap<UnknownKeys>()
-  private readonly deletedRanges = new Map<Write, UnknownKeys>()
+  /** Ranges in which any key may change, by the write that deletes them or takes. */
+  private readonly openRanges = new Map<Write, ReadonlyArray<UnknownKeys>>()
 
   get size(): number {
-    return this.writtenKeys.size + this.appends.size + this.deletedRanges.size
+    return this.writtenKeys.size + this.appends.size + this.openRanges.size
   }
 
   get(key: Key): UnacknowledgedWrite | undefined {
@@ -76,7 +78,13 @@ export class UnacknowledgedWrites {
           this.addAppend(write.prefix, pending)
           break
         case "DeleteRange":
-          this.deletedRanges.set(write, { start: write.start, end: write.end, open: [pending] })
+          this.openRanges.set(write, [{ start: write.start, end: write.end, open: [pending] }])
+          break
+        case "Take":
+          this.openRanges.set(
+            write,
+            rangesOfTake(write).map(({ end, start }) => ({ start, end, open: [pending] }))
+          )
       }
     }
   }
@@ -128,7 +136,7 @@ export class UnacknowledgedWrites {
   remove(pending: PendingCommit): void {
     for (const write of pending.writes) {
       if (write._tag === "Append") this.removeAppends(write.prefix)
-      if (write._tag === "DeleteRange") this.deletedRanges.delete(write)
+      if (write._tag === "DeleteRange" || write._tag === "Take") this.openRanges.delete(write)
       const writtenKey = "key" in write ? this.writtenKeys.get(write.key) : undefined
       if (writtenKey?.newest.pending !== pending) continue
       const next = firstUnresolved(writtenKey.newest)
@@ -142,10 +150,7 @@ export class UnacknowledgedWrites {
    * greater than all that the store had at `version`, the newest one known.
    */
   writesUnknownKeys(start: Key, end: Key, version: Version): PendingCommit | undefined {
-    for (const deleted of this.deletedRanges.values()) {
-      if (deleted.start < end && start < deleted.end) return deleted.open[0]
-    }
-    return this.appendsWithin(start, end, version)?.[0]
+    return this.changesAnyKeyOf(start, end) ?? this.appendsWithin(start, end, version)?.[0]
   }
 
   /** Returns the pending commits that will append keys of one prefix to [start, end), in order. */
@@ -162,10 +167,14 @@ export class UnacknowledgedWrites {
     return found
   }
 
-  /** Returns a pending commit that deletes a range with this key. */
+  /** Returns a pending commit that deletes a range with this key, or may take from it or move a cell to it. */
   deletesRangeWith(key: Key): PendingCommit | undefined {
-    if (this.deletedRanges.size === 0) return undefined
-    for (const { end, open, start } of this.deletedRanges.values()) if (start <= key && key < end) return open[0]
+    return this.openRanges.size === 0 ? undefined : this.changesAnyKeyOf(key, `${key}\0`)
+  }
+
+  private changesAnyKeyOf(start: Key, end: Key): PendingCommit | undefined {
+    for (const ranges of this.openRanges.values())
+      for (const range of ranges) if (range.start < end && start < range.end) return range.open[0]
     return undefined
   }
 

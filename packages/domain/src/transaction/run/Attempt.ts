@@ -358,6 +358,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return placeholder
   }
 
+  take(from: Key, limit: number, to?: Key, suffix: Key = ""): void {
+    this.checkKey(from)
+    if (limit !== 0) this.journal.take({ _tag: "Take", from, limit, to, suffix })
+  }
+
   nextIndex(): number {
     this.check()
     const index = Math.max(this.nextFreeIndex, this.lastAppendIndex + 1)

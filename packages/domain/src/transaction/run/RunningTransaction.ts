@@ -9,7 +9,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { Footprint } from "../../core/commits/Footprint.ts"
-import type { Durability } from "../../core/commits/Commit.ts"
+import type { Durability, Taken } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Policy } from "../RetryPolicy.ts"
@@ -72,6 +72,8 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   interruptedCommit: InterruptedCommit | undefined = undefined
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version = -1
+  /** What the takes of the commit have moved, if its reply tells. */
+  taken: Taken | undefined = undefined
   conflicts: Conflicts | undefined = undefined
   /** What it read in failed attempts. With priority, also what it reads now. */
   footprint: Footprint | undefined = undefined

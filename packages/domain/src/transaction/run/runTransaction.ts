@@ -332,6 +332,7 @@ const commitToAsyncStore = (
       case "Committed":
         if (writes.length === 0) engine.stats.readOnly++
         transaction.committedAt = resolution.version
+        transaction.taken = resolution.taken
         return finish(transaction, attempt, exit)
       case "HeldBack":
         return Effect.flatMap(engine.localPriority.changed, () => commitToAsyncStore(transaction, attempt, self, exit))

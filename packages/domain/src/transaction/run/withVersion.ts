@@ -1,6 +1,7 @@
 /** Runs a transaction and returns its result together with the version of its commit. */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Taken } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { startOf } from "../engine/ChangeFeed.ts"
 import * as Operation from "./Operation.ts"
@@ -16,6 +17,8 @@ export interface Versioned<A> {
   readonly version: Version
   /** Version that the first reads had. Later commits may have been seen, too, if they are from this process. */
   readonly snapshot: Version
+  /** What its takes have moved. `undefined` if the reply did not tell. The caller then reads the new keys. */
+  readonly taken: Taken | undefined
 }
 
 /**
@@ -59,12 +62,12 @@ export const versionedOf = <Id, A, E, R>(
     )
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, { label, ...options }) as typeof body
-    return Effect.flatMap(ended, ({ snapshot, transaction: { committedAt, engine }, value }) => {
+    return Effect.flatMap(ended, ({ snapshot, transaction: { committedAt, engine, taken }, value }) => {
       // A transaction that has read unacknowledged commits of this process is checked by a commit, too. All others have
       // read one version, or nothing.
       const version = committedAt >= 0 ? committedAt : snapshot
       return version >= 0
-        ? Effect.succeed({ value, snapshot, version })
-        : Effect.map(startOf(engine, undefined), (present) => ({ value, snapshot, version: present }))
+        ? Effect.succeed({ value, snapshot, taken, version })
+        : Effect.map(startOf(engine, undefined), (present) => ({ value, snapshot, taken, version: present }))
     })
   })

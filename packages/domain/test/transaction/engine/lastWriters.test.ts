@@ -25,6 +25,7 @@ const commit = (reads: SpeculativeReads, writes: ReadonlyArray<Write>): PendingC
 
 /** The keys that a commit writes: exactly, or the range of those that are not known yet. */
 const writtenBy = (pending: PendingCommit, write: Write, version: number): readonly [start: string, end: string] => {
+  if (write._tag === "Take") return [write.from, prefixEnd(write.from)]
   if (write._tag === "DeleteRange") return [write.start, write.end]
   if (write._tag === "Append" && pending.status !== "committed")
     return [write.prefix + stampBytes(version + 1, 0), prefixEnd(write.prefix)]
