@@ -5,6 +5,7 @@ import { afterAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
+import * as HistorySuite from "@weft/domain/testing/HistorySuite"
 import * as SchemaHistories from "@weft/domain/testing/SchemaHistories"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { raiseEpoch } from "../raiseEpoch.ts"
@@ -41,6 +42,7 @@ export const contractSuite = (name: string, settings: Settings): void => {
 
 export const collectionSuite = (journal: "wal" | "rollback"): void => {
   const newStore = newStores({ journal })
+  HistorySuite.suite(`a changed history, ${journal}`, { layer: () => FileBackend.layer(newStore()) })
   CollectionSuite.suite(`file, ${journal}`, { layer: () => FileBackend.layer(newStore()), steps: 120 })
 }
 

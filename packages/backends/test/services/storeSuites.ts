@@ -10,6 +10,7 @@ import * as StoreLock from "@weft/domain/StoreLock"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import * as Tx from "@weft/domain/Tx"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
+import * as HistorySuite from "@weft/domain/testing/HistorySuite"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import * as SessionSuite from "@weft/domain/testing/SessionSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
@@ -60,6 +61,7 @@ export const storeSuites = (
   )
 
   CollectionSuite.suite("collections", { layer: () => layerOf(address()), steps: isFull ? 400 : 30 })
+  HistorySuite.suite("a changed history", { layer: () => layerOf(address()) })
   SessionSuite.suite("sessions", { processes })
 
   let trees = 0

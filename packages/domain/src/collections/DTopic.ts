@@ -11,13 +11,16 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { epochOf } from "../core/commits/Version.ts"
 import { type Key, prefixEnd, type Stamp, successor } from "../core/keys/Key.ts"
 import { encodePart, placeholderStamp } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
+import { fromCounter, toCounter } from "../core/values/Value.ts"
 import { withExpiry } from "../core/values/ValueMetadata.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { wholeNumber } from "../transaction/run/numbers.ts"
 import { type Item, retry, type TxView } from "../transaction/run/TxView.ts"
+import type { Attempt } from "../transaction/run/Attempt.ts"
 import type { Store } from "../transaction/Store.ts"
 import type { Transaction } from "../transaction/Transaction.ts"
 import { codecOf, Collection } from "./Collection.ts"
@@ -36,7 +39,10 @@ export interface Message<out A> {
   readonly value: A
   /** Its position. Pass it as `from` to continue after this message. Its Schema is `Key.StampSchema`. */
   readonly position: Stamp
-  /** Whether messages between the previous one and this one expired before this reader came to them. */
+  /**
+   * Whether this reader may have missed messages before this one. They expired before it came to them, or the store began
+   * a new epoch. Then the store may have lost messages, also some that were read, and a subscription may repeat some.
+   */
   readonly hasMissed: boolean
 }
 
@@ -80,7 +86,10 @@ export interface DTopic<in out A, out R = Store> {
   readonly publish: (value: A) => Effect.Effect<void, StoreError, R>
   /** Adds messages, in order. */
   readonly publishAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
-  /** Streams messages: those published from now on, or from a position on. */
+  /**
+   * Streams messages: those published from now on, or from a position on. Fails with `InvalidInput` if the position is of
+   * another store, or an import has replaced its message.
+   */
   readonly messages: (options?: { readonly from?: From | undefined }) => Stream.Stream<Message<A>, StoreError, R>
   /**
    * Returns the subscription called `name`. If there is none, creates it, beginning with messages published from now
@@ -231,7 +240,23 @@ class Impl<A> implements DTopic<A, any> {
     if ("last" in from) {
       return this.#afterExpired(tx, this.#beforeLast(tx, wholeNumber("last", from.last, 0, maxLastMessages)))
     }
-    return encodeStamp(from, `topic ${JSON.stringify(this.name)}`)
+    const cursor = encodeStamp(from, `topic ${JSON.stringify(this.name)}`)
+    this.#isLost(tx, cursor)
+    return cursor
+  }
+
+  /**
+   * Returns whether the message of a cursor was lost with an earlier epoch. All new messages come after such a cursor. That
+   * is not certain for another cursor that the topic never had, so this throws `StoreError` (`InvalidInput`) then.
+   */
+  #isLost(tx: TxView, cursor: Cursor): boolean {
+    const { items } = this.#base
+    if (cursor <= this.#retention.removedUpTo(tx)) return false
+    const [next] = tx.range({ start: items + cursor, end: this.#committedEnd, limit: 1 })
+    // A sweep removes expired messages, but leaves the last of them.
+    if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value))) return false
+    if (epochOfCursor(cursor) < epochIn(tx)) return true
+    throw unknownPosition(this.name)
   }
 
   /** Skips expired messages that are not removed yet. A reader that begins behind them has not missed them. */
@@ -245,17 +270,27 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   readonly messages = ({ from }: { readonly from?: From | undefined } = {}) => {
-    const begin = this.#base.operation("messages", (tx) => this.#startCursor(tx, from))
+    const begin = this.#base.operation("messages", (tx) => {
+      const cursor = this.#startCursor(tx, from)
+      return { cursor, epoch: typeof from === "object" && !("last" in from) ? epochOfCursor(cursor) : epochIn(tx) }
+    })
     return Stream.unwrap(
       Effect.map(begin, (first) => {
-        let cursor = first
+        let { cursor, epoch } = first
         const page = inSmallSteps(maxPageMessages, (limit) =>
-          this.#base.operation("messages", (tx) => this.#readAfter(tx, cursor, limit()))
+          this.#base.operation("messages", (tx) => ({
+            isLost: this.#isLost(tx, cursor),
+            messages: this.#readAfter(tx, cursor, limit())
+          }))
         )
         return Stream.fromEffectRepeat(
-          Effect.map(page, (messages) => {
+          Effect.map(page, ({ isLost, messages }) => {
             cursor = encodePart(messages.at(-1)!.position)
-            return messages
+            return messages.map((message, i) => {
+              const before = epoch
+              epoch = Math.max(epoch, epochOf(message.position.version))
+              return epoch > before || (isLost && i === 0) ? { ...message, hasMissed: true } : message
+            })
           })
         ).pipe(Stream.flattenIterable)
       })
@@ -269,6 +304,7 @@ class Impl<A> implements DTopic<A, any> {
       const cursor = this.#startCursor(tx, from)
       this.#base.registerSchema(tx)
       tx.set(key, cursorValue(cursor))
+      tx.set(this.#epochKey(name), fromCounter(epochIn(tx)))
     })
     return Effect.as(create, this.subscription(name))
   }
@@ -277,16 +313,34 @@ class Impl<A> implements DTopic<A, any> {
     return this.#names.encode(this.#subscriptionPrefix, subscription)
   }
 
+  /** `(name, null, "epoch", subscription)`: the epoch in which it has read last. An imported one has none at first. */
+  #epochKey(subscription: string): Key {
+    const name = this.#subscriptionKey(subscription).slice(this.#subscriptionPrefix.length)
+    return this.#base.meta + encodePart("epoch") + name
+  }
+
   /** A subscription that exists already. For RPC, where only its name is known. */
   readonly subscription = (name: string): Subscription<A, any> => {
     const cursorIn = (tx: TxView): Cursor => {
+      tx.prefetch([this.#subscriptionKey(name), this.#epochKey(name)], [])
       const cursor = tx.get(this.#subscriptionKey(name))
       if (cursor === undefined) throw subscriptionRemoved(this.name, name)
       return cursorOf(cursor)
     }
-    const readOne = (tx: TxView, cursor: Cursor): Message<A> => this.#readAfter(tx, cursor, 1)[0]!
-    const moveAfter = (tx: TxView, { position }: Message<A>) =>
+    const readOne = (tx: TxView, cursor: Cursor): Message<A> => {
+      const message = this.#readAfter(tx, cursor, 1)[0]!
+      const epoch = lastEpoch(tx)
+      return epoch !== undefined && epoch < epochIn(tx) ? { ...message, hasMissed: true } : message
+    }
+    const lastEpoch = (tx: TxView) => {
+      const value = tx.get(this.#epochKey(name))
+      return value && toCounter(value)
+    }
+    /** `epoch`: that in which the message was read. */
+    const moveAfter = (tx: TxView, { position }: Message<A>, epoch = epochIn(tx)) => {
+      if (lastEpoch(tx) !== epoch) tx.set(this.#epochKey(name), fromCounter(epoch))
       tx.set(this.#subscriptionKey(name), cursorValue(encodePart(position)))
+    }
     return {
       name,
       take: this.#base.operation("take", (tx) => {
@@ -298,15 +352,15 @@ class Impl<A> implements DTopic<A, any> {
         Effect.flatMap(
           this.#base.operation("process", (tx) => {
             const cursor = cursorIn(tx)
-            return { cursor, message: readOne(tx, cursor) }
+            return { cursor, message: readOne(tx, cursor), epoch: epochIn(tx) }
           }),
-          ({ cursor, message }) =>
+          ({ cursor, epoch, message }) =>
             Effect.tap(
               Effect.suspend(() => handler(message)),
               this.#base.operation("process.acknowledge", (tx) => {
                 // Somebody may have moved the subscription or removed it in the meantime.
                 const now = tx.get(this.#subscriptionKey(name))
-                if (now !== undefined && cursorOf(now) === cursor) moveAfter(tx, message)
+                if (now !== undefined && cursorOf(now) === cursor) moveAfter(tx, message, epoch)
               })
             )
         ),
@@ -315,7 +369,10 @@ class Impl<A> implements DTopic<A, any> {
           cursorIn(tx)
           tx.set(this.#subscriptionKey(name), cursorValue(this.#startCursor(tx, to)))
         }),
-      remove: this.#base.operation("unsubscribe", (tx) => tx.delete(this.#subscriptionKey(name)))
+      remove: this.#base.operation("unsubscribe", (tx) => {
+        tx.delete(this.#subscriptionKey(name))
+        tx.delete(this.#epochKey(name))
+      })
     }
   }
 
@@ -355,6 +412,18 @@ class Impl<A> implements DTopic<A, any> {
     )
   }
 }
+
+/** The epoch of what the transaction has read. Its view is always an `Attempt`. */
+const epochIn = (tx: TxView): number => (tx as Attempt).engine.epoch
+
+const epochOfCursor = (cursor: Cursor): number => epochOf((decodePart(cursor, 0).part as Stamp).version)
+
+const unknownPosition = (topic: string): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `Topic ${JSON.stringify(topic)} has no message at this reader's position. The position is of another store, or the topic was replaced. Nothing was read. Read again from "start", or from now on`
+    })
+  )
 
 const subscriptionRemoved = (topic: string, name: string): StoreError =>
   storeError(

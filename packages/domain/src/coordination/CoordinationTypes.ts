@@ -112,7 +112,10 @@ export interface Barrier<out R = never> {
 
 /** The term of office of a leader. */
 export interface Term {
-  /** Number of the term, from 1. If a reader sees it grow by 2, it has missed a term. */
+  /**
+   * Number of the term. It never falls. If it grows by 1, a reader has missed no term. It grows by more after a loss of
+   * commits, a move to another store, or a time without any session.
+   */
   readonly number: number
   readonly leader: string
   /** Fencing token, greater than that of every earlier term. Check it with a `FenceVerifier`. */

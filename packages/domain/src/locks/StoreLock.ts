@@ -213,7 +213,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           const stamp = (requester.stamp = stampBytes(version, value.index))
           const held = new HeldLock(target, requester.session, stamp, cleanup)
           if (value.isGranted) {
-            held.token = version
+            held.recordGrant(version)
             return Effect.succeed(held)
           }
           const deadlockCheck = waiting.holding.length === 0 ? Effect.void : held.failOnDeadlock()
@@ -244,7 +244,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           if (value === undefined) return { held: undefined }
           if (value.index === undefined) return undefined
           const held = new HeldLock(target, requester.session, stampBytes(version, value.index), cleanup)
-          held.token = version
+          held.recordGrant(version)
           return { held }
         }
       )

@@ -10,6 +10,10 @@
  *
  * Safety doesn't depend on clocks. All requests under a session read its `exists` cell, so a process that was paused
  * beyond its lease can't commit anything more under it.
+ *
+ * A session belongs to the epoch in which it opened. In a new epoch the store may have lost releases, so it may list
+ * more than the process holds. The process then ends its work under the session, and closes it. Others wait for the lease
+ * as always, because a holder that can't reach the store still works until then.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -21,8 +25,10 @@ import * as Schema from "effect/Schema"
 import * as Scope from "effect/Scope"
 import { refuseDuringRestore } from "../backup/restoreMarker.ts"
 import type { Range } from "../core/commits/Commit.ts"
+import { epochOf, type Version } from "../core/commits/Version.ts"
 import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
+import { tokenAt, type TokenOrigin } from "../core/locks/TokenRules.ts"
 import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { inMillis } from "../transaction/run/durations.ts"
@@ -38,7 +44,10 @@ import { Store } from "../transaction/Store.ts"
 import { closedError, InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
 import { Transaction } from "../transaction/Transaction.ts"
 
-/** The session has ended. It was closed, or it sent no heartbeat for a lease. What it held is released. */
+/**
+ * The session has ended. It was closed, it sent no heartbeat for a lease, or the store began a new epoch. What it held is
+ * released.
+ */
 export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost", {
   message: Schema.String,
   session: Schema.String
@@ -68,6 +77,12 @@ export interface Session {
   /** Every transaction under the session must read this key. If it is missing, the session has ended. */
   readonly existsKey: Key
   readonly isLost: () => boolean
+  /** Returns whether it is lost because the store has begun a new epoch, and so may have lost commits. */
+  readonly isOutdated: () => boolean
+  /** Where its fencing tokens begin. It changes only in a new epoch, or while the store has no session. */
+  readonly firstToken: number
+  /** Returns the fencing token for a grant at a version. `undefined` if the version is of another epoch. */
+  readonly tokenAt: (version: Version) => number | undefined
   /**
    * Returns the longest time for which the event loop of this process was blocked during the session, in milliseconds.
    */
@@ -86,7 +101,7 @@ export interface Session {
 }
 
 /** Returns whether the session still exists. Adds it to the read set. */
-export const exists = (tx: TxView, session: Pick<Session, "id">): boolean => sessionOps.exists(tx, session.id)
+export const exists = (tx: TxView, session: Session): boolean => Cells.isOpen(tx, session)
 
 /** Adds a cleanup action, to run when the session ends. `slot` must be unique within the session. */
 export const addCleanup = (tx: TxView, session: Session, slot: Key, cleanup: Cells.CleanupAction): void =>
@@ -104,6 +119,8 @@ export const dropCleanup = (tx: TxView, session: Session, slot: Key): void =>
 
 const monotonicMillis: Effect.Effect<number> = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
 
+const newEpoch = "the store began a new epoch, so it may have lost commits"
+
 class OpenSession implements Session {
   readonly id: string
   readonly leaseMillis: number
@@ -117,7 +134,16 @@ class OpenSession implements Session {
   #lost = false
   readonly #lostListeners = new Set<() => void>()
 
-  constructor(id: string, leaseMillis: number) {
+  readonly epoch: number
+  readonly firstToken: number
+  readonly #engine: Engine
+  readonly #origin: TokenOrigin
+
+  constructor(id: string, leaseMillis: number, engine: Engine, origin: TokenOrigin) {
+    this.epoch = epochOf(origin.version)
+    this.firstToken = origin.token
+    this.#engine = engine
+    this.#origin = origin
     this.id = id
     this.leaseMillis = leaseMillis
     this.existsKey = Cells.existsKey(id)
@@ -125,7 +151,24 @@ class OpenSession implements Session {
 
   #slots = 0
 
-  isLost = (): boolean => this.#lost
+  isLost = (): boolean => this.#lost || this.isOutdated()
+
+  isOutdated = (): boolean => this.#engine.epoch > this.epoch
+
+  tokenAt = (version: Version): number | undefined =>
+    epochOf(version) === this.epoch ? tokenAt(this.#origin, version) : undefined
+
+  /** Completed when the session has ended, and so has all work that `whenLost` interrupts. */
+  readonly #idle: Deferred.Deferred<void> = Deferred.makeUnsafe()
+
+  /** After a new epoch, waits for the end of the interrupted work. So the next holder does not overlap with it. */
+  readonly awaitWork: Effect.Effect<void> = Effect.suspend(() =>
+    this.isOutdated() ? Effect.asVoid(Effect.timeoutOption(Deferred.await(this.#idle), this.leaseMillis)) : Effect.void
+  )
+
+  #noteIdle(): void {
+    if (this.#lost && this.#lostListeners.size === 0) Deferred.doneUnsafe(this.#idle, Effect.void)
+  }
 
   nextSlot = (): Key => encodePart(this.#slots++)
 
@@ -149,7 +192,10 @@ class OpenSession implements Session {
   whenLost = (listener: () => void): (() => void) => {
     if (this.#lost) listener()
     else this.#lostListeners.add(listener)
-    return () => this.#lostListeners.delete(listener)
+    return () => {
+      this.#lostListeners.delete(listener)
+      this.#noteIdle()
+    }
   }
 
   guard = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E | SessionLost, R> =>
@@ -158,10 +204,10 @@ class OpenSession implements Session {
   end(why: string): void {
     if (this.#lost) return
     this.#lost = true
-    const message = `Session ${this.id} has ended: ${why}. Work under it was interrupted, and everything it held is released`
+    const message = `Session ${this.id} has ended: ${this.isOutdated() ? newEpoch : why}. Work under it was interrupted, and everything it held is released`
     Deferred.doneUnsafe(this.ended, Effect.fail(new SessionLost({ message, session: this.id })))
     for (const listener of this.#lostListeners) listener()
-    this.#lostListeners.clear()
+    this.#noteIdle()
   }
 }
 
@@ -170,23 +216,34 @@ export const make = <Id = Store>(options?: {
   readonly store?: StoreKey<Id> | undefined
   readonly lease?: Duration.Input | undefined
 }): Effect.Effect<Session, StoreError, Id | Scope.Scope> =>
+  openSession((options?.store ?? Store) as StoreKey<Id>, options?.lease)
+
+const openSession = <Id>(
+  store: StoreKey<Id>,
+  lease: Duration.Input | undefined
+): Effect.Effect<OpenSession, StoreError, Id | Scope.Scope> =>
   Effect.gen(function* () {
-    const store = (options?.store ?? Store) as StoreKey<Id>
-    const leaseMillis = yield* leaseOf(options?.lease ?? (yield* Lease))
-    const session = new OpenSession(yield* yield* SessionNames, leaseMillis)
-    session.sentMillis = yield* monotonicMillis
-    yield* Operation.make(store, "session.open", (tx) => {
+    const leaseMillis = yield* leaseOf(lease ?? (yield* Lease))
+    const { engine }: StoreShape = yield* store
+    const id = yield* yield* SessionNames
+    const clock = yield* Clock.Clock
+    const sentMillis = yield* monotonicMillis
+    const origin = yield* Operation.make(store, "session.open", (tx) => {
+      const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
       refuseDuringRestore(tx)
-      sessionOps.open(tx, session.id, leaseMillis)
+      sessionOps.open(tx, id, leaseMillis)
+      return origin
     })
+    const session = new OpenSession(id, leaseMillis, engine, origin)
+    session.sentMillis = sentMillis
     // What waits for the session may block the event loop before the heartbeats begin.
     session.dueMillis = yield* monotonicMillis
     // If the store doesn't answer in time, another process will remove the session.
-    const { engine }: StoreShape = yield* store
     const patienceMillis = Math.min(leaseMillis, engine.options.commitGraceMillis)
     yield* Effect.addFinalizer(() => Effect.ignore(Effect.timeoutOption(close(store, session), patienceMillis)))
     yield* Effect.forkScoped(inBackground(sendHeartbeats(store, session, leaseMillis)))
     yield* Effect.forkScoped(inBackground(observeOthers(store, session)))
+    yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
     return session
   })
 
@@ -214,6 +271,15 @@ const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<voi
   )
 }
 
+/** If the store does not answer, the session expires like that of a dead process. */
+const closeInNewEpoch = <Id>(store: StoreKey<Id>, engine: Engine, session: OpenSession) =>
+  Effect.gen(function* () {
+    yield* engine.awaitEpochAfter(session.epoch)
+    session.end(newEpoch)
+    yield* session.awaitWork
+    yield* Effect.ignore(close(store, session))
+  })
+
 /** Sends a heartbeat every quarter of a lease, until the session ends or no heartbeat is acknowledged for a lease. */
 const sendHeartbeats = <Id>(
   store: StoreKey<Id>,
@@ -226,7 +292,11 @@ const sendHeartbeats = <Id>(
       const sent = yield* monotonicMillis
       // After a pause of the process, the lease may be over although nobody has removed the session. The store knows.
       const left = Math.max(leaseMillis / 4, session.sentMillis + leaseMillis - sent)
-      const heartbeat = Operation.make(store, "session.heartbeat", (tx) => sessionOps.heartbeat(tx, session.id, count))
+      const heartbeat = Operation.make(
+        store,
+        "session.heartbeat",
+        (tx) => exists(tx, session) && sessionOps.heartbeat(tx, session.id, count)
+      )
       const result = yield* Effect.result(Effect.timeoutOption(heartbeat, left))
       if (result._tag === "Success" && result.success._tag === "Some") {
         if (!result.success.value) session.end("another process removed it, because it sent no heartbeat for a lease")
@@ -258,6 +328,7 @@ const observeOthers = <Id>(
         observer.readFailed()
         continue
       }
+      engine.noticeEpoch(reply.success.version)
       const [heartbeatEntries, sessions] = reply.success.ranges
       const leases = new Map(
         sessions!.map(({ cell, key }) => [Cells.sidOf(key, Cells.prefixes.exists), Cells.leaseOf(cell.value)])
@@ -346,8 +417,8 @@ export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<
 
 interface SharedSession {
   session: Session | undefined
-  /** That of the newest session. It closes when there is another one. */
-  scope: Scope.Closeable | undefined
+  /** Closes the newest session. It runs when there is another one. */
+  close: Effect.Effect<void> | undefined
   opening: Effect.Effect<Session, StoreError> | undefined
 }
 
@@ -362,7 +433,7 @@ export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreEr
     const { engine } = Context.getUnsafe(context, store)
     let sharedSession = shared.get(engine)
     if (sharedSession === undefined) {
-      sharedSession = { session: undefined, scope: undefined, opening: undefined }
+      sharedSession = { session: undefined, close: undefined, opening: undefined }
       shared.set(engine, sharedSession)
     }
     if (sharedSession.session !== undefined && !sharedSession.session.isLost())
@@ -380,11 +451,11 @@ const openShared = <Id>(
 ): Effect.Effect<Session, StoreError> => {
   const result: Deferred.Deferred<Session, StoreError> = Deferred.makeUnsafe()
   const open = Effect.flatMap(Scope.fork(engine.scope), (scope) =>
-    Effect.onExit(Scope.provide(make({ store }), scope), (exit) => {
+    Effect.onExit(Scope.provide(openSession(store, undefined), scope), (exit) => {
       if (exit._tag === "Failure") return Scope.close(scope, Exit.void)
-      const lost = sharedSession.scope
-      sharedSession.scope = scope
-      if (lost !== undefined) engine.fork(Scope.close(lost, Exit.void))
+      const closeLost = sharedSession.close
+      sharedSession.close = Effect.andThen(exit.value.awaitWork, Scope.close(scope, Exit.void))
+      if (closeLost !== undefined) engine.fork(closeLost)
       return Effect.void
     })
   ).pipe(

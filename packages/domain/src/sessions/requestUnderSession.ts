@@ -7,6 +7,7 @@ import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { Key } from "../core/keys/Key.ts"
+import { LockError } from "../locks/LockTree.ts"
 import * as Sessions from "./Sessions.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
@@ -36,7 +37,7 @@ let nonces = 0
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
  * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
- * session. Call this in an uninterruptible region. `restore` is that of its `Effect.uninterruptibleMask`.
+ * session. So does a request that loses its position to a new epoch while it waits. Call this in an uninterruptible region. `restore` is that of its `Effect.uninterruptibleMask`.
  */
 export const requestUnderSession = <A, E, Id>(
   store: StoreKey<Id>,
@@ -55,8 +56,12 @@ export const requestUnderSession = <A, E, Id>(
           exit
         )
       const attempt = restore(outsideLocks(makeRequest(requester)))
+      const isLostInEpoch = (error: E) =>
+        session.isOutdated() && error instanceof LockError && error.reason._tag === "LockLost"
       return Effect.flatMap(
-        Effect.onExit(attempt, (exit) => (exit._tag === "Success" ? Effect.void : undo(exit))),
+        Effect.onExit(attempt, (exit) => (exit._tag === "Success" ? Effect.void : undo(exit))).pipe(
+          Effect.catchIf(isLostInEpoch, () => Effect.undefined)
+        ),
         (found): Effect.Effect<A, E | StoreError, Id> =>
           found === undefined
             ? Effect.andThen(

@@ -2,13 +2,16 @@
  * Opens, renews and ends sessions, and runs the cleanup after them. A session shows that a process is alive, and
  * records what to release when it dies. Each function is synchronous and is one step of a transaction.
  */
+import { epochOf } from "../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import * as LockCells from "../core/locks/LockCells.ts"
+import * as TokenRules from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { settleTake } from "../core/sessions/TupleRules.ts"
 import { fractionOf, JobCells } from "../collections/jobs/JobCells.ts"
 import { requeue } from "../collections/queue/QueueCells.ts"
 import { requeueTuple } from "./tupleCleanup.ts"
+import type { Attempt } from "../transaction/run/Attempt.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
@@ -17,6 +20,24 @@ export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsK
 export const open = (tx: TxView, sid: string, leaseMillis?: number): void => {
   tx.set(Cells.existsKey(sid), Cells.existsValue(leaseMillis))
   tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(0))
+}
+
+/**
+ * Returns the origin of the fencing tokens for a session that is about to open. Moves it to the wall time in a new epoch.
+ * Does so, too, if no session uses it, because the store may be an older copy that nobody has told.
+ */
+export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrigin => {
+  const anySession = { start: Cells.prefixes.exists, end: prefixEnd(Cells.prefixes.exists), limit: 1 }
+  tx.prefetch([TokenRules.originKey], [anySession])
+  const value = tx.get(TokenRules.originKey)
+  const before = value && TokenRules.originOf(value)
+  // The view of a transaction is always an `Attempt`.
+  const { version } = (tx as Attempt).root
+  if (before !== undefined && epochOf(before.version) === epochOf(version) && tx.range(anySession).length > 0)
+    return before
+  const origin = TokenRules.nextOrigin(before, version, nowMicros)
+  tx.set(TokenRules.originKey, TokenRules.originValue(origin))
+  return origin
 }
 
 /** Writes a heartbeat. Returns false if the session has ended. */

@@ -166,15 +166,15 @@ const electionTests = ({ settle, test }: Helpers<Coordination>): void => {
       const bob = yield* forkCandidate(coordination, "bob")
       const eve = yield* forkCandidate(coordination, "eve")
       assert.deepStrictEqual(yield* leader, Option.some(first))
-      assert.deepStrictEqual([first.leader, first.number], ["ada", 1])
+      assert.strictEqual(first.leader, "ada")
       assert.deepStrictEqual([bob.isElected(), eve.isElected()], [false, false])
       yield* ada.end
       const second = yield* bob.elected
       assert.isFalse(eve.isElected())
-      assert.deepStrictEqual([second.leader, second.number], ["bob", 2])
+      assert.deepStrictEqual([second.leader, second.number], ["bob", first.number + 1])
       assert.isAbove(second.token, first.token)
       yield* Fiber.interrupt(bob.fiber)
-      assert.strictEqual((yield* eve.elected).number, 3)
+      assert.strictEqual((yield* eve.elected).number, first.number + 2)
       yield* eve.end
       assert.deepStrictEqual(yield* leader, Option.none())
     }))
@@ -209,12 +209,12 @@ const electionTests = ({ settle, test }: Helpers<Coordination>): void => {
       )
       assert.strictEqual(yield* waitForTerms(1), "nobody")
       const ada = yield* forkCandidate(coordination, "ada")
-      yield* ada.elected
-      assert.strictEqual(yield* waitForTerms(2), "1 ada")
+      const { number } = yield* ada.elected
+      assert.strictEqual(yield* waitForTerms(2), `${number} ada`)
       yield* ada.end
       assert.strictEqual(yield* waitForTerms(3), "nobody")
       const bob = yield* forkCandidate(coordination, "bob")
-      assert.strictEqual(yield* waitForTerms(4), "2 bob")
+      assert.strictEqual(yield* waitForTerms(4), `${number + 1} bob`)
       yield* bob.end
     }))
 }

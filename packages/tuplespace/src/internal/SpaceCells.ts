@@ -8,10 +8,16 @@ import { type Collection, isExpiredNow, limitsOf, ShardedCapacity, type TxView }
 import { buildingValue, entryValue, requeueTuple, readyValue } from "@weft/domain/internal"
 import { deliveriesOf, withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
-import { type Restore, type Ticket, cleanupOf, cleanupValue } from "@weft/domain/core/sessions/SessionCells"
+import {
+  type Restore,
+  type Ticket,
+  cleanupOf,
+  cleanupValue,
+  isOpen,
+  type SessionRef
+} from "@weft/domain/core/sessions/SessionCells"
 import { settleTake, type Settlement, type TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import type { Range } from "@weft/domain/core/commits/Commit"
-import type * as Sessions from "@weft/domain/Sessions"
 import { LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as matchTakers from "../core/matchTakers.ts"
 import { type Compiled, doesMatch } from "../core/Template.ts"
@@ -258,11 +264,11 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   /** [10] Adds a ticket. Returns its key without the version, or `undefined` if the session has ended. */
   addTicket(
     tx: TxView,
-    session: Pick<Sessions.Session, "existsKey" | "id">,
+    session: SessionRef,
     template: Compiled,
     record: TicketRecord
   ): { readonly prefix: Key; readonly index: number } | undefined {
-    if (tx.get(session.existsKey) === undefined) return undefined
+    if (!isOpen(tx, session)) return undefined
     const isIndexed = this.masks(tx, template.arity).includes(template.mask)
     const prefix = this.keys.tickets + templateClass(template, isIndexed)
     const index = tx.nextIndex()

@@ -47,7 +47,7 @@ class HeldModeRequest<Id> extends HeldRecord<Id> {
   }
 
   /**
-   * Waits until the request is granted. The token is the version of the granting commit. Waiters count towards
+   * Waits until the request is granted. The token follows from the version of the granting commit. Waiters count towards
    * `maxWaiters`.
    */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id> {
@@ -70,8 +70,8 @@ class HeldModeRequest<Id> extends HeldRecord<Id> {
       return found
     })
     return Effect.flatMap(tryOnce, ({ value, version }) => {
-      if (value === "gone") return Effect.fail(lockErrors.lost(label))
-      if (value === "granted") this.token = version
+      const isLost = value === "gone" || (value === "granted" && !this.recordGrant(version))
+      if (isLost) return Effect.fail(lockErrors.lost(label))
       return Effect.succeed(value)
     })
   }
@@ -183,7 +183,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           if (value === undefined) return Effect.succeed(undefined)
           const held = this.toHeld(requester, version, value.index, wanted.owner)
           requester.stamp = held.stamp
-          held.token = version
+          held.recordGrant(version)
           if (value.granted) return Effect.succeed(held)
           const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
           return Effect.as(
@@ -209,7 +209,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           if (index === undefined) return undefined
           if (index < 0) return { held: undefined }
           const held = this.toHeld(requester, version, index, wanted.owner)
-          held.token = version
+          held.recordGrant(version)
           return { held }
         }
       )

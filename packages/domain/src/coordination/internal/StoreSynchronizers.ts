@@ -197,9 +197,12 @@ export class StoreElection<Id> implements Election<Id> {
         const key = Cells.termKey(this.name)
         const begin = Operation.make(this.store, `election.${this.name}.begin`, (tx) => {
           const value = tx.get(key)
-          const before = value === undefined ? 0 : Cells.fromValue<Cells.TermValue>(value).number
-          const term: Term = { number: before + 1, leader, token: held.token }
-          tx.set(key, Cells.toValue({ ...term, record: held.recordKey }))
+          const before = value && Cells.fromValue<Cells.TermValue>(value)
+          const { firstToken } = held.session
+          // Later terms than the stored one may be lost. No number is above its token, so the new token is above them all.
+          const number = before?.firstToken === firstToken ? before.number + 1 : held.token
+          const term: Term = { number, leader, token: held.token }
+          tx.set(key, Cells.toValue({ ...term, firstToken, record: held.recordKey }))
           return term
         })
         return Effect.flatMap(begin, self)

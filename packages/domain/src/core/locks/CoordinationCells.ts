@@ -65,6 +65,8 @@ export interface TermValue {
   readonly number: number
   readonly leader: string
   readonly token: number
+  /** That of the leader's session. While it stays the same, no term was lost. */
+  readonly firstToken: number
   /** If this cell is gone, the term has ended. */
   readonly record: Key
 }

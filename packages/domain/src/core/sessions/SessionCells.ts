@@ -31,6 +31,19 @@ export const heartbeatKey = (sid: string): Key => prefixes.heartbeat + encodePar
 /** Prefix of a session's cleanup actions. */
 export const cleanupPrefix = (sid: string): Key => prefixes.cleanup + encodePart(sid)
 
+/** A session, as the requests of its own process name it. */
+export interface SessionRef {
+  readonly id: string
+  /** Key of the cell that exists as long as the session. */
+  readonly existsKey: Key
+  /** Whether the store has begun a new epoch since the session opened. */
+  readonly isOutdated?: () => boolean
+}
+
+/** Returns whether a request can be made under a session. The read comes first, because it may show a new epoch. */
+export const isOpen = (tx: { readonly get: (key: Key) => Value | undefined }, session: SessionRef): boolean =>
+  tx.get(session.existsKey) !== undefined && session.isOutdated?.() !== true
+
 /** Returns the session of a heartbeat or a cleanup action. */
 export const sidOf = (key: Key, prefix: Key): string => decodePart(key, prefix.length).part as string
 

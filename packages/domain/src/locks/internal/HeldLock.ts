@@ -50,7 +50,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   }
 
   /**
-   * [7 to 9] Waits until no earlier request conflicts. The token is the version of the read that found this. Each
+   * [7 to 9] Waits until no earlier request conflicts. The token follows from the version of the read that found this. Each
    * waiter watches one ticket, so a release wakes few of them. Waiters count towards `maxWaiters`.
    */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
@@ -78,8 +78,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     return Effect.flatMap(check, ({ value, version }) => {
       if (value === "gone") return Effect.fail(lost(this.label))
       if (value !== "granted") return Effect.succeed(value.behind)
-      this.token = version
-      return Effect.succeed(undefined)
+      return this.recordGrant(version) ? Effect.succeed(undefined) : Effect.fail(lost(this.label))
     })
   }
 
@@ -179,10 +178,9 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       return result
     })
     return Effect.flatMap(run, ({ value, version }) => {
-      if (value === "gone") return Effect.fail(lost(this.label))
+      if (value === "gone" || !this.recordGrant(version)) return Effect.fail(lost(this.label))
       const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
       this.nodes = [...this.nodes.filter(({ node }) => !stronger.has(node)), ...changed]
-      this.token = version
       return Effect.void
     })
   }

@@ -37,7 +37,7 @@ export abstract class HeldRecord<Id> implements Fence {
   readonly stamp: Key
   readonly recordKey: Key
   readonly owner: string
-  token: Version = -1
+  token = -1
   private released = false
   private isGone = false
   /** Callbacks of the work that runs under the lock, called when it is lost. */
@@ -51,6 +51,13 @@ export abstract class HeldRecord<Id> implements Fence {
     this.stamp = held.stamp
     this.owner = held.owner
     this.recordKey = recordPrefix + held.stamp
+  }
+
+  /** Takes the fencing token of a grant. Returns false if the store began a new epoch before it, so the lock is lost. */
+  recordGrant(version: Version): boolean {
+    const token = this.session.tokenAt(version)
+    this.token = token ?? this.token
+    return token !== undefined
   }
 
   isReleased(): boolean {

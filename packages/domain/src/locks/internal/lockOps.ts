@@ -11,17 +11,18 @@ import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { Mode, NodeMode } from "../../core/locks/LockRules.ts"
-import { prefixes, sidOf, type Unlock, cleanupOf, cleanupValue } from "../../core/sessions/SessionCells.ts"
+import {
+  prefixes,
+  sidOf,
+  type Unlock,
+  cleanupOf,
+  cleanupValue,
+  isOpen,
+  type SessionRef
+} from "../../core/sessions/SessionCells.ts"
 import { Value } from "../../core/values/Value.ts"
 import { decodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-
-/** The session of a request. */
-export interface SessionRef {
-  readonly id: string
-  /** Key of the cell that exists as long as the session. */
-  readonly existsKey: Key
-}
 
 /** A request as read from the store. */
 export interface StoredRequest {
@@ -42,7 +43,7 @@ const sidOfTicket = (value: Value): string =>
  * ended.
  */
 export const append = (tx: TxView, session: SessionRef, cleanup: Unlock): number | undefined => {
-  if (tx.get(session.existsKey) === undefined) return undefined
+  if (!isOpen(tx, session)) return undefined
   const index = tx.nextIndex()
   const value = sidValue(session.id)
   tx.append(Cells.recordPrefix(session.id), index, "", cleanupValue(cleanup))

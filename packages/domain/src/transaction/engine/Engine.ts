@@ -123,6 +123,7 @@ export const make = (
     // Registered first, so it runs last.
     yield* Effect.addFinalizer(() => engine.close)
     const { sync } = backend
+    if (sync !== undefined) engine.noticeEpoch(sync.version)
     const stopWatching = sync?.watchEpoch?.(() => engine.noticeEpoch(sync.version))
     if (stopWatching !== undefined) yield* Effect.addFinalizer(() => Effect.sync(stopWatching))
     if (engine.groupCommit !== undefined) engine.fork(engine.groupCommit.run)

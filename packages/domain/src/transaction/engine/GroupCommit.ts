@@ -97,6 +97,7 @@ export class GroupCommit {
    * from another process, and speculative reads restart there.
    */
   noticeVersion(version: Version): void {
+    this.engine.noticeEpoch(version)
     const { lineage } = this.speculativeReads
     if (version > lineage.version && this.inFlight.length === 0) this.speculativeReads.restart(version)
   }

@@ -4,6 +4,7 @@
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
@@ -75,6 +76,8 @@ export class StoreClient {
   opened: WeakSet<object> = new WeakSet()
   /** The highest epoch that the store has reported, or -1. */
   epoch = -1
+  /** Completed and replaced when `epoch` rises. */
+  private epochRisen: Deferred.Deferred<void> = Deferred.makeUnsafe()
   /** Called when another engine has committed. */
   protected onForeignCommit: (() => void) | undefined = undefined
 
@@ -125,6 +128,18 @@ export class StoreClient {
     if (epoch <= this.epoch) return
     if (this.epoch >= 0) this.forgetOpened()
     this.epoch = epoch
+    const risen = this.epochRisen
+    this.epochRisen = Deferred.makeUnsafe()
+    Deferred.doneUnsafe(risen, Effect.void)
+  }
+
+  /** Waits until the store has reported an epoch after `epoch`. Goes on outside the operation that noticed it. */
+  awaitEpochAfter(epoch: number): Effect.Effect<void> {
+    return Effect.suspend(() =>
+      this.epoch > epoch
+        ? Effect.yieldNow
+        : Effect.flatMap(Deferred.await(this.epochRisen), () => this.awaitEpochAfter(epoch))
+    )
   }
 
   /** Makes every collection open again before its next operation. */
