@@ -26,6 +26,7 @@ import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import * as CommitLimits from "@weft/domain/core/commits/Limits"
 import { read as readMachine } from "@weft/domain/core/machine/MachineReads"
 import * as Version from "@weft/domain/core/commits/Version"
+import { failoverProblem, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { changes as changesOf } from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { defaultLimits } from "@weft/raft"
@@ -70,6 +71,11 @@ export interface Options extends Omit<RaftNode.Options, "machine" | "storage" | 
   readonly limits?: Partial<Limits> | undefined
   /** How long opening waits until a majority of the nodes is running, in milliseconds. Default 60,000. */
   readonly openMillis?: number | undefined
+  /**
+   * Time in which the cluster and its clients go on after a node has failed, in milliseconds. The defaults of
+   * `tickMillis`, `leaderWaitMillis` and the lease grow with it. The same on all nodes, from 200 to 120,000. Default 2,000.
+   */
+  readonly failoverMillis?: number | undefined
   readonly raftLimits?: RaftNode.Options["limits"] | undefined
 }
 
@@ -88,6 +94,7 @@ export const make = Effect.fnUntraced(function* (
   options: Options
 ): Effect.fn.Return<Context.Context<Backend | Replica>, StoreError.StoreError, Scope.Scope> {
   yield* checkFormat
+  const times = yield* timesOf(options)
   const { path, raftLimits = {}, ...rest } = options
   const members = rest.members ?? (rest.join === undefined ? { [rest.id]: rest.id } : undefined)
   const transport = rest.transport ?? (yield* openTransport(options))
@@ -101,6 +108,7 @@ export const make = Effect.fnUntraced(function* (
       // Processes on other nodes wait for changes, for example of a lock or a queue.
       announceCommits: true,
       ...rest,
+      ...times,
       ...(members && { members }),
       transport,
       machine,
@@ -120,6 +128,21 @@ export const make = Effect.fnUntraced(function* (
   const reach = transport instanceof LocalNetwork ? "process" : "network"
   return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(Context.add(Replica, { node }))
 })
+
+/** Returns the times of the node. Fails if an election would not fit into the failover time that was set. */
+const timesOf = ({ failoverMillis, raftLimits, ...given }: Options) => {
+  const derived = timeoutsOf(failoverMillis)
+  const { leaderWaitMillis = derived.leaseMillis, tickMillis = derived.tickMillis } = given
+  const electionMillis = 2 * tickMillis * (raftLimits?.electionTicks ?? defaultLimits.electionTicks)
+  const message =
+    failoverProblem(failoverMillis) ??
+    (failoverMillis !== undefined && Math.floor(electionMillis) > derived.silenceMillis
+      ? `An election may begin only after ${electionMillis} ms, more than half of failoverMillis (${failoverMillis}). Nothing was opened. Leave out tickMillis and electionTicks, or raise failoverMillis.`
+      : undefined)
+  return message === undefined
+    ? Effect.succeed({ leaderWaitMillis, tickMillis })
+    : Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+}
 
 /** Retries a request until there is a leader that answers it. It must be idempotent. */
 const whileOpening = <A>({ openMillis = openMillisDefault }: Options, request: Effect.Effect<A, RaftError>) =>
@@ -185,7 +208,7 @@ const backendOf = (
 ): Backend["Service"] => {
   const { consistency = "linearizable", path, raftLimits, reach } = options
   const { maxCommandBytes } = { ...defaultLimits, ...raftLimits }
-  const maxResendMillis = options.leaderWaitMillis ?? 10_000
+  const maxResendMillis = options.leaderWaitMillis ?? timeoutsOf(options.failoverMillis).leaseMillis
   const commitOptions = { maxCommandBytes, maxResendMillis, waitForAll: consistency === "all" }
   const current = awaitLatest(node, options)
   const isLocal = consistency !== "linearizable"
@@ -206,6 +229,7 @@ const backendOf = (
       rules,
       limits: machine.machine.limits,
       reads: isLocal ? "local" : "latest",
+      failoverMillis: options.failoverMillis,
       identity: machine.identity
     },
     read: (request) => Effect.map(isLocal ? Effect.void : current, () => readMachine(machine.machine, request)),

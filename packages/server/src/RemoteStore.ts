@@ -6,7 +6,6 @@
  * const store = Store.layer(RemoteStore.layer({ url: "weft://desk.example:7411", token }))
  * ```
  */
-import type * as net from "node:net"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -18,15 +17,17 @@ import * as Socket from "effect/socket/Socket"
 import type { Plugin } from "@weft/backends/BackendRegistry"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
-import { type Certificates, connectToAny, protocolOptions, type Server } from "./client/failover.ts"
-import { LeaveServer } from "./client/leaveServer.ts"
+import type { Certificates, Server } from "./client/dial.ts"
+import { connectToAny, protocolOptions } from "./client/failover.ts"
+import { LeaveServer, ServerFailoverMillis } from "./client/leaveServer.ts"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
+import { checkFailover } from "./protocol/pings.ts"
 import { defaultPort, layerSerialization } from "./protocol/StoreRpcs.ts"
 
 export interface Options extends RemoteBackend.Options {
   /**
    * `weft://host:7411`, or `wefts://` for TLS. Separate several servers of one store by commas. The client uses one,
-   * and the next one if the connection breaks or the server can't reach the store.
+   * and the next one if the connection breaks, or the server is silent or can't reach the store.
    */
   readonly url: string
   /** The token of the server. It can also be in the address: `weft://token@host`. */
@@ -44,31 +45,28 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreEr
 
 /** The connection alone, for other calls to the server. Fails with a `StoreError` if the address is wrong. */
 export const layerConnection = (
-  options: Pick<Options, "url" | "token" | "tls">
+  options: Pick<Options, "url" | "token" | "tls" | "failoverMillis">
 ): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
   Layer.unwrap(
-    Effect.map(parse(options.url), ({ isSecure, servers, token: inUrl }) => {
-      const token = options.token ?? inUrl
-      const certificates = isSecure ? (options.tls ?? {}) : undefined
-      const socket = Layer.effectContext(
-        Effect.suspend(() => {
-          let current: net.Socket | undefined
-          const leave = () => {
-            const present = current
-            return Effect.sync(() => void present?.destroy(new Error("its store does not answer")))
-          }
-          return Effect.map(
-            connectToAny(servers, { token, certificates }, (socket) => (current = socket)),
-            (socket) =>
-              Context.make(Socket.Socket, socket).pipe(Context.add(LeaveServer, servers.length > 1 ? leave : undefined))
+    Effect.map(
+      Effect.andThen(checkFailover(options.failoverMillis), parse(options.url)),
+      ({ isSecure, servers, token: inUrl }) => {
+        const token = options.token ?? inUrl
+        const certificates = isSecure ? (options.tls ?? {}) : undefined
+        const socket = Layer.effectContext(
+          Effect.map(connectToAny(servers, { token, certificates }, options.failoverMillis), (connection) =>
+            Context.make(Socket.Socket, connection.socket).pipe(
+              Context.add(LeaveServer, servers.length > 1 ? connection.leave : undefined),
+              Context.add(ServerFailoverMillis, connection.serverFailoverMillis)
+            )
           )
-        })
-      )
-      return RpcClient.layerProtocolSocket(protocolOptions).pipe(
-        Layer.provideMerge(socket),
-        Layer.provide(layerSerialization)
-      )
-    })
+        )
+        return RpcClient.layerProtocolSocket(protocolOptions).pipe(
+          Layer.provideMerge(socket),
+          Layer.provide(layerSerialization)
+        )
+      }
+    )
   )
 
 interface Addresses {

@@ -15,12 +15,14 @@ import * as Layer from "effect/Layer"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { defaultMaxCalls, limited } from "./protocol/callLimits.ts"
 import type { Identity } from "./auth/identify.ts"
 import { checkSafety, listen, type ListenOptions } from "./serve/listen.ts"
-import { whenPartitioned } from "./serve/quorumLoss.ts"
+import { watchStore } from "./serve/storeWatch.ts"
+import { checkFailover } from "./protocol/pings.ts"
 import { withAuditLog, openAudit } from "./auth/withAuditLog.ts"
 import { withMetrics } from "./monitoring/withMetrics.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
@@ -42,6 +44,11 @@ export interface Options extends ListenOptions {
   readonly maxCalls?: number | undefined
   /** Streams of changes that each connection may have open. Default 1,024. */
   readonly maxSubscriptions?: number | undefined
+  /**
+   * Time in which clients go on at another server after this one has failed or lost its store, in milliseconds. Clients
+   * take it over, and derive their leases from it. From 200 to 120,000. Default: that of the store, or 2,000.
+   */
+  readonly failoverMillis?: number | undefined
   /** Records a span for each call. This takes up to half of the server's speed. */
   readonly traces?: boolean | undefined
 }
@@ -62,12 +69,20 @@ export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketSer
 const accept = Effect.fnUntraced(function* (options: Options) {
   const { maxCalls = defaultMaxCalls, maxSubscriptions = 1024, port = defaultPort } = options
   yield* checkSafety(options)
+  yield* checkFailover(options.failoverMillis)
+  const ofStore = (yield* Backend).capabilities.failoverMillis
+  // A failover can't be faster than the store's own.
+  const failoverMillis = ofStore === undefined ? options.failoverMillis : Math.max(ofStore, options.failoverMillis ?? 0)
+  const { isLate, refusing } = yield* watchStore(timeoutsOf(failoverMillis))
   const storeOf = yield* storesOf(options)
   const contextOf = (identity: Identity) =>
-    Context.make(ConnectionStore, limited(storeOf(identity), { maxCalls, maxSubscriptions })).pipe(
+    Context.make(ConnectionStore, limited(refusing(storeOf(identity)), { maxCalls, maxSubscriptions })).pipe(
       Context.add(IsAdministrator, identity === undefined)
     )
-  return yield* listen({ ...options, port }, contextOf, yield* whenPartitioned)
+  return yield* listen({ ...options, port }, contextOf, () => ({
+    isLate: isLate(),
+    ...(failoverMillis !== undefined && { failoverMillis })
+  }))
 })
 
 /** Returns the store that each client sees. */

@@ -19,7 +19,8 @@ import * as RpcServer from "effect/rpc/RpcServer"
 import * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type Certificates, connectToAny, protocolOptions } from "./client/failover.ts"
+import type { Certificates } from "./client/dial.ts"
+import { connectToAny, protocolOptions } from "./client/failover.ts"
 import { checkSafety, listen, type ListenOptions } from "./serve/listen.ts"
 import { User } from "./auth/Rights.ts"
 import { layerSerialization } from "./protocol/StoreRpcs.ts"
@@ -61,7 +62,10 @@ export interface ClientOptions {
 export const layerClient = ({ host = "127.0.0.1", port, tls, token }: ClientOptions): Layer.Layer<RpcClient.Protocol> =>
   RpcClient.layerProtocolSocket(protocolOptions).pipe(
     Layer.provide([
-      Layer.effect(Socket.Socket, connectToAny([{ host, port }], { token, certificates: tls })),
+      Layer.effect(
+        Socket.Socket,
+        Effect.map(connectToAny([{ host, port }], { token, certificates: tls }), ({ socket }) => socket)
+      ),
       layerSerialization
     ])
   )

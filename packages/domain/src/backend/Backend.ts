@@ -55,6 +55,8 @@ export interface Capabilities {
    * reached another store than the one that it opened.
    */
   readonly identity?: string | undefined
+  /** How long a failover may take, in milliseconds, if that was set. Sessions derive their default lease from it. */
+  readonly failoverMillis?: number | undefined
 }
 
 export type { ChangesRequest, Limits, ReadReply, ReadRequest }

@@ -30,6 +30,7 @@ import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { tokenAt, type TokenOrigin } from "../core/locks/TokenRules.ts"
 import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
+import { leaseProblem, timeoutsOf } from "../core/sessions/Timeouts.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { inMillis } from "../transaction/run/durations.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
@@ -55,10 +56,11 @@ export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost"
 
 /**
  * How long a session lives without a heartbeat. A shorter lease detects dead processes sooner but costs more
- * heartbeats. Default 10 seconds.
+ * heartbeats. Default: five times the store's `failoverMillis`, so 10 seconds. If that option is set, a lease of less
+ * than three times as much fails with `InvalidInput`.
  */
-export const Lease = Context.Reference<Duration.Input>("@weft/domain/Sessions/Lease", {
-  defaultValue: () => "10 seconds"
+export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain/Sessions/Lease", {
+  defaultValue: () => undefined
 })
 
 /** What `weft lock list` calls this process, such as `billing on host 3`. Default: a part of its session's id. */
@@ -223,8 +225,8 @@ const openSession = <Id>(
   lease: Duration.Input | undefined
 ): Effect.Effect<OpenSession, StoreError, Id | Scope.Scope> =>
   Effect.gen(function* () {
-    const leaseMillis = yield* leaseOf(lease ?? (yield* Lease))
     const { engine }: StoreShape = yield* store
+    const leaseMillis = yield* leaseOf(lease ?? (yield* Lease), engine.backend.capabilities.failoverMillis)
     const id = yield* yield* SessionNames
     const clock = yield* Clock.Clock
     const sentMillis = yield* monotonicMillis
@@ -250,18 +252,17 @@ const openSession = <Id>(
 /**
  * A lease must be finite, or the locks of a dead process would never be released. A lease of 0 would be lost at once.
  */
-const leaseOf = (lease: Duration.Input): Effect.Effect<number, StoreError> =>
-  Effect.flatMap(inMillis("A lease", lease), (millis) =>
-    millis > 0 && millis < Number.POSITIVE_INFINITY
-      ? Effect.succeed(millis)
-      : Effect.fail(
-          storeError(
-            new InvalidInput({
-              message: `A lease must be longer than 0 and must end, not ${millis} ms. The session was not opened`
-            })
-          )
-        )
-  )
+const leaseOf = (
+  lease: Duration.Input | undefined,
+  failoverMillis: number | undefined
+): Effect.Effect<number, StoreError> =>
+  Effect.flatMap(inMillis("A lease", lease ?? timeoutsOf(failoverMillis).leaseMillis), (millis) => {
+    const message =
+      millis > 0 && millis < Number.POSITIVE_INFINITY
+        ? leaseProblem(millis, failoverMillis)
+        : `A lease must be longer than 0 and must end, not ${millis} ms. The session was not opened`
+    return message === undefined ? Effect.succeed(millis) : Effect.fail(storeError(new InvalidInput({ message })))
+  })
 
 const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, StoreError, Id> => {
   session.end("it was closed")
@@ -349,7 +350,7 @@ const observeOthers = <Id>(
 
 /** Observes other processes from one without a session, until it has one. */
 export const observe = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
-  observeOthers(store, { isLost: () => true, leaseMillis: 10_000 })
+  observeOthers(store, { isLost: () => true, leaseMillis: timeoutsOf().leaseMillis })
 
 /** Removes a session and runs its cleanup. Returns false if it has sent a heartbeat since, or has ended already. */
 export const remove = <Id>(

@@ -65,8 +65,17 @@ export const ownServer = `weft://127.0.0.1:${defaultPort}`
  */
 export const inEnvironment = (store: string): string => {
   if (!store.startsWith("raft:")) return store
-  const hosts = Array.from(Backends.withoutPassword(store).matchAll(/=([^=,&]+):\d+/g), ([, host]) => host)
-  return hosts.length === 0 ? ownServer : `weft://${hosts.join(",")}`
+  const [nodes = "", query] = Backends.withoutPassword(store).split("?", 2)
+  const settings = new URLSearchParams(query)
+  const members = Array.from(nodes.matchAll(/=([^=,]+:\d+)/g), ([, address]) => address!)
+  const named = [...members, ...(settings.get("join")?.split(",") ?? []), ...settings.getAll("listen")]
+  // A node that has joined is not among the addresses that it was given.
+  const hosts = [
+    ...named.map((address) => address.replace(/:\d+$/, "")),
+    ...(settings.has("join") ? ["127.0.0.1"] : [])
+  ]
+  const reachable = new Set(hosts.filter((host) => !["", "0.0.0.0", "[::]"].includes(host)))
+  return reachable.size === 0 ? ownServer : `weft://${[...reachable].join(",")}`
 }
 
 /** The options of every command that uses a store. */
@@ -120,7 +129,7 @@ export const fileOf = (store: string): Pick<FileBackend.Options, "path" | "journ
   return { path, journal: journal === "rollback" ? journal : "wal" }
 }
 
-/** How long a server may take to answer. A node of a cluster without a leader takes 10 seconds to say so. */
+/** How long a server may take to answer. It outlasts several failovers. */
 const timeout = "15 seconds"
 
 /** Says on stderr that a store takes long to open. */

@@ -16,6 +16,7 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { wholeOption } from "@weft/domain/extension"
 import { NamespaceMismatch } from "@weft/domain/internal"
 import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
@@ -28,7 +29,7 @@ import { defaultRetry } from "./retry.ts"
 
 /** How a connection retries calls. */
 export interface RemoteOptions {
-  /** Backoff after a call without a response. Default: exponential from 50 ms to 1 s, with jitter. */
+  /** Backoff after a call without a response. Default: exponential from 50 ms to 500 ms, with jitter. */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /**
    * How long a call is retried before it fails: a read with `Unavailable`, a write with `CommitUnknown`. Default 30
@@ -63,7 +64,7 @@ export const make = (
   options: RemoteOptions = {}
 ): Effect.Effect<RemoteShape, never, RpcClient.Protocol | Scope.Scope> =>
   Effect.gen(function* () {
-    const given = Duration.toMillis(Duration.fromInputUnsafe(options.timeout ?? "30 seconds"))
+    const given = Duration.toMillis(Duration.fromInputUnsafe(options.timeout ?? timeoutsOf().callMillis))
     const timeoutMillis = Math.min(given, maxTimeoutMillis)
     const retry = options.retry ?? defaultRetry
     const { ask, listen } = yield* makeClient({ group, waits, retry, timeoutMillis })

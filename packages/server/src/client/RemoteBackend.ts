@@ -22,30 +22,29 @@ import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { checkFormat } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { sizeOf } from "@weft/domain/core/commits/Writes"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as StoreError from "@weft/domain/StoreError"
-import { LeaveServer } from "./leaveServer.ts"
+import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
+import { checkFailover } from "../protocol/pings.ts"
 import { maxFrameBytes } from "../protocol/messageSize.ts"
 import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
 import { reportContended } from "./reportContended.ts"
-import {
-  defaultRetry,
-  hasLostStore,
-  isAnswer,
-  refusalForNow,
-  untilAnswered,
-  wasNotSent,
-  whyUnanswered
-} from "./retry.ts"
+import { hasLostStore, isAnswer, refusalForNow, retryOf, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
 
 export interface Options {
-  /** Backoff after a call without a response. Default: exponential from 50 ms to 1 s, with jitter. */
+  /** Backoff after a call without a response. Default: exponential from 50 ms to 500 ms, with jitter. */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /**
    * How long a call is retried before it fails: a read with `Unavailable`, a commit with `CommitUnknown`. Choose a
    * longer time than the server needs to restart. Default 30 seconds.
    */
   readonly timeout?: Duration.Input | undefined
+  /**
+   * Time in which the client goes on at another server after one has failed, in milliseconds. The defaults of `retry`,
+   * `timeout` and the lease grow with it. From 200 to 120,000. Default: that of the server, or 2,000.
+   */
+  readonly failoverMillis?: number | undefined
   /** Headers of every call, such as a token. */
   readonly headers?: Readonly<Record<string, string>> | undefined
 }
@@ -56,12 +55,15 @@ export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError.St
 
 export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
+  yield* checkFailover(options.failoverMillis)
   const client = yield* RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true })
   // After the client has closed, no call gets a response.
   let isClosed = false
   yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
-  const retry = Schedule.while(options.retry ?? defaultRetry, () => !isClosed)
-  const millis = Duration.toMillis(Duration.fromInputUnsafe(options.timeout ?? "30 seconds"))
+  const retry = Schedule.while(options.retry ?? retryOf(timeoutsOf(options.failoverMillis)), () => !isClosed)
+  const failoverMillis = longerOf(options.failoverMillis, yield* ServerFailoverMillis)
+  const callMillis = () => Duration.toMillis(options.timeout ?? timeoutsOf(failoverMillis()).callMillis)
+  let millis = callMillis()
   const leaveServer = yield* LeaveServer
   const ask = <A, E>(call: Effect.Effect<A, E>) =>
     Effect.mapError(untilAnswered(call, retry, millis, false, leaveServer), orUnavailable)
@@ -72,6 +74,8 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     // A server without these RPCs answers with a defect.
     Effect.catchDefect((defect) => Effect.fail(notAStore(defect)))
   )
+  // Now the setting of the server is known.
+  millis = callMillis()
   const { identity } = supported
   const headers = identity === undefined ? options.headers : { ...options.headers, [identityHeader]: identity }
   const seen = seenVersions(supported.reads === "local", leaveServer)
@@ -102,7 +106,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const open = (request: ChangesRequest) => client("Store.changes", { request }, { headers })
   const changes = (request: ChangesRequest) => continuing(open, request, { retry, millis, leaveServer })
 
-  const capabilities = { ...supported, reach: "network", limits } as const
+  const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis() } as const
   yield* reportContended(capabilities, (transactions) => client("Store.contended", { transactions }, { headers }))
 
   return Backend.of({
@@ -115,6 +119,10 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
     outcome: (id) => orProtocolError("Store.outcome", ask(client("Store.outcome", { id }, { headers })))
   })
 })
+
+/** A failover takes as long as the slower side needs. */
+const longerOf = (own: number | undefined, ofServer: () => number | undefined) => (): number | undefined =>
+  own === undefined ? ofServer() : Math.max(own, ofServer() ?? 0)
 
 /** How a call is retried. `LeaveServer` explains `leaveServer`. */
 interface Repetition {

@@ -1,118 +1,152 @@
-/** Connects a client to one of several store servers. If the connection breaks, the next server is tried. */
-import * as net from "node:net"
-import * as tls from "node:tls"
+/**
+ * Keeps a client connected to one of several servers. If the connection breaks, the client goes to the next server.
+ *
+ * A silent server may only be busy. So the client keeps its connection until it has a better one, and stays if the server
+ * answers before that.
+ */
 import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Redacted from "effect/Redacted"
+import * as Latch from "effect/Latch"
 import * as Schedule from "effect/Schedule"
-import type * as Scope from "effect/Scope"
 import * as Socket from "effect/socket/Socket"
+import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { batchWrites } from "../protocol/batchWrites.ts"
-import { introduce } from "../protocol/handshake.ts"
-
-export interface Server {
-  readonly host: string
-  readonly port: number
-}
-
-/** PEM strings for TLS. */
-export interface Certificates {
-  readonly ca?: string | undefined
-  readonly cert?: string | undefined
-  readonly key?: Redacted.Redacted | undefined
-}
-
-export interface Credentials {
-  readonly token?: Redacted.Redacted | undefined
-  /** If left out, the connection is not encrypted. */
-  readonly certificates?: Certificates | undefined
-}
-
-/** How often a client sends a ping, in milliseconds. */
-const pingMillis = 5_000
-
-/** Time after which a silent connection ends, in pings. It is longer while much is still to be sent. */
-const maxSilence = 2
-const maxSilenceWhileSending = 12
+import { pingFrames } from "../protocol/pings.ts"
+import { type Connection, type Credentials, dial, type Server } from "./dial.ts"
 
 /**
- * For `RpcClient.layerProtocolSocket`. Its own time limit for pings counts only whole messages. It would break a connection
- * whenever one message takes longer. So `endWhenSilent` has the limit.
+ * For `RpcClient.layerProtocolSocket`. Its own time limit for pings counts only whole messages, so it would break a
+ * connection whenever one message takes long. `Failover` sends the pings, and has the backoff.
  */
 export const protocolOptions = {
-  pingInterval: pingMillis,
+  pingInterval: Duration.infinity,
   pingTimeout: Duration.infinity,
-  /** Backoff before a broken connection is opened again. */
-  retryPolicy: Schedule.min([Schedule.exponential("20 millis"), Schedule.spaced("1 second")]).pipe(Schedule.jittered)
+  retryPolicy: Schedule.forever
 }
 
-/** Ends a connection on which nothing arrives any more. */
-const endWhenSilent = (socket: net.Socket): Effect.Effect<never> =>
-  Effect.suspend(() => {
-    let received = socket.bytesRead
-    let silence = 0
-    const check = Effect.sync(() => {
-      silence = socket.bytesRead === received ? silence + 1 : 0
-      received = socket.bytesRead
-      if (silence >= (socket.writableLength > 0 ? maxSilenceWhileSending : maxSilence))
-        socket.destroy(new Error(`nothing came from the server for ${silence * pingMillis} ms`))
+/** A client with one address waits so many times as long, because it can only connect to the same address again. */
+const patienceWhenAlone = 5
+
+/** How often the patience with silence doubles at most. */
+const maxDoublings = 4
+
+const firstBackoffMillis = 20
+
+class Failover {
+  current: Connection | undefined
+  readonly #servers: ReadonlyArray<Server>
+  readonly #credentials: Credentials
+  readonly #failoverMillis: number | undefined
+  /** The connection that replaces the present one. */
+  #better: Connection | undefined
+  /** Attempts to connect since a connection has lasted. */
+  #attempts = 0
+  /** Servers that were left in quick succession. A call that blocks each server for long must get through in the end. */
+  #departures = 0
+  readonly #shouldLeave = Latch.makeUnsafe()
+
+  constructor(servers: ReadonlyArray<Server>, credentials: Credentials, failoverMillis: number | undefined) {
+    this.#servers = servers
+    this.#credentials = credentials
+    this.#failoverMillis = failoverMillis
+  }
+
+  /** The client's own setting, or else that of its server. */
+  get #timeouts(): Timeouts {
+    return timeoutsOf(this.#failoverMillis ?? this.current?.failoverMillis)
+  }
+
+  /** The servers after the present one, and then that one. */
+  get #order(): ReadonlyArray<Server> {
+    const next = this.current === undefined ? 0 : this.#servers.indexOf(this.current.server) + 1
+    return [...this.#servers.slice(next), ...this.#servers.slice(0, next)]
+  }
+
+  /** Returns the next connection. It is watched until the scope ends. */
+  open(ping: Uint8Array) {
+    return Effect.gen({ self: this }, function* () {
+      const better = this.#better
+      this.#better = undefined
+      const connection = better?.socket.destroyed === false ? better : yield* this.#reconnect()
+      // Sends what is still queued, such as the interruption of a call.
+      yield* Effect.addFinalizer(() => Effect.sync(() => connection.socket.destroySoon()))
+      this.current = connection
+      this.#shouldLeave.closeUnsafe()
+      yield* Effect.forkScoped(this.#watch(connection, ping))
+      return connection.socket
     })
-    return Effect.forever(Effect.delay(check, pingMillis))
-  })
+  }
 
-/** Each time the connection is opened, it goes to the next server, and `onOpen` gets it. */
-export const connectToAny = (
+  #reconnect(): Effect.Effect<Connection, Socket.SocketError> {
+    const timeouts = this.#timeouts
+    const longest = Math.min(timeouts.backoffMillis, firstBackoffMillis * 2 ** this.#attempts)
+    const dialed = Effect.mapError(
+      dial(this.#order, this.#credentials, timeouts, timeouts.silenceMillis),
+      (cause) => new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
+    )
+    return this.#attempts++ === 0 ? dialed : Effect.delay(dialed, longest * (0.5 + Math.random() / 2))
+  }
+
+  /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
+  #watch({ isLate, socket }: Connection, ping: Uint8Array): Effect.Effect<void> {
+    const timeouts = this.#timeouts
+    const checkMillis = timeouts.checkMillis * (this.#servers.length > 1 ? 1 : patienceWhenAlone)
+    const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
+    let silentChecks = isLate === true ? maxSilentChecks() : 0
+    let heardChecks = 0
+    let received = socket.bytesRead
+    // Bytes count, not messages, because a long message may take minutes. Unread bytes are the client's own delay.
+    const hasHeard = () => socket.bytesRead > received || socket.readableLength > 0
+    const isSilent = () => silentChecks >= maxSilentChecks() && !hasHeard()
+    const check = Effect.sync(() => {
+      this.#attempts = 0
+      silentChecks = hasHeard() ? 0 : silentChecks + 1
+      received = socket.bytesRead
+      if (silentChecks === 0 && ++heardChecks >= checksPerSilence) this.#departures = 0
+      if (silentChecks > 0 && socket.writable && socket.writableLength === 0) socket.write(ping)
+      if (isSilent()) this.#shouldLeave.openUnsafe()
+    })
+    const search = Effect.gen({ self: this }, function* () {
+      yield* this.#shouldLeave.await
+      const wasSilent = isSilent()
+      const order = wasSilent || this.#servers.length === 1 ? this.#order : this.#order.slice(0, -1)
+      const found = yield* Effect.option(dial(order, this.#credentials, timeouts, timeouts.connectMillis))
+      this.#shouldLeave.closeUnsafe()
+      if (found._tag === "None") return
+      if (found.value.isLate === true || (wasSilent && !isSilent())) return void found.value.socket.destroy()
+      if (wasSilent) this.#departures++
+      this.#better = found.value
+      socket.destroy(new Error(wasSilent ? "the server was silent" : "its store does not answer"))
+      return yield* Effect.never
+    })
+    return Effect.raceFirst(Effect.forever(Effect.delay(check, checkMillis)), Effect.forever(search))
+  }
+
+  /** See `LeaveServer`. */
+  readonly leave = (): Effect.Effect<void> => {
+    const present = this.current
+    return Effect.sync(() => void (present === this.current && this.#shouldLeave.openUnsafe()))
+  }
+
+  close(): void {
+    this.#better?.socket.destroy()
+  }
+}
+
+/** Returns a socket that connects to the next server each time it is opened. */
+export const connectToAny = Effect.fnUntraced(function* (
   servers: ReadonlyArray<Server>,
-  { certificates, token }: Credentials,
-  onOpen = (_socket: net.Socket): void => {}
-): Effect.Effect<Socket.Socket> =>
-  Effect.suspend(() => {
-    let opened = 0
-    let current: net.Socket | undefined
-    const next = Effect.suspend(() => open(servers[opened++ % servers.length]!, certificates)).pipe(
-      Effect.tap((socket) => Effect.mapError(introduce(socket, token), notOpened)),
-      Effect.tap((socket) =>
-        Effect.sync(() => {
-          current = socket
-          onOpen(socket)
-        })
-      ),
-      Effect.tap((socket) => Effect.forkScoped(endWhenSilent(socket)))
-    )
-    return Effect.map(NodeSocket.fromDuplex(next, { openTimeout: "5 seconds" }), (socket) =>
-      batchWrites(socket, () => current)
-    )
-  })
-
-const notOpened = (cause: Error): Socket.SocketError =>
-  new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
-
-const open = (
-  { host, port }: Server,
-  certificates: Certificates | undefined
-): Effect.Effect<net.Socket, Socket.SocketError, Scope.Scope> =>
-  Effect.acquireRelease(
-    Effect.callback<net.Socket, Socket.SocketError>((resume) => {
-      const socket =
-        certificates === undefined
-          ? net.connect({ host, port, noDelay: true })
-          : tls.connect(tlsOptions(host, port, certificates))
-      // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
-      socket.on("error", (cause) => resume(Effect.fail(notOpened(cause))))
-      socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
-      return Effect.sync(() => socket.destroy())
-    }),
-    // Sends what is still queued, such as the interruption of a call.
-    (socket) => Effect.sync(() => socket.destroySoon())
-  )
-
-const tlsOptions = (host: string, port: number, { ca, cert, key }: Certificates): tls.ConnectionOptions => ({
-  host,
-  port,
-  // A name is needed to choose the certificate. An IP address is checked without it.
-  ...(net.isIP(host) === 0 ? { servername: host } : {}),
-  ...(ca === undefined ? {} : { ca }),
-  ...(cert === undefined ? {} : { cert }),
-  ...(key === undefined ? {} : { key: Redacted.value(key) })
+  credentials: Credentials,
+  failoverMillis?: number
+) {
+  const failover = new Failover(servers, credentials, failoverMillis)
+  yield* Effect.addFinalizer(() => Effect.sync(() => failover.close()))
+  const socket = yield* NodeSocket.fromDuplex(failover.open((yield* pingFrames).ping))
+  return {
+    socket: batchWrites(socket, () => failover.current?.socket),
+    leave: failover.leave,
+    /** The failover time that the present server has, if it was set. */
+    serverFailoverMillis: () => failover.current?.failoverMillis
+  }
 })

@@ -3,9 +3,14 @@ import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 
 /**
- * Returns an effect that ends the present connection, so that the next one goes to another server. `undefined` if there
- * is only one server.
+ * Returns an effect that replaces the present connection, if another server reaches its store. `undefined` if there is
+ * only one server.
  */
 export const LeaveServer = Context.Reference<(() => Effect.Effect<void>) | undefined>("@weft/server/LeaveServer", {
   defaultValue: () => undefined
+})
+
+/** Returns the failover time of the present server in milliseconds, if it was set there. */
+export const ServerFailoverMillis = Context.Reference<() => number | undefined>("@weft/server/ServerFailoverMillis", {
+  defaultValue: () => () => undefined
 })

@@ -6,13 +6,14 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { RpcClientError } from "effect/rpc/RpcClientError"
+import { type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Denied, make, StoreError } from "@weft/domain/StoreError"
-import { isFault } from "../protocol/protocolError.ts"
+import { awaitsStore, isFault } from "../protocol/protocolError.ts"
 
-export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
-  Schedule.exponential("50 millis"),
-  Schedule.spaced("1 second")
-]).pipe(Schedule.jittered)
+export const retryOf = ({ backoffMillis }: Timeouts): Schedule.Schedule<unknown> =>
+  Schedule.jittered(Schedule.min([Schedule.exponential("50 millis"), Schedule.spaced(backoffMillis)]))
+
+export const defaultRetry: Schedule.Schedule<unknown> = retryOf(timeoutsOf())
 
 /**
  * Whether the server has reported the result of the call. If it doesn't know the outcome of a commit, the client asks
@@ -77,7 +78,7 @@ export const untilAnswered = <A, E>(
         if (isAnswer(cause)) {
           const refused = refusalForNow(cause)
           const leaving = hasLostStore(refused) ? leave : undefined
-          if (refused === undefined || !(isLost || leaving !== undefined))
+          if (refused === undefined || !(isLost || leaving !== undefined || awaitsStore(refused)))
             return Effect.succeed(Effect.failCause(cause))
           lastLoss = refused.message
           if (!isLost) refusal = refused

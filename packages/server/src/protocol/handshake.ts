@@ -26,8 +26,17 @@ const brace = "{".charCodeAt(0)
 
 const Hello = Schema.fromJsonString(Schema.Struct({ weft: Schema.Number }))
 const Proof = Schema.fromJsonString(Schema.Struct({ proof: Schema.optionalKey(Schema.String) }))
+const ServerState = Schema.Struct({
+  /** The store of the server does not answer at the moment. The client should prefer another server. */
+  isLate: Schema.optional(Schema.Boolean),
+  /** Only if it was set. */
+  failoverMillis: Schema.optional(Schema.Finite)
+})
+/** What a server tells a client that it accepts. */
+export type ServerState = typeof ServerState.Type
 const FromServer = Schema.fromJsonString(
   Schema.Struct({
+    ...ServerState.fields,
     challenge: Schema.optionalKey(Schema.String),
     refused: Schema.optionalKey(Schema.toCodecJson(StoreError.Reason))
   })
@@ -45,7 +54,8 @@ const hmac = (token: Redacted.Redacted, challenge: string): Buffer =>
  */
 export const greet = <A>(
   socket: Socket,
-  identify: (knowsToken: TokenCheck | undefined) => Effect.Effect<A, StoreError.Reason>
+  identify: (knowsToken: TokenCheck | undefined) => Effect.Effect<A, StoreError.Reason>,
+  state: () => ServerState = () => ({})
 ): Effect.Effect<A, StoreError.Reason> =>
   Effect.gen(function* () {
     const { weft } = yield* receive(socket, Hello)
@@ -58,7 +68,7 @@ export const greet = <A>(
       return given.length === expected.length && timingSafeEqual(given, expected)
     }
     const client = yield* identify(proof === undefined ? undefined : knowsToken(Buffer.from(proof, "hex")))
-    send(socket, FromServer, {})
+    send(socket, FromServer, state())
     return client
   })
 
@@ -72,7 +82,7 @@ export const refuse = (socket: Socket, refused: StoreError.Reason): void => {
 export const introduce = (
   socket: Socket,
   token: Redacted.Redacted | undefined
-): Effect.Effect<void, StoreError.Reason> =>
+): Effect.Effect<ServerState, StoreError.Reason> =>
   Effect.gen(function* () {
     send(socket, Hello, { weft: version })
     const { challenge, refused } = yield* receive(socket, FromServer)
@@ -81,6 +91,7 @@ export const introduce = (
     send(socket, Proof, token === undefined ? {} : { proof: hmac(token, challenge).toString("hex") })
     const verdict = yield* receive(socket, FromServer)
     if (verdict.refused !== undefined) return yield* Effect.fail(verdict.refused)
+    return verdict
   })
 
 const send = <A>(socket: Socket, line: Schema.Codec<A, string>, value: A): void => {

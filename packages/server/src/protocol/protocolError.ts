@@ -27,6 +27,13 @@ export const isUnknownCall = (defect: unknown): boolean => textOf(defect).starts
 /** Name of the cause of `Unavailable` if the handler of a call has a defect. */
 export const faultName = "ServerFault"
 
+/** Name of the cause of `Unavailable` if a server refuses calls until its store answers again. */
+export const lostStoreName = "StoreLost"
+
+/** Whether a server waits for its store. So its client should wait, too. */
+export const awaitsStore = ({ reason }: StoreError): boolean =>
+  reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === lostStoreName
+
 /** Whether a server has failed by a fault of its own, which other servers of its store probably have, too. */
 export const isFault = ({ reason }: StoreError): boolean =>
   reason._tag === "Unavailable" && reason.cause instanceof Error && reason.cause.name === faultName

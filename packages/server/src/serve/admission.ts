@@ -10,7 +10,7 @@ import * as Socket from "effect/socket/Socket"
 import * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
 import { batchWrites } from "../protocol/batchWrites.ts"
-import { greet, type TokenCheck, refuse } from "../protocol/handshake.ts"
+import { greet, type ServerState, type TokenCheck, refuse } from "../protocol/handshake.ts"
 import { occasionally } from "./throttledLog.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
 
@@ -27,8 +27,9 @@ export interface Options {
     socket: net.Socket,
     knowsToken: TokenCheck | undefined
   ) => Effect.Effect<Context.Context<never>, StoreError.Reason>
-  /** Ends when all clients have to leave. */
-  readonly allLeave: Effect.Effect<void>
+  readonly state: () => ServerState
+  /** See `signsOfLife`. */
+  readonly withSignsOfLife: (connection: Socket.Socket, socket: net.Socket) => Socket.Socket
 }
 
 const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
@@ -40,7 +41,7 @@ const refusals = Metric.counter("weft_server_refused_clients_total", {
 /** Returns a server that passes only connections of clients that may use it. */
 export const admitClients = (
   server: SocketServer.SocketServer["Service"],
-  { allLeave, contextFor, handshakeMillis, maxConnections }: Options
+  { contextFor, handshakeMillis, maxConnections, state, withSignsOfLife }: Options
 ): SocketServer.SocketServer["Service"] => {
   const warn = warnings()
   /** Those who have not said who they are, the oldest first. They must not keep the clients out. */
@@ -63,7 +64,7 @@ export const admitClients = (
     if (unauthenticated.size >= maxConnections) oldest?.destroy()
     unauthenticated.add(socket)
     return Effect.timeoutOrElse(
-      greet(socket, (knowsToken) => Effect.tap(contextFor(socket, knowsToken), () => enter(socket, context))),
+      greet(socket, (knowsToken) => Effect.tap(contextFor(socket, knowsToken), () => enter(socket, context)), state),
       { duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }
     ).pipe(Effect.ensuring(Effect.sync(() => unauthenticated.delete(socket))))
   }
@@ -87,11 +88,13 @@ export const admitClients = (
                 const untilRead = untilReadOf(socket)
                 return handler(
                   readingAfter(
-                    batchWrites(connection, () => socket),
+                    withSignsOfLife(
+                      batchWrites(connection, () => socket),
+                      socket
+                    ),
                     untilRead
                   )
                 ).pipe(
-                  Effect.raceFirst(allLeave),
                   Effect.provideContext(Context.add(services, UntilRead, untilRead)),
                   Effect.catchIf(Socket.isSocketError, () => Effect.void)
                 )

@@ -8,7 +8,9 @@ import type * as Scope from "effect/Scope"
 import type * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
 import { isLoopback } from "@weft/raft/internal"
+import type { ServerState } from "../protocol/handshake.ts"
 import { admitClients } from "./admission.ts"
+import { signsOfLife } from "./signsOfLife.ts"
 import { type Identity, identify } from "../auth/identify.ts"
 
 export interface ListenOptions {
@@ -61,12 +63,12 @@ const refuse = (danger: string, advice: string): Effect.Effect<never, StoreError
 
 /**
  * Listens on a port. `contextOf` returns the services for the calls of each client. Fails with `Unavailable` if the port
- * is taken, and with `InvalidInput` if there is no such port. When `allLeave` ends, all connections are closed.
+ * is taken, and with `InvalidInput` if there is no such port. `state` tells clients how the server is.
  */
 export const listen = Effect.fnUntraced(function* (
   options: ListenOptions & { readonly port: number },
   contextOf: (identity: Identity) => Context.Context<never>,
-  allLeave: Effect.Effect<void> = Effect.never
+  state: () => ServerState = () => ({})
 ): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError.StoreError, Scope.Scope> {
   const { handshakeMillis = 10_000, host = "127.0.0.1", maxConnections = 1024, port, tls } = options
   yield* checkPort(port)
@@ -86,7 +88,8 @@ export const listen = Effect.fnUntraced(function* (
     )
   )
   return admitClients(server, {
-    allLeave,
+    state,
+    withSignsOfLife: yield* signsOfLife(state),
     handshakeMillis,
     maxConnections,
     contextFor: (socket, knowsToken) => Effect.map(identify(options, socket, knowsToken), contextOf)

@@ -159,7 +159,7 @@ it("lists the locks of all trees, and the machine of a program that holds one", 
 
 it("commands on the machine of a Raft server ask the servers, and do not start its node again", () => {
   expect(inEnvironment("raft://:p=x:1@a=10.0.0.1:7000,b=[::1]:7000?id=a&path=a.raft")).toBe("weft://10.0.0.1,[::1]")
-  expect(inEnvironment("raft://:secret@?id=d&join=node:7000")).toBe("weft://node")
+  expect(inEnvironment("raft://:secret@?id=d&join=node:7000,other")).toBe("weft://node,other,127.0.0.1")
   expect(inEnvironment("raft:?id=a&path=a.raft")).toBe(ownServer)
   expect(inEnvironment("file:a=b:1")).toBe("file:a=b:1")
 })

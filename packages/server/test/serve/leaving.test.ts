@@ -31,7 +31,7 @@ it("a connection that breaks after its client has left does not end the client's
         (made) => Effect.sync(() => made.close())
       )
       const { port } = server.address() as net.AddressInfo
-      const socket = yield* connectToAny([{ host: "127.0.0.1", port }], {})
+      const { socket } = yield* connectToAny([{ host: "127.0.0.1", port }], {})
       const connection = yield* Scope.make()
       yield* Scope.provide(socket.reader, connection)
       const { write } = yield* socket.writer

@@ -1,0 +1,58 @@
+/**
+ * Derives all times that take part in a failover from one setting, `failoverMillis`. So a failover ends well within a
+ * lease, and processes keep their locks. docs/internals/RPC.md has a drawing.
+ */
+
+/** All times are in milliseconds. The comments have their defaults. */
+export interface Timeouts {
+  /** Clients go on within this time after one server has failed: 2,000. */
+  readonly failoverMillis: number
+  /** A tick of a Raft node: 50. An election begins after 10 to 20 ticks without a leader. */
+  readonly tickMillis: number
+  /** Between two checks of a connection or a store, and the head start of a server before the next is tried: 250. */
+  readonly checkMillis: number
+  /** A silent server or store counts as lost after this time: 1,000. */
+  readonly silenceMillis: number
+  /** Longest backoff before a client connects again or retries a call: 500. */
+  readonly backoffMillis: number
+  /** Time limit of one attempt to connect. Other servers are tried meanwhile: 5,000. */
+  readonly connectMillis: number
+  /** Default lease of a session, and how long a Raft node waits for a leader: 10,000. */
+  readonly leaseMillis: number
+  /** Shortest lease that outlasts the wait for a heartbeat and a slow failover: 6,000. */
+  readonly minLeaseMillis: number
+  /** How long a client retries a call: 30,000. */
+  readonly callMillis: number
+}
+
+export const timeoutsOf = (failoverMillis = 2_000): Timeouts => ({
+  failoverMillis,
+  tickMillis: failoverMillis / 40,
+  checkMillis: failoverMillis / 8,
+  silenceMillis: failoverMillis / 2,
+  backoffMillis: failoverMillis / 4,
+  connectMillis: Math.max(5_000, failoverMillis * 2.5),
+  leaseMillis: failoverMillis * 5,
+  minLeaseMillis: failoverMillis * 3,
+  callMillis: failoverMillis * 15
+})
+
+/** Checks that make up `silenceMillis`. Checks are counted, not time, so a process that was blocked blames no other. */
+export const checksPerSilence = 4
+
+export const minFailoverMillis = 200
+export const maxFailoverMillis = 120_000
+
+/** Says why a setting can't be used, if it can't. */
+export const failoverProblem = (millis: number | undefined): string | undefined =>
+  millis === undefined || (millis >= minFailoverMillis && millis <= maxFailoverMillis)
+    ? undefined
+    : `failoverMillis must be from ${minFailoverMillis} to ${maxFailoverMillis}, not ${millis}. Nothing was opened`
+
+/** Says why a lease does not outlast a failover, if it doesn't. Only a failover time that was set is compared. */
+export const leaseProblem = (leaseMillis: number, failoverMillis: number | undefined): string | undefined => {
+  const { minLeaseMillis } = timeoutsOf(failoverMillis)
+  return failoverMillis === undefined || leaseMillis >= minLeaseMillis
+    ? undefined
+    : `A lease of ${leaseMillis} ms can end during a failover of this store (failoverMillis is ${failoverMillis}). The session was not opened. Set a lease of at least ${minLeaseMillis} ms, or a shorter failover time`
+}
