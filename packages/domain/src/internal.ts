@@ -5,6 +5,7 @@ export { toJsonBy } from "./collections/json/toJson.ts"
 export { DocNode } from "./collections/doc/DocNode.ts"
 export { cronOf, storedCron, StoredCron } from "./collections/jobs/StoredCron.ts"
 export { buildingValue, entryValue, requeueTuple, readyValue } from "./sessions/tupleCleanup.ts"
+export { recoverAbandoned } from "./sessions/recovery.ts"
 export * as sessionOps from "./sessions/sessionOps.ts"
 export {
   type ContendedTransaction,

@@ -27,6 +27,7 @@ import {
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import type { Key, Stamp } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
+import { recoverAbandoned } from "@weft/domain/internal"
 import { transactWith } from "@weft/domain/Tx"
 import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
@@ -163,7 +164,10 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     search: (tx: TxView, compiled: Compiled, watcher: SpaceWatcher.SpaceWatcher<T>) => ReadonlyArray<Found<T>>
   ): Effect.Effect<ReadonlyArray<Taken<T>>, StoreError.StoreError, any> {
     return Effect.flatMap(this.prepare(template), ({ compiled, watcher }) => {
-      const take = (tx: TxView) => search(tx, compiled, watcher).map((found) => this.cells.take(tx, found))
+      const take = (tx: TxView) => {
+        recoverAbandoned(tx, this.base.store)
+        return search(tx, compiled, watcher).map((found) => this.cells.take(tx, found))
+      }
       return blockingTakes.takeFound(this.cells, label, (tx) =>
         blockingTakes.catchPredicateErrors(this.name, () => take(tx))
       )

@@ -14,6 +14,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
 import { type Key, KeyError, type Part } from "../core/keys/Key.ts"
+import { recoverAbandoned } from "../sessions/recovery.ts"
 import type { Range } from "../core/commits/Commit.ts"
 import { stampBytes } from "../core/keys/KeyCodec.ts"
 import * as Cells from "../core/locks/LockCells.ts"
@@ -238,7 +239,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         versioned(target.store, `lock.${target.tree}.requestIfFree`, (tx) =>
           lockOps.isFree(tx, conflictRanges, requester.session.existsKey)
             ? { index: lockOps.append(tx, requester.session, cleanup) }
-            : undefined
+            : void recoverAbandoned(tx, target.store)
         ),
         ({ value, version }) => {
           if (value === undefined) return { held: undefined }

@@ -5,6 +5,7 @@ import * as Exit from "effect/Exit"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import * as Changes from "../Changes.ts"
+import { recoverAbandoned } from "../../sessions/recovery.ts"
 import type { Collection } from "../Collection.ts"
 import {
   deliveriesOf,
@@ -169,6 +170,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   #takeItems(tx: TxView, min: number, max: number): ReadonlyArray<TakenItem<A>> {
     const found = this.#readable(tx, max, (count) => this.cells.nextAvailable(tx, count))
     if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
+    recoverAbandoned(tx, this.base.store)
     const taken = found.slice(0, this.#countReturnable(tx, found, min))
     for (const { item } of taken) this.cells.remove(tx, item)
     return taken

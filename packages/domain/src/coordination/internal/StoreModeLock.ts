@@ -9,6 +9,7 @@
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
+import { recoverAbandoned } from "../../sessions/recovery.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
@@ -202,9 +203,11 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { queue, store } = this
     const requested = this.request(mode, options, (requester, wanted) =>
       Effect.map(
-        versioned(store, `${queue.label}.requestIfFree`, (tx) =>
-          modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, wanted)
-        ),
+        versioned(store, `${queue.label}.requestIfFree`, (tx) => {
+          const result = modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, wanted)
+          if (result.index !== undefined && result.index < 0) recoverAbandoned(tx, store)
+          return result
+        }),
         ({ value: { index }, version }) => {
           if (index === undefined) return undefined
           if (index < 0) return { held: undefined }

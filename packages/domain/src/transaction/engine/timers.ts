@@ -17,7 +17,7 @@ const timerMaxMillis = 2 ** 31 - 1
 const unref = (timer: unknown): void => (timer as { readonly unref?: () => void }).unref?.()
 
 /** Effect's own clock. Other clocks, for example those of tests, have timers of their own and are used as they are. */
-const hostClock = Context.get(Context.empty(), Clock.Clock)
+export const hostClock: Clock.Clock = Context.get(Context.empty(), Clock.Clock)
 
 // Until a wall time ---------------------------------------------------------------------------------------------------
 

@@ -1,0 +1,105 @@
+/**
+ * Recovers what dead processes held, in a process that never waits: one that only polls a queue, or tries a lock. It may
+ * have no session of its own, and may end long before a lease is over.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Scope from "effect/Scope"
+import { prefixEnd } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import * as Cells from "../core/sessions/SessionCells.ts"
+import { afterSighting, type Sighting } from "../core/sessions/Sightings.ts"
+import { timeoutsOf } from "../core/sessions/Timeouts.ts"
+import type { Engine } from "../transaction/engine/Engine.ts"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import { hostClock, inBackground } from "../transaction/engine/timers.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import * as Sessions from "./Sessions.ts"
+
+const { failoverMillis, leaseMillis: defaultLeaseMillis } = timeoutsOf()
+
+const heartbeats = { start: Cells.prefixes.heartbeat, end: prefixEnd(Cells.prefixes.heartbeat) }
+
+/** Stores that look at the sessions now, and those that will when they close. */
+const observing = new WeakSet<object>()
+const lookingAtClose = new WeakSet<object>()
+
+/**
+ * Call it in a take or a request that does not wait. The process then observes the others in the background,
+ * if there are any. Adds nothing to the transaction.
+ */
+export const recoverAbandoned = <Id>(tx: TxView, store: StoreKey<Id>): void => {
+  const engine = tx.store as Engine
+  if (observing.has(engine) || engine.isClosing) return
+  observing.add(engine)
+  const shape = { capabilities: engine.backend.capabilities, engine }
+  const provided = <A, E>(self: Effect.Effect<A, E, Id>) => Effect.provideService(self, store, shape)
+  const observe = Effect.gen(function* () {
+    // A process that ends at once looks when it closes its store. This also limits how often an idle one looks.
+    yield* Effect.sleep(defaultLeaseMillis / 16)
+    const { ranges } = yield* engine.backend.read({ keys: [], ranges: [{ ...heartbeats, limit: 1 }] })
+    if (ranges[0]!.length > 0) yield* Sessions.observe(store)
+  })
+  const ended = Effect.sync(() => void observing.delete(engine))
+  engine.fork(inBackground(provided(Effect.ensuring(Effect.ignore(observe), ended))))
+  if (lookingAtClose.has(engine) || shape.capabilities.reach === "process") return
+  lookingAtClose.add(engine)
+  // Other clocks, such as simulated ones, mean nothing to the next process.
+  const look = Clock.clockWith((clock) =>
+    clock === hostClock ? Effect.ignore(Effect.timeoutOption(provided(lookOnce(store)), failoverMillis)) : Effect.void
+  )
+  engine.fork(Scope.addFinalizer(engine.scope, look), true)
+}
+
+const Stored = Schema.fromJsonString(
+  Schema.Array(Schema.Struct({ heartbeat: Schema.Finite, monotonicMillis: Schema.Finite, originMillis: Schema.Finite }))
+)
+
+/**
+ * Leaves a sighting of each session, and removes those that earlier processes saw unchanged a lease ago. Costs one read
+ * if there is no session.
+ */
+export const lookOnce = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>) {
+  const { engine } = yield* store
+  const clock = yield* Clock.Clock
+  const monotonic = () => Number(clock.monotonicTimeNanosUnsafe()) / 1e6
+  // The time is taken before the read, to count only time in which the heartbeat is known not to have changed.
+  const beforeMillis = monotonic()
+  const { ranges } = yield* engine.backend.read({ keys: [], ranges: [heartbeats] })
+  const monotonicMillis = monotonic()
+  const originMillis = clock.currentTimeMillisUnsafe() - monotonicMillis
+  yield* Effect.forEach(
+    ranges[0]!,
+    ({ cell, key }) => {
+      const sid = Cells.sidOf(key, Cells.prefixes.heartbeat)
+      const now = { heartbeat: Cells.heartbeatOf(cell.value), monotonicMillis, originMillis }
+      return Effect.flatMap(
+        Operation.make(store, "session.sight", (tx) => sight(tx, sid, now, monotonicMillis - beforeMillis)),
+        (hasExpired) => (hasExpired ? Sessions.remove(store, sid, now.heartbeat) : Effect.succeed(false))
+      )
+    },
+    { concurrency: 64, discard: true }
+  )
+})
+
+/** Returns whether the session has expired. Its sightings are a cleanup action that does nothing, so they end with it. */
+const sight = (tx: TxView, sid: string, now: Sighting, readMillis: number): boolean => {
+  const exists = tx.get(Cells.existsKey(sid))
+  if (exists === undefined) return false
+  const key = Cells.cleanupPrefix(sid) + encodePart("sightings")
+  const value = tx.get(key)
+  const action = value === undefined ? undefined : Cells.cleanupOf(value)
+  const earlier = action?.kind === "remove" ? Schema.decodeUnknownOption(Stored)(action.nonce) : Option.none()
+  const leaseMillis = (Cells.leaseOf(exists) ?? defaultLeaseMillis) + readMillis
+  const next = afterSighting(
+    Option.getOrElse(earlier, () => []),
+    now,
+    leaseMillis
+  )
+  if (typeof next === "object")
+    tx.set(key, Cells.cleanupValue({ kind: "remove", keys: [], nonce: Schema.encodeSync(Stored)(next) }))
+  return next === "expired"
+}
