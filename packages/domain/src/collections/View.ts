@@ -150,6 +150,7 @@ const isSame = ({ journal }: Attempt, computed: ComputedView<unknown>): boolean 
  * The attempt reads from the store instead if one of these holds:
  * - It has written something, or a pending local request has written to what the view covers.
  * - It is a retry. The copy may have caused the conflict.
+ * - One of its fibers waits for the store.
  * - It is nested. Then it reads through the outer transaction.
  * - The store is in memory, where reading is just as fast.
  *
@@ -158,17 +159,13 @@ const isSame = ({ journal }: Attempt, computed: ComputedView<unknown>): boolean 
 const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => {
   const { engine, journal, transaction } = attempt
   if (engine.groupCommit === undefined || attempt.parent !== undefined) return false
-  if (transaction.number > 1 || journal.hasWrites) return false
+  if (transaction.number > 1 || journal.hasWrites || attempt.fetch !== undefined) return false
   const { speculativeReads } = engine.groupCommit
   if (attempt.version >= 0 && attempt.version !== computed.version) return false
   if (attempt.nowMillis() >= computed.untilMillis) return false
   if (computed.cells.some(({ key }) => speculativeReads.isWritten(key, `${key}\0`))) return false
   if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
-  if (attempt.version < 0) {
-    attempt.version = computed.version
-    attempt.position = speculativeReads.position
-    attempt.isFromMemory = true
-  }
+  if (attempt.snapshot.state === "empty") attempt.snapshot.advance(computed.version, speculativeReads.position)
   attempt.wakeAt(computed.untilMillis)
   for (const { cell, key } of computed.cells) journal.addRead(key, cell)
   for (const range of computed.ranges) journal.addRange(range)

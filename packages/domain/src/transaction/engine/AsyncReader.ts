@@ -1,41 +1,37 @@
 /**
- * Reads for transactions on stores that answer asynchronously. Operations of collections are synchronous. If a value is
- * not in memory, the read throws `suspend`. The attempt then fetches it (`suspension`), and the operation runs again.
+ * Reads for transactions on stores that answer asynchronously. Operations of collections are synchronous, so this reader
+ * answers from memory only. If a value is not there, the read throws `suspend`. The `Fetcher` then gets it, and the
+ * operation runs again.
  *
  * An attempt first reads only the store. When it reads something that a pending commit of this process writes, it
- * switches to speculative reads and sees all such writes. If the store has changed, all earlier reads are checked.
+ * switches to speculative reads and sees all such writes. docs/internals/READS.md has the whole picture.
  */
-import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
-import type { ReadCache, ReadReply } from "../../backend/Backend.ts"
-import type { Entry, Range } from "../../core/commits/Commit.ts"
+import type { ReadCache } from "../../backend/Backend.ts"
+import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import type { JournalEntry } from "../../core/commits/Journal.ts"
+import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { Version } from "../../core/commits/Version.ts"
-import { closedError, type StoreError } from "../../backend/StoreError.ts"
-import { type AttemptState, rangeName, changedReads, isWanted, readPartOf, type FetchRequest } from "./AttemptState.ts"
-import { type SpeculativeReads, lastKey } from "./SpeculativeReads.ts"
-import { dependencyOf, overwrittenBy, type PendingCommit } from "./PendingCommit.ts"
+import type { AttemptState } from "./AttemptState.ts"
 import type { GroupCommit } from "./GroupCommit.ts"
-import type { Reader } from "./SyncReader.ts"
-import type { StoreClient } from "./StoreClient.ts"
 import type { KeyQueues } from "./KeyQueues.ts"
-
-const noFetch: FetchRequest = { keys: [], ranges: [], position: -1 }
-
-/** When data was read: at this version, after the commits up to this position. */
-type Position = Pick<AttemptState, "position" | "version">
+import { dependencyOf, overwrittenBy, type PendingCommit } from "./PendingCommit.ts"
+import { expectedAfter, maxExpectedRanges } from "./reads/expectedReads.ts"
+import { type Origin, rangeName, rangeOf, readPartOf, type Reads } from "./reads/Fetched.ts"
+import { Fetcher, firstAfter, knownPartOf } from "./reads/Fetcher.ts"
+import type { SpeculativeReads } from "./SpeculativeReads.ts"
+import type { StoreClient } from "./StoreClient.ts"
+import type { Reader } from "./SyncReader.ts"
 
 export class AsyncReader implements Reader {
+  readonly fetcher: Fetcher
   private readonly engine: StoreClient
   private readonly readCache: ReadCache | undefined
   private readonly keyQueues: KeyQueues
   private readonly groupCommit: GroupCommit
   private readonly speculativeReads: SpeculativeReads
-  /** Callbacks of attempts that wait for the same rows, by the start of the missing range. */
-  private readonly waitingForRows = new Map<string, Array<(exit: Exit.Exit<void, StoreError>) => void>>()
 
   constructor(engine: StoreClient, keyQueues: KeyQueues, groupCommit: GroupCommit) {
+    this.fetcher = new Fetcher(engine, groupCommit)
     this.engine = engine
     this.readCache = engine.backend.readCache
     this.keyQueues = keyQueues
@@ -43,83 +39,94 @@ export class AsyncReader implements Reader {
     this.speculativeReads = groupCommit.speculativeReads
   }
 
-  /** Called before the first read of an attempt. */
-  private queueForFirstKey(attempt: AttemptState, key: Key): void {
-    const queued = this.keyQueues.takeFirst(key, attempt.transaction)
-    if (queued !== undefined) attempt.suspend(queued)
+  /** Prepares an attempt to fetch in one request what the attempt before it has read. */
+  prepareRetry(attempt: AttemptState, last: AttemptState): void {
+    attempt.snapshot.fetched.expected = expectedAfter(last)
+    // Another process writes what this transaction reads. The cache of a store on this host has caught up by now.
+    attempt.distrustsCache = last.stale?.local === false && this.engine.backend.capabilities.reach !== "host"
+  }
+
+  /** Called before each read. Afterwards the snapshot has the version at which the read cache is most useful. */
+  private beginRead(attempt: AttemptState, key: Key): void {
+    const { fetch, snapshot } = attempt
+    if (fetch?.isSent === true) attempt.suspend(fetch.ended)
+    if (snapshot.state === "empty") {
+      const queued = this.keyQueues.takeFirst(key, attempt.transaction)
+      if (queued !== undefined) attempt.suspend(queued)
+      return
+    }
+    const { version } = this.speculativeReads
+    if (version > snapshot.version && this.readCache?.version() === version) this.moveToNewest(attempt)
   }
 
   // Keys -------------------------------------------------------------------------------------------------------------
 
   cell(attempt: AttemptState, entry: JournalEntry): void {
     const { key } = entry
-    if (attempt.version < 0) this.queueForFirstKey(attempt, key)
-    const { unacknowledged } = this.speculativeReads
-    const written = unacknowledged.get(key)
-    const deleted = unacknowledged.deletesRangeWith(key)
-    const isStored = attempt.lineage === undefined && written === undefined && deleted === undefined
-    if (isStored && !this.isKnownSpeculatively(attempt, rangeOf(key))) this.storedCell(attempt, entry)
-    else {
-      this.readSpeculatively(attempt)
-      if (deleted !== undefined) this.awaitOutcome(attempt, deleted)
-      if (written !== undefined && !this.speculativeReads.isReadable(written.pending))
-        this.awaitOutcome(attempt, written.pending)
-      const stored =
-        written === undefined && this.readCacheVersion(attempt) >= 0 ? this.readCache!.cell(key) : "unknown"
-      if (written?.isKnown === true) entry.base = written.cell
-      else entry.base = stored === "unknown" ? this.speculativeRows(attempt, rangeOf(key))[0]?.cell : stored
+    this.beginRead(attempt, key)
+    const { speculativeReads } = this
+    const written = speculativeReads.unacknowledged.get(key)
+    const unreadable =
+      speculativeReads.unacknowledged.deletesRangeWith(key) ??
+      (written === undefined || speculativeReads.isReadable(written.pending) ? undefined : written.pending)
+    const isSpeculative = attempt.snapshot.state === "speculative"
+    const shouldSpeculate =
+      isSpeculative || (unreadable === undefined && (written !== undefined || this.startsWithRows(attempt, key)))
+    if (shouldSpeculate && this.speculate(attempt)) {
+      if (unreadable !== undefined) this.awaitOutcome(attempt, unreadable)
+      entry.base = written?.isKnown === true ? written.cell : this.speculativeCell(attempt, key)
       entry.dependsOn = written?.pending.asDependency()
       // A sum depends on every addition, not only on the last one.
       if (written?.delta !== undefined) {
         const entries = entry.base === undefined ? [] : [{ key, cell: entry.base }]
         attempt.journal.addRange({ ...rangeOf(key), entries })
       }
+    } else {
+      const writer = unreadable ?? written?.pending
+      const stored = isSpeculative ? "unknown" : this.storedCell(attempt, key, writer !== undefined)
+      if (stored === "unknown") this.fetcher.fetch(attempt, { keys: [key], ranges: [] }, writer)
+      entry.base = stored
+      entry.dependsOn = undefined
     }
     entry.known = true
   }
 
-  private storedCell(attempt: AttemptState, entry: JournalEntry): void {
-    const { key } = entry
-    const fetched = attempt.fetched?.cells.get(key)
-    if (fetched !== undefined && this.isUnchanged(attempt, rangeOf(key), fetched)) entry.base = fetched.cell
-    else {
-      const version = this.readCacheVersion(attempt)
-      const stored = version < 0 ? "unknown" : this.readCache!.cell(key)
-      if (stored === "unknown") this.fetch(attempt, [key], [])
-      this.takeReadCacheSnapshot(attempt, version)
-      entry.base = stored
+  /** Returns a cell of the store at the snapshot's version. `isWritten`: whether a pending commit overwrites it. */
+  private storedCell(attempt: AttemptState, key: Key, isWritten: boolean): Cell | undefined | "unknown" {
+    const fetched = attempt.snapshot.fetchedIfAny?.cells.get(key)
+    if (fetched !== undefined && this.useFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
+    if (isWritten) return "unknown"
+    const version = this.cacheVersion(attempt)
+    const cached = this.cachedCell(attempt, key, version)
+    if (cached !== "unknown") this.useCache(attempt, version)
+    return cached
+  }
+
+  private speculativeCell(attempt: AttemptState, key: Key): Cell | undefined {
+    const { rows, unacknowledged } = this.speculativeReads
+    if (unacknowledged.get(key) === undefined) {
+      const cached = this.cachedCell(attempt, key, this.cacheVersion(attempt))
+      if (cached !== "unknown") return cached
     }
-    entry.dependsOn = undefined
+    if (!this.hasRow(attempt, key)) this.awaitRows(attempt, key, rangeOf(key))
+    return rows.get(key)?.cell
   }
 
-  /** Whether fetched data is still that of the snapshot. If so, later commits are compared with it as well. */
-  private isUnchanged(attempt: AttemptState, range: Range, { position, version }: Position): boolean {
-    if (version !== attempt.version && this.speculativeReads.mayHaveChanged(range, version, position)) return false
-    attempt.position = Math.min(attempt.position, position)
-    return true
-  }
-
-  /** Version of the copy in memory. -1 if there is none, if it is outdated, or if the snapshot has another version. */
-  private readCacheVersion({ version }: AttemptState): Version {
-    const present = this.readCache === undefined ? -1 : this.readCache.version()
-    if (present < this.engine.changedVersion) return -1
-    return version >= 0 && version !== present ? -1 : present
-  }
-
-  /** Takes a snapshot of the copy in memory. It must be checked when the transaction ends. */
-  private takeReadCacheSnapshot(attempt: AttemptState, version: Version): void {
-    if (attempt.version >= 0) return
-    attempt.version = version
-    attempt.position = this.speculativeReads.position
-    attempt.isFromMemory = true
-    this.groupCommit.noticeVersion(version)
-    if (this.hasNewEpoch(attempt, version)) attempt.abandon({ keys: [], ranges: [], local: false })
-  }
-
-  /** Whether the store has begun an epoch since the attempt began. `version` is one that the store has reported. */
-  private hasNewEpoch(attempt: AttemptState, version: Version): boolean {
-    this.engine.noticeEpoch(version)
-    return attempt.opened !== this.engine.opened
+  /** Whether the speculative rows have a key. Adds it if the attempt has fetched it, or the read cache has it. */
+  private hasRow(attempt: AttemptState, key: Key): boolean {
+    const { speculativeReads } = this
+    const { rows } = speculativeReads
+    if (rows.has(key)) return true
+    const { fetched, version } = attempt.snapshot
+    const since = (fetched.overflows ??= rows.overflows)
+    const own = fetched.cells.get(key)
+    if (own !== undefined) {
+      speculativeReads.addCell(key, own.cell, this.newestVersionOf(rangeOf(key), own.origin), since)
+      if (rows.has(key)) return true
+    }
+    const cached = this.cachedCell(attempt, key, this.cacheVersion(attempt))
+    if (cached !== "unknown") speculativeReads.addCell(key, cached, version, since)
+    return rows.has(key)
   }
 
   awaitVersion(attempt: AttemptState, entry: JournalEntry): void {
@@ -132,275 +139,229 @@ export class AsyncReader implements Reader {
   // Ranges -----------------------------------------------------------------------------------------------------------
 
   range(attempt: AttemptState, range: Range): ReadonlyArray<Entry> {
-    if (attempt.version < 0) this.queueForFirstKey(attempt, range.reverse === true ? range.end : range.start)
-    if (attempt.lineage === undefined && !this.isKnownSpeculatively(attempt, range)) {
-      const stored = this.storedRange(attempt, range)
-      if (stored !== undefined) return stored
+    this.beginRead(attempt, range.reverse === true ? range.end : range.start)
+    const asked = (attempt.rangesAsked ??= [])
+    if (asked.length < maxExpectedRanges) asked.push(range)
+    const { speculativeReads } = this
+    const isSpeculative = attempt.snapshot.state === "speculative"
+    let isWritten = false
+    if (!isSpeculative && !this.startsWithRows(attempt, range)) {
+      const found = this.storedRange(attempt, range, false)
+      if (found === "written") isWritten = true
+      else if (found !== undefined) return found
+      else if (speculativeReads.unacknowledged.writes(range.start, range.end)) isWritten = true
+      else this.fetcher.fetch(attempt, { keys: [], ranges: [range] })
     }
-    this.readSpeculatively(attempt)
-    const found = this.speculativeRows(attempt, range)
+    if (!this.speculate(attempt)) {
+      const found = isSpeculative ? undefined : this.storedRange(attempt, range, true)
+      if (typeof found === "object") return found
+      const writer = isWritten ? this.groupCommit.openUpTo(Number.POSITIVE_INFINITY) : undefined
+      this.fetcher.fetch(attempt, { keys: [], ranges: [range] }, writer)
+    }
+    const found = this.rowsOf(attempt, range) ?? this.awaitRows(attempt, undefined, range)
     const { end, start } = readPartOf(range, found)
-    const appender = this.speculativeReads.unacknowledged.writesUnknownKeys(start, end, this.speculativeReads.version)
+    const appender = speculativeReads.unacknowledged.writesUnknownKeys(start, end, speculativeReads.version)
     if (appender !== undefined) this.awaitOutcome(attempt, appender)
     return found
   }
 
-  /** Returns what is known of a range in the store, unless a pending commit writes in the part that is read. */
-  private storedRange(attempt: AttemptState, range: Range): ReadonlyArray<Entry> | undefined {
-    const { speculativeReads } = this
-    const fetched = attempt.fetched?.ranges.get(rangeName(range))
-    const version = fetched === undefined ? this.readCacheVersion(attempt) : -1
-    const found = fetched?.entries ?? (version < 0 ? undefined : this.readCache!.range(range))
-    if (found === undefined) {
-      if (!speculativeReads.unacknowledged.writes(range.start, range.end)) this.fetch(attempt, [], [range])
-      return undefined
+  /**
+   * Returns a range of the store at the snapshot's version, if it is in memory. Returns `"written"` if a pending commit
+   * writes in the part that is read, unless the attempt `cantSpeculate` and has waited for this range before.
+   */
+  private storedRange(
+    attempt: AttemptState,
+    range: Range,
+    cantSpeculate: boolean
+  ): ReadonlyArray<Entry> | "written" | undefined {
+    const fetched = attempt.snapshot.fetchedIfAny?.ranges.get(rangeName(range))
+    if (fetched !== undefined) {
+      const part = readPartOf(range, fetched.entries)
+      const isWritten = this.speculativeReads.isWritten(part.start, part.end)
+      if (isWritten && !cantSpeculate) return "written"
+      if (this.useFetched(attempt, part, fetched.origin, isWritten)) return fetched.entries
     }
-    const footprint = readPartOf(range, found)
-    if (speculativeReads.isWritten(footprint.start, footprint.end)) return undefined
-    if (fetched === undefined) this.takeReadCacheSnapshot(attempt, version)
-    else if (!this.isUnchanged(attempt, footprint, fetched)) this.fetch(attempt, [], [range])
+    const version = this.cacheVersion(attempt)
+    const cached = this.cachedRange(attempt, range, version)
+    if (cached === undefined) return undefined
+    const { end, start } = readPartOf(range, cached)
+    if (this.speculativeReads.isWritten(start, end)) return "written"
+    this.useCache(attempt, version)
+    return cached
+  }
+
+  /** Returns speculative rows. Adds those that the attempt has fetched, or that the read cache has. */
+  private rowsOf(attempt: AttemptState, range: Range): ReadonlyArray<Entry> | undefined {
+    const { speculativeReads } = this
+    const { rows } = speculativeReads
+    let found = rows.range(range)
+    if (found !== undefined) return found
+    const { fetched, version } = attempt.snapshot
+    const since = (fetched.overflows ??= rows.overflows)
+    const own = fetched.ranges.get(rangeName(range))
+    if (own !== undefined) {
+      const part = readPartOf(range, own.entries)
+      speculativeReads.addRows(part, own.entries, this.newestVersionOf(part, own.origin), since)
+    }
+    const cacheVersion = this.cacheVersion(attempt)
+    while ((found = rows.range(range)) === undefined) {
+      const missing = this.fetcher.missingPart(range)
+      if (speculativeReads.findUnreadable(missing.start, missing.end) !== undefined) return undefined
+      const cached = this.cachedRange(attempt, missing, cacheVersion)
+      if (cached === undefined) return undefined
+      const next = this.cachedRange(attempt, firstAfter(missing), cacheVersion)
+      const part = next === undefined ? readPartOf(missing, cached) : knownPartOf(missing, cached, next)
+      speculativeReads.addRows(part, cached, version, since)
+    }
     return found
   }
 
-  /** Whether a retry can start with known speculative rows, without a fetch. Others may wait for its keys. */
-  private isKnownSpeculatively(attempt: AttemptState, range: Range): boolean {
-    return (
-      attempt.version < 0 && attempt.transaction.number > 1 && this.speculativeReads.rows.range(range) !== undefined
-    )
+  // Fetched and cached data ------------------------------------------------------------------------------------------
+
+  /**
+   * Whether the attempt can read fetched data. Data that this process has overwritten is part of the snapshot only at
+   * the version of its fetch, and reading it ends in a conflict if the attempt writes.
+   */
+  private useFetched({ snapshot }: AttemptState, range: Range, origin: Origin, isWritten: boolean): boolean {
+    const { position, version, wasAwaited } = origin
+    const isSafe = version === snapshot.version && (wasAwaited || (!isWritten && this.engine.lastVersion <= version))
+    if (!isSafe && this.speculativeReads.mayHaveChanged(range, version, position)) return false
+    snapshot.include(origin)
+    return true
   }
 
-  // Speculative reads -------------------------------------------------------------------------------------------------
+  /** Returns the newest version that fetched data is known to have. The snapshot is at the newest speculative state. */
+  private newestVersionOf(range: Range, { position, version }: Origin): Version {
+    const { speculativeReads } = this
+    const isSame = version === speculativeReads.version || !speculativeReads.mayHaveChanged(range, version, position)
+    return isSame ? speculativeReads.version : version
+  }
 
-  /** Switches an attempt to speculative reads, or moves it to the newest state of them. */
-  private readSpeculatively(attempt: AttemptState): void {
-    this.groupCommit.noticeVersion(attempt.version)
+  /** Returns the version of the read cache. -1 if there is none, or if it is too old for the attempt. */
+  private cacheVersion({ distrustsCache, snapshot }: AttemptState): Version {
+    if (this.readCache === undefined || (distrustsCache && snapshot.state === "empty")) return -1
+    const version = this.readCache.version()
+    return version < this.engine.changedVersion || version < snapshot.version ? -1 : version
+  }
+
+  /** Returns a cell from the read cache. A newer cache will do if the cell was written before the snapshot. */
+  private cachedCell({ snapshot }: AttemptState, key: Key, version: Version): Cell | undefined | "unknown" {
+    if (version < 0) return "unknown"
+    const cell = this.readCache!.cell(key)
+    if (snapshot.state === "empty" || version === snapshot.version) return cell
+    const isOlder = typeof cell === "object" && cell.version <= snapshot.version
+    return isOlder && epochOf(version) === epochOf(snapshot.version) ? cell : "unknown"
+  }
+
+  private cachedRange({ snapshot }: AttemptState, range: Range, version: Version): ReadonlyArray<Entry> | undefined {
+    const isUsable = version >= 0 && (snapshot.state === "empty" || version === snapshot.version)
+    return isUsable ? this.readCache!.range(range) : undefined
+  }
+
+  /** Called when the attempt reads from the read cache. If that is its first read, it fixes the snapshot. */
+  private useCache(attempt: AttemptState, version: Version): void {
+    if (attempt.snapshot.state !== "empty") return
+    attempt.snapshot.advance(version, this.speculativeReads.position)
+    this.groupCommit.noticeVersion(version)
+    this.restartInNewEpoch(attempt)
+  }
+
+  private restartInNewEpoch(attempt: AttemptState): void {
+    this.fetcher.leaveOldEpoch(attempt, attempt.version)
+    if (attempt.stale !== undefined) attempt.abandon(attempt.stale)
+  }
+
+  // Speculative reads ------------------------------------------------------------------------------------------------
+
+  /** Whether a retry can start with known speculative rows, without a fetch. Others may wait for its keys. */
+  private startsWithRows(attempt: AttemptState, first: Key | Range): boolean {
+    if (attempt.snapshot.state !== "empty" || attempt.transaction.number === 1 || attempt.distrustsCache) return false
+    const { rows } = this.speculativeReads
+    return typeof first === "string" ? rows.has(first) : rows.range(first) !== undefined
+  }
+
+  /** Moves the snapshot over the commits of this process. Returns `false` if others have committed in between. */
+  private moveToNewest(attempt: AttemptState): boolean {
     const reached = this.speculativeReads.moveToNewest(attempt)
-    if (reached === "moved") {
-      attempt.lineage = this.speculativeReads.lineage
-      attempt.isFromMemory = true
-      if (this.hasNewEpoch(attempt, attempt.version)) attempt.abandon({ keys: [], ranges: [], local: false })
-      return
-    }
-    if (reached !== "impossible") attempt.abandon(overwrittenBy(reached))
-    attempt.suspend(this.returnToStoreReads(attempt))
+    if (typeof reached === "object") attempt.abandon(overwrittenBy(reached))
+    return reached === "moved"
+  }
+
+  /** Moves the snapshot to the newest speculative state. Returns `false` if the attempt must ask the store instead. */
+  private speculate(attempt: AttemptState): boolean {
+    const { groupCommit, speculativeReads } = this
+    groupCommit.noticeVersion(attempt.version)
+    // The attempt has seen a version whose reply may still be on its way.
+    if (attempt.version > speculativeReads.version) this.awaitOutcome(attempt, groupCommit.newestSent!)
+    if (!this.moveToNewest(attempt)) return false
+    attempt.snapshot.speculate(speculativeReads.lineage)
+    this.restartInNewEpoch(attempt)
+    return true
+  }
+
+  /** Waits for the speculative rows of a range, or of its only `key`. */
+  private awaitRows(attempt: AttemptState, key: Key | undefined, range: Range): never {
+    const missing = this.fetcher.missingPart(range)
+    const unreadable = this.speculativeReads.findUnreadable(missing.start, missing.end)
+    if (unreadable !== undefined) this.awaitOutcome(attempt, unreadable)
+    const loading = this.fetcher.requestFor(missing)
+    if (loading !== undefined) attempt.suspend(loading.ended)
+    this.fetcher.fetch(attempt, key === undefined ? { keys: [], ranges: [range] } : { keys: [key], ranges: [] })
   }
 
   private awaitOutcome(attempt: AttemptState, pending: PendingCommit): never {
     attempt.suspend(this.groupCommit.awaitOutcome(pending))
   }
 
-  /**
-   * Switches an attempt back to reading only the store, at its present version. First waits for all commits that it may
-   * have read from. Sets `attempt.stale` if something it read has changed.
-   */
-  returnToStoreReads(attempt: AttemptState): Effect.Effect<void, StoreError> {
-    return Effect.suspend(() => {
-      const { groupCommit } = this
-      if (attempt.version < 0 || attempt.version > this.speculativeReads.version) {
-        const open = groupCommit.newestSent ?? groupCommit.openUpTo(Number.POSITIVE_INFINITY)
-        return open === undefined ? Effect.void : groupCommit.awaitOutcome(open)
-      }
-      const open = attempt.lineage === undefined ? undefined : groupCommit.openUpTo(attempt.position)
-      return open === undefined
-        ? Effect.asVoid(this.checkRead(attempt))
-        : Effect.flatMap(groupCommit.awaitOutcome(open), () => this.returnToStoreReads(attempt))
-    })
-  }
+  // Prefetching ------------------------------------------------------------------------------------------------------
 
-  /** Returns rows of the newest speculative state. */
-  private speculativeRows(attempt: AttemptState, range: Range): ReadonlyArray<Entry> {
-    const { speculativeReads } = this
-    for (;;) {
-      const found = speculativeReads.rows.range(range)
-      if (found !== undefined) return found
-      const { end, start } = speculativeReads.rows.firstUnknownPart(range)
-      const unreadable = speculativeReads.findUnreadable(start, end)
-      if (unreadable !== undefined) this.awaitOutcome(attempt, unreadable)
-      const since = (attempt.rowsSince ??= speculativeReads.rows.overflows)
-      // One more row for each pending commit, since the next transactions will need them.
-      const limit = range.limit === undefined ? undefined : range.limit + this.groupCommit.openCount
-      const missing = { start, end, limit, reverse: range.reverse }
-      const readCache = this.readCacheVersion(attempt) < 0 ? undefined : this.readCache
-      const stored = readCache?.range(missing)
-      const next = readCache?.range(firstAfter(missing))
-      if (stored === undefined || next === undefined) attempt.suspend(this.loadRows(missing, since))
-      speculativeReads.addRead(missing, stored, next[0], attempt.version, since)
-    }
-  }
-
-  /** Fetches missing rows, once for all attempts that need them. */
-  private loadRows(missing: Range, since: number): Effect.Effect<void, StoreError> {
-    return Effect.callback((resume) => {
-      const name = rangeName({ ...missing, limit: undefined })
-      const waiting = this.waitingForRows.get(name)
-      if (waiting !== undefined) {
-        waiting.push(resume)
-        return
-      }
-      this.waitingForRows.set(name, [resume])
-      const loaded = Effect.flatMap(
-        this.engine.backend.read({ keys: [], ranges: [missing, firstAfter(missing)] }),
-        (reply) => this.addLoadedRows(missing, reply, since)
-      )
-      this.engine.fork(
-        Effect.onExit(loaded, (exit) =>
-          Effect.sync(() => {
-            const waiters = this.waitingForRows.get(name)!
-            this.waitingForRows.delete(name)
-            // The store was closed in the meantime, if this was interrupted.
-            const result = Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit
-            for (const resumeWaiter of waiters) resumeWaiter(result)
-          })
-        )
-      )
-    })
-  }
-
-  /** Adds fetched rows to the speculative state, once it has reached their version. */
-  private addLoadedRows(range: Range, reply: ReadReply, since: number): Effect.Effect<void> {
-    this.groupCommit.noticeVersion(reply.version)
-    const sent = reply.version > this.speculativeReads.version ? this.groupCommit.newestSent : undefined
-    if (sent !== undefined)
-      return Effect.flatMap(this.groupCommit.awaitOutcome(sent), () => this.addLoadedRows(range, reply, since))
-    this.speculativeReads.addRead(range, reply.ranges[0]!, reply.ranges[1]![0], reply.version, since)
-    return Effect.void
-  }
-
-  // The store --------------------------------------------------------------------------------------------------------
-
-  /** Fetches all that is not known yet in one round trip. Unacknowledged writes and cells in memory need none. */
+  /** Fetches all that is not in memory yet in one round trip. */
   prefetch(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
-    if (attempt.lineage !== undefined) return
+    const { journal, snapshot } = attempt
     const { unacknowledged } = this.speculativeReads
-    const { fetched } = attempt
-    const unknownKeys = keys.filter(
-      (key) =>
-        attempt.journal.find(key)?.known !== true &&
-        fetched?.cells.has(key) !== true &&
-        unacknowledged.get(key) === undefined
-    )
-    const unknownRanges = ranges.filter(
-      (range) => fetched?.ranges.has(rangeName(range)) !== true && !unacknowledged.writes(range.start, range.end)
-    )
-    if (unknownKeys.length + unknownRanges.length === 0) return
-    const isFirst = attempt.version < 0
-    if (isFirst) this.queueForFirstKey(attempt, unknownKeys[0] ?? unknownRanges[0]!.start)
-    const readCache = this.readCacheVersion(attempt) < 0 ? undefined : this.readCache
-    const keysToFetch =
-      readCache === undefined ? unknownKeys : unknownKeys.filter((key) => readCache.cell(key) === "unknown")
-    const rangesToFetch =
-      readCache === undefined ? unknownRanges : unknownRanges.filter((range) => readCache.range(range) === undefined)
-    if (keysToFetch.length + rangesToFetch.length === 0) return
-    // The first round trip also fixes the snapshot, so nothing has to be checked at the end.
-    if (isFirst) this.fetch(attempt, unknownKeys, unknownRanges)
-    this.fetch(attempt, keysToFetch, rangesToFetch)
+    const unread = keys.filter((key) => journal.find(key)?.known !== true && unacknowledged.get(key)?.isKnown !== true)
+    const first = unread[0] ?? ranges[0]?.start
+    if (first === undefined) return
+    this.beginRead(attempt, first)
+    const missing =
+      snapshot.state === "speculative" && this.speculate(attempt)
+        ? this.missingRows(attempt, unread, ranges)
+        : this.missingStored(attempt, unread, ranges)
+    if (missing.keys.length + missing.ranges.length === 0) return
+    // The first round trip also fixes the snapshot. If it brings everything, nothing has to be checked at the end.
+    this.fetcher.fetch(attempt, snapshot.state === "empty" ? { keys: unread, ranges } : missing)
   }
 
-  private fetch(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): never {
-    attempt.suspend(this.fetchInto(attempt, { keys, ranges, position: this.groupCommit.settledPosition }))
-  }
-
-  private fetchInto(attempt: AttemptState, wanted: FetchRequest): Effect.Effect<void, StoreError> {
-    return Effect.suspend(() => {
-      if (attempt.stale !== undefined || !attempt.active || attempt.lineage !== undefined) return Effect.void
-      // Moves forward if possible, so that it doesn't read overwritten data.
-      const reached = attempt.version < 0 ? "moved" : this.speculativeReads.moveToNewest(attempt)
-      if (typeof reached === "object") {
-        attempt.stale ??= overwrittenBy(reached)
-        return Effect.void
-      }
-      const { keys, ranges } = wanted
-      const at = attempt.version
-      return Effect.flatMap(this.engine.backend.read({ keys, ranges, at: at < 0 ? undefined : at }), (reply) => {
-        // Another fiber of the body may have fixed or moved the snapshot in the meantime.
-        if (attempt.lineage !== undefined) return Effect.void
-        return attempt.version === at
-          ? this.addReply(attempt, wanted, reply)
-          : Effect.asVoid(this.checkRead(attempt, wanted))
-      })
-    })
-  }
-
-  /** Adds a reply to the snapshot. */
-  private addReply(attempt: AttemptState, wanted: FetchRequest, reply: ReadReply): Effect.Effect<void, StoreError> {
-    this.groupCommit.noticeVersion(reply.version)
-    if (attempt.version < 0) {
-      attempt.version = reply.version
-      attempt.position = wanted.position
-      // The store has a new epoch and may have lost what was opened. The attempt restarts and opens it again.
-      if (this.hasNewEpoch(attempt, reply.version)) {
-        attempt.stale ??= { keys: [], ranges: [], local: false }
-        return Effect.void
-      }
-    } else if (reply.version !== attempt.version) {
-      const { changed } = reply
-      if (changed === undefined || changed === "unknown") return Effect.asVoid(this.checkRead(attempt, wanted))
-      if (isWanted(changed, wanted)) {
-        const read = attempt.readsAmong(changed)
-        if (read !== undefined) {
-          attempt.stale ??= { ...read, local: this.groupCommit.isLocalSince(attempt.version, reply.version) }
-          return Effect.void
-        }
-        attempt.moveTo(reply.version, wanted.position)
-      }
+  private missingStored(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
+    const { rows, unacknowledged } = this.speculativeReads
+    // A speculative attempt gets here if its lineage has ended. Nothing in memory is of use to it then.
+    if (attempt.snapshot.state === "speculative") return { keys, ranges }
+    const fetched = attempt.snapshot.fetchedIfAny
+    const version = this.cacheVersion(attempt)
+    const isKnown = (range: Range) =>
+      fetched?.ranges.has(rangeName(range)) === true ||
+      (unacknowledged.writes(range.start, range.end) && rows.range(range) !== undefined) ||
+      this.cachedRange(attempt, range, version) !== undefined
+    return {
+      keys: keys.filter(
+        (key) => fetched?.cells.has(key) !== true && this.cachedCell(attempt, key, version) === "unknown"
+      ),
+      ranges: ranges.filter((range) => !isKnown(range))
     }
-    attempt.keepFetched(wanted, reply.cells, reply.ranges)
-    return Effect.void
   }
 
-  /** Checks a read-only attempt that read from memory. Sets `attempt.stale` if something it read has changed. */
-  checkSnapshot(attempt: AttemptState): Effect.Effect<void, StoreError> {
-    return Effect.flatMap(this.engine.backend.read({ keys: [], ranges: [] }), ({ version }) => {
-      if (version !== attempt.version) return Effect.asVoid(this.checkRead(attempt))
-      attempt.isFromMemory = false
-      return Effect.void
-    })
-  }
-
-  /**
-   * Reads everything that the attempt has read again, together with `wanted`, and moves the snapshot to that version.
-   * Returns the version, or sets `attempt.stale` if something has changed. All commits that the attempt has read from
-   * must have an outcome.
-   */
-  checkRead(attempt: AttemptState, wanted: FetchRequest = noFetch): Effect.Effect<Version | undefined, StoreError> {
-    return Effect.suspend(() => {
-      const entries = attempt.journal.entries.filter((entry) => entry.read)
-      const reads = attempt.journal.ranges?.slice() ?? []
-      const request = {
-        keys: [...entries.map((entry) => entry.key), ...wanted.keys],
-        ranges: [...reads.map(({ end, start }): Range => ({ start, end })), ...wanted.ranges]
-      }
-      const before = attempt.version
-      const position = this.groupCommit.settledPosition
-      return Effect.flatMap(
-        this.engine.backend.read(request),
-        (reply): Effect.Effect<Version | undefined, StoreError> => {
-          this.groupCommit.noticeVersion(reply.version)
-          // Another fiber of the body has read something in the meantime, which must be checked too.
-          const isSameSet = attempt.version === before && attempt.readCount === entries.length + reads.length
-          if (!isSameSet) return this.checkRead(attempt, wanted)
-          if (this.hasNewEpoch(attempt, reply.version)) attempt.stale ??= { keys: [], ranges: [], local: false }
-          attempt.stale ??= changedReads(
-            entries,
-            reads,
-            reply,
-            this.groupCommit.isLocalSince(attempt.version, reply.version)
-          )
-          if (attempt.stale !== undefined) return Effect.succeed(undefined)
-          entries.forEach((entry, i) => {
-            entry.base = reply.cells[i]
-            entry.dependsOn = undefined
-          })
-          attempt.moveTo(reply.version, position)
-          attempt.keepFetched(wanted, reply.cells.slice(entries.length), reply.ranges.slice(reads.length))
-          return Effect.succeed(reply.version)
-        }
+  /** Leaves out rows that a pending commit makes unreadable. Their read waits for that commit. */
+  private missingRows(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
+    const version = this.cacheVersion(attempt)
+    const isLoadable = ({ end, start }: Range) => this.speculativeReads.findUnreadable(start, end) === undefined
+    return {
+      keys: keys.filter(
+        (key) =>
+          this.cachedCell(attempt, key, version) === "unknown" && !this.hasRow(attempt, key) && isLoadable(rangeOf(key))
+      ),
+      ranges: ranges.filter(
+        (range) => this.rowsOf(attempt, range) === undefined && isLoadable(this.fetcher.missingPart(range))
       )
-    })
+    }
   }
 }
-
-/** The first row after a range. */
-const firstAfter = ({ end }: Range): Range => ({ start: end, end: lastKey, limit: 1 })
-
-const rangeOf = (key: Key) => ({ start: key, end: `${key}\0` })

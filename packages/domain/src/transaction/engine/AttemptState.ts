@@ -11,25 +11,10 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import type { QueuedTransaction } from "./KeyQueues.ts"
-import { dependencyOf, type Lineage, type Stale } from "./PendingCommit.ts"
+import { dependencyOf, type Stale } from "./PendingCommit.ts"
+import type { Fetch } from "./reads/Fetch.ts"
+import { Snapshot } from "./reads/Snapshot.ts"
 import { restart, suspend } from "./signals.ts"
-
-/** Keys and ranges to fetch. */
-export interface FetchRequest {
-  readonly keys: ReadonlyArray<Key>
-  readonly ranges: ReadonlyArray<Range>
-  /** All commits up to this position had an outcome when the fetch began. Later ones may be missing from the reply. */
-  readonly position: number
-}
-
-/** Data that was fetched from the store and not read yet, with its version and the `position` of its request. */
-interface Fetched {
-  readonly cells: Map<Key, { readonly cell: Cell | undefined; readonly version: Version; readonly position: number }>
-  readonly ranges: Map<
-    string,
-    { readonly entries: ReadonlyArray<Entry>; readonly version: Version; readonly position: number }
-  >
-}
 
 /** An effect that runs once, after the commit. */
 export interface CommitHook {
@@ -41,6 +26,8 @@ export interface TransactionState extends QueuedTransaction {
   /** Number of the current attempt, from 1. */
   readonly number: number
   readonly durability: Durability | undefined
+  /** Whether it was made for a single operation, and so has one fiber. */
+  readonly isOneOperation: boolean
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version
   taken: Taken | undefined
@@ -54,20 +41,16 @@ export abstract class AttemptState {
    */
   abstract readonly opened: object
   readonly journal: Journal = new Journal()
-  /** Version of the snapshot, or -1 before the first read. Of a branch: `changeCount` of its parent's journal. */
-  version: Version = -1
-  /** Whether the store keeps the snapshot open for `cellAt`. */
-  holdsSnapshot = false
-  /** Whether the snapshot came from this process's memory instead of the store. Then it must be checked at the end. */
-  isFromMemory = false
-  /** The snapshot includes this engine's commits up to this position at most. */
-  position = -1
-  /** The lineage of its speculative reads. `undefined` while it has read only the store. */
-  lineage: Lineage | undefined = undefined
-  /** What `overflows` of the speculative rows was when it first missed some of them. */
-  rowsSince: number | undefined = undefined
-  /** Fetched and not read yet. */
-  fetched: Fetched | undefined = undefined
+  /** Stays empty in a branch, which reads through the attempt around it. */
+  readonly snapshot: Snapshot = new Snapshot()
+  /** The request to the store that its fibers wait for. */
+  fetch: Fetch | undefined = undefined
+  /** The first ranges that it has read, with their limits. The journal has only the parts that were returned. */
+  rangesAsked: Array<Range> | undefined = undefined
+  /** Whether its first read goes to the store even if this process has the data in memory. */
+  distrustsCache = false
+  /** Whether the body ran to its end, so that all its reads are known. */
+  hasBodyEnded = false
   active = true
   /** Why the attempt is discarded, whatever its body returns. `undefined` while it can still commit. */
   stale: Stale | undefined = undefined
@@ -88,22 +71,9 @@ export abstract class AttemptState {
     throw suspend
   }
 
-  /** Moves the snapshot to another version, and drops what was fetched at the old one but not read yet. */
-  moveTo(version: Version, position: number): void {
-    this.version = version
-    this.position = position
-    this.lineage = undefined
-    this.isFromMemory = false
-    this.fetched = undefined
-  }
-
-  /** Keeps fetched data until the body reads it. */
-  keepFetched({ keys, position, ranges }: FetchRequest, cells: ReadReply["cells"], found: ReadReply["ranges"]): void {
-    if (keys.length + ranges.length === 0) return
-    const { version } = this
-    const fetched = (this.fetched ??= { cells: new Map(), ranges: new Map() })
-    keys.forEach((key, i) => fetched.cells.set(key, { cell: cells[i], version, position }))
-    ranges.forEach((range, i) => fetched.ranges.set(rangeName(range), { entries: found[i]!, version, position }))
+  /** Version of the snapshot, or -1 before the first read. */
+  get version(): Version {
+    return this.snapshot.version
   }
 
   /** Number of keys and ranges that it has read. */
@@ -122,9 +92,6 @@ export abstract class AttemptState {
     return keys.length + ranges.length > 0 ? { keys, ranges } : undefined
   }
 }
-
-export const rangeName = ({ end, limit, reverse, start }: Range): string =>
-  `${reverse === true ? "-" : "+"}${limit ?? ""}:${start.length}:${start}${end}`
 
 /**
  * Whether a cell is still the one that was read. A sum that was computed before its commit lacks what other processes added
@@ -148,12 +115,6 @@ export const isSame = (now: ReadonlyArray<Entry>, read: RangeRead): boolean => {
   return true
 }
 
-/** Whether one of the changed keys is wanted. */
-export const isWanted = (changed: ReadonlyArray<Key>, { keys, ranges }: FetchRequest): boolean => {
-  const wanted = new Set(keys)
-  return changed.some((key) => wanted.has(key) || ranges.some(({ end, start }) => key >= start && key < end))
-}
-
 /** Returns those of the reads that differ from the store's present state. */
 export const changedReads = (
   entries: ReadonlyArray<JournalEntry>,
@@ -167,11 +128,4 @@ export const changedReads = (
     .map(({ entry: { base, key }, now }) => ({ key, expected: base?.version ?? 0, actual: now?.version ?? 0 }))
   const ranges = reads.filter((read, i) => !isSame(reply.ranges[i]!, read))
   return keys.length + ranges.length > 0 ? { keys, ranges, local } : undefined
-}
-
-/** Returns the part of a range that a read depends on: up to the last row if the limit was reached, else all. */
-export const readPartOf = ({ end, limit, reverse, start }: Range, found: ReadonlyArray<Entry>) => {
-  if (limit === undefined || found.length < limit) return { start, end }
-  const last = found[found.length - 1]!.key
-  return reverse === true ? { start: last, end } : { start, end: `${last}\0` }
 }

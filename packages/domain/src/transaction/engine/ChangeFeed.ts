@@ -178,7 +178,7 @@ export class ChangeFeed {
       (waiter) => {
         // Only `waitForChange.ts` creates waiters.
         const blocked = waiter as AttemptWaiter
-        const checked = Effect.retry(reader.checkRead(blocked.attempt), {
+        const checked = Effect.retry(reader.fetcher.check(blocked.attempt), {
           schedule: Schedule.spaced(gapRetryMillis),
           while: (error) => !error.endsWaits
         })

@@ -63,14 +63,15 @@ export class GroupCommit {
     const { speculativeReads } = this
     this.noticeVersion(attempt.version)
     const reached = speculativeReads.moveToNewest(attempt)
-    const overwritten = reached === "impossible" ? speculativeReads.findOverwritten(attempt) : reached
+    const overwritten =
+      reached === "impossible" ? speculativeReads.findOverwritten(attempt.journal, attempt.snapshot) : reached
     if (typeof overwritten === "object") return overwrittenBy(overwritten)
     const pending = new PendingCommit(++speculativeReads.position, attempt.version, attempt.journal, writes)
     pending.atMillis = atMillis
     pending.opened = attempt.opened
     pending.durability = attempt.transaction.durability
     pending.lineage = reached === "moved" ? speculativeReads.lineage : undefined
-    pending.isChained = attempt.lineage !== undefined
+    pending.isChained = attempt.snapshot.state === "speculative"
     return this.push(pending)
   }
 
@@ -151,7 +152,8 @@ export class GroupCommit {
 
   /** Returns the newest commit without an outcome, up to a position. */
   openUpTo(position: number): PendingCommit | undefined {
-    return this.queue.findLast((pending) => pending.position <= position) ?? this.newestSent
+    const isEarlier = (pending: PendingCommit) => pending.position <= position
+    return this.queue.findLast(isEarlier) ?? this.inFlight.findLast(isEarlier)
   }
 
   /** The newest commit in flight. It may be the reason if the store's version is newer than expected. */

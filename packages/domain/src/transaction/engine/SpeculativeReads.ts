@@ -9,7 +9,7 @@
  * `rows` caches the ranges that were read, and every write updates it. So a consumer finds the head of a queue where
  * the last one left it, and a range costs no more than the rows it returns.
  */
-import type { Entry, Range, Write } from "../../core/commits/Commit.ts"
+import type { Cell, Entry, Range, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { prefixEnd, type Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
@@ -18,6 +18,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import { appendKey, rangesOfTake } from "../../core/commits/Writes.ts"
 import type { AttemptState } from "./AttemptState.ts"
 import { LastWriters } from "./LastWriters.ts"
+import { rangeOf, type ReadPoint } from "./reads/Fetched.ts"
 import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./UnacknowledgedWrites.ts"
 import { dependencyOf, type Lineage, type Overwritten, type PendingCommit } from "./PendingCommit.ts"
 
@@ -45,9 +46,6 @@ interface Change {
   /** Whether the commit has taken effect. */
   readonly isStored: boolean
 }
-
-/** What an attempt has read, and when. */
-type Reading = Pick<AttemptState, "journal" | "position" | "version">
 
 export class SpeculativeReads {
   lineage: Lineage = { version: -1, isBroken: false }
@@ -89,27 +87,25 @@ export class SpeculativeReads {
    * Moves an attempt to the newest speculative state. Returns `"impossible"` if the attempt must read the store
    * instead, or a read that was overwritten, if there is one.
    */
-  moveToNewest(attempt: AttemptState): "moved" | "impossible" | Overwritten {
-    const { position } = this
-    const { version } = this.lineage
-    if (attempt.version < 0) {
+  moveToNewest({ journal, snapshot }: AttemptState): "moved" | "impossible" | Overwritten {
+    const { lineage, position } = this
+    const { version } = lineage
+    if (snapshot.state === "empty") {
       if (version < 0) return "impossible"
-      attempt.isFromMemory = true
     } else {
-      if (attempt.lineage !== undefined && attempt.lineage !== this.lineage) return "impossible"
-      if (attempt.version > version || attempt.version < this.startVersion) return "impossible"
-      if (attempt.version === version && attempt.position === position) return "moved"
-      if (attempt.position < this.forgottenUpTo) return "impossible"
-      const overwritten = this.findOverwritten(attempt)
+      if (snapshot.state === "speculative" && snapshot.lineage !== lineage) return "impossible"
+      if (snapshot.version > version || snapshot.version < this.startVersion) return "impossible"
+      if (snapshot.version === version && snapshot.position === position) return "moved"
+      if (snapshot.position < this.forgottenUpTo) return "impossible"
+      const overwritten = this.findOverwritten(journal, snapshot)
       if (overwritten !== undefined) return overwritten
     }
-    attempt.version = version
-    attempt.position = position
+    snapshot.advance(version, position)
     return "moved"
   }
 
   /** Returns a read that a local commit has overwritten or will overwrite. The attempt can't commit any more. */
-  findOverwritten({ journal, position, version }: Reading): Overwritten | undefined {
+  findOverwritten(journal: Journal, { position, version }: ReadPoint): Overwritten | undefined {
     const lost = journal.entries.find((entry) => entry.read && dependencyOf(entry)?.status === "failed")
     if (lost !== undefined) return { key: lost.key }
     if (this.position - position > maxComparedCommits + journal.entries.length) {
@@ -217,22 +213,30 @@ export class SpeculativeReads {
     return found
   }
 
+  /** Like `addRows`, for one key. */
+  addCell(key: Key, cell: Cell | undefined, version: Version, since: number): void {
+    this.addRows(rangeOf(key), cell === undefined ? [] : [{ key, cell }], version, since)
+  }
+
   /**
-   * Adds rows that were read from the store at a version of this lineage, and the first row after them. Ranges that are
-   * read repeatedly are mostly empty, or end a little later each time. `since` is what `rows.overflows` was when the
-   * reader began.
+   * Adds all rows of a range, as the store had them at `version`. Ignores them if that is before this lineage, and keeps
+   * the parts that are known already. `since` is what `rows.overflows` was when the reader began.
    */
-  addRead(wanted: Range, rows: ReadonlyArray<Entry>, next: Entry | undefined, version: Version, since: number): void {
-    const { limit = Infinity, start } = wanted
-    const knownEnd = next?.key ?? lastKey
-    const range = {
-      ...wanted,
-      ...this.rows.firstUnknownPart({
-        start,
-        end: rows.length < limit && knownEnd > wanted.end ? knownEnd : wanted.end
-      })
+  addRows({ end, start }: Range, found: ReadonlyArray<Entry>, version: Version, since: number): void {
+    if (version < this.startVersion) return
+    const rows = found.length > 1 && found[0]!.key > found[1]!.key ? found.toReversed() : found
+    let next = 0
+    for (let part = this.rows.firstUnknownPart({ start, end }); part.start < end;) {
+      while (next < rows.length && rows[next]!.key < part.start) next++
+      const first = next
+      while (next < rows.length && rows[next]!.key < part.end) next++
+      this.addUnknownRows(part, rows.slice(first, next), version, since)
+      if (part.end >= end) return
+      part = this.rows.firstUnknownPart({ start: part.end, end })
     }
-    if (version < this.startVersion || range.start !== start || range.end < wanted.end) return
+  }
+
+  private addUnknownRows(range: Range, rows: ReadonlyArray<Entry>, version: Version, since: number): void {
     this.rows.addRead(range, rows, since)
     for (const { isStored, key } of version < this.version ? this.changesSince(version, this.forgottenUpTo) : []) {
       if (isStored && key !== undefined && key >= range.start && key < range.end) this.rows.forget(key)

@@ -38,37 +38,40 @@ export class SyncReader implements Reader {
   cell(attempt: AttemptState, entry: JournalEntry): void {
     const { key } = entry
     const at = this.snapshot(attempt, key)
-    entry.base = attempt.holdsSnapshot ? this.sync.cellAt(key, at) : this.sync.cell(key)
+    entry.base = attempt.snapshot.state === "held" ? this.sync.cellAt(key, at) : this.sync.cell(key)
     entry.known = true
   }
 
   range(attempt: AttemptState, range: Range): ReadonlyArray<Entry> {
     const at = this.snapshot(attempt, range.reverse === true ? range.end : range.start)
-    return attempt.holdsSnapshot ? this.sync.rangeAt(range, at) : this.sync.range(range)
+    return attempt.snapshot.state === "held" ? this.sync.rangeAt(range, at) : this.sync.range(range)
   }
 
   awaitVersion(): void {}
 
   prefetch(): void {}
 
+  prepareRetry(): void {}
+
   /** Returns the version of the attempt's snapshot. Creates it or moves it forward if necessary. */
   private snapshot(attempt: AttemptState, first: Key): number {
-    if (attempt.version < 0) this.takeSnapshot(attempt, first)
-    else if (attempt.holdsSnapshot) {
-      if (!this.sync.holds(attempt.version)) this.replaceLostSnapshot(attempt)
-    } else if (this.sync.version !== attempt.version) this.moveForward(attempt)
-    return attempt.version
+    const { snapshot } = attempt
+    if (snapshot.state === "empty") this.takeSnapshot(attempt, first)
+    else if (snapshot.state === "held") {
+      if (!this.sync.holds(snapshot.version)) this.replaceLostSnapshot(attempt)
+    } else if (this.sync.version !== snapshot.version) this.moveForward(attempt)
+    return snapshot.version
   }
 
   private takeSnapshot(attempt: AttemptState, first: Key): void {
     const queued = this.keyQueues.takeFirst(first, attempt.transaction)
     if (queued !== undefined) attempt.suspend(queued)
-    attempt.version = this.sync.version
+    attempt.snapshot.moveToStored(this.sync.version, -1)
   }
 
   /** Called if the store has dropped this old snapshot. Continues at the present one, if all reads are still valid. */
   private replaceLostSnapshot(attempt: AttemptState): void {
-    attempt.holdsSnapshot = false
+    attempt.snapshot.release()
     this.moveForward(attempt)
   }
 
@@ -96,10 +99,8 @@ export class SyncReader implements Reader {
         attempt.abandon({ keys: [], ranges: [read], local: this.engine.isLocalSince(attempt.version) })
       }
     }
-    if (reads > maxMovedReads) {
-      attempt.version = this.sync.openSnapshot()
-      attempt.holdsSnapshot = true
-    } else attempt.version = this.sync.version
+    if (reads > maxMovedReads) attempt.snapshot.hold(this.sync.openSnapshot())
+    else attempt.snapshot.moveToStored(this.sync.version, -1)
   }
 
   /** Whether something that the attempt read has changed. */

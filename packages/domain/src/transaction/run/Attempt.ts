@@ -58,8 +58,8 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   declare readonly opened: object
   declare readonly parent: Attempt | undefined
   declare readonly reader: Reader
-  /** Whether the body ran to its end, so that all its reads are known. */
-  hasBodyEnded = false
+  /** Of a branch: `changeCount` of its parent's journal when it last read there, or -1. */
+  private parentChanges = -1
   /** Fibers that asked to wait for a change of something they read. */
   private waitingFibers: Array<Fiber.Fiber<unknown, unknown>> | undefined = undefined
   /** Wall time at which a wait of this attempt ends in any case. */
@@ -153,8 +153,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   /**
    * Moves a branch to the present state of its parent, which doesn't change until the running operation has ended. If
-   * something that the branch read there was overwritten, its body runs again. The `version` of a branch is the
-   * `changeCount` of its parent's journal.
+   * something that the branch read there was overwritten, its body runs again.
    */
   private catchUpWithParent(parent: Attempt): void {
     const { journal } = this
@@ -165,11 +164,11 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       if (journal.lastAppendIndex > maxAppendIndex) throw tooManyAppends(journal.lastAppendIndex)
     }
     const { changeCount } = parent.journal
-    if (this.version === changeCount) return
-    if (this.version >= 0 && parent.journal.hasChanged(journal, this.version)) {
+    if (this.parentChanges === changeCount) return
+    if (this.parentChanges >= 0 && parent.journal.hasChanged(journal, this.parentChanges)) {
       this.abandon({ keys: [], ranges: [], local: true })
     }
-    this.version = changeCount
+    this.parentChanges = changeCount
   }
 
   /** The greatest append index that a branch of this attempt sees. */

@@ -110,6 +110,10 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return typeof operationOrLabel === "object" ? operationOrLabel.durability : undefined
   }
 
+  get isOneOperation(): boolean {
+    return typeof this.operationOrLabel === "object"
+  }
+
   clock(): Clock.Clock {
     return this.fiber.getRef(Clock.Clock)
   }
@@ -168,8 +172,8 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     const attempt = this.attempt
     if (attempt === undefined || !attempt.active) return
     attempt.active = false
-    if (attempt.holdsSnapshot) {
-      attempt.holdsSnapshot = false
+    if (attempt.snapshot.state === "held") {
+      attempt.snapshot.release()
       // Only stores with `sync` have snapshots.
       this.engine.sync!.closeSnapshot(attempt.version)
     }

@@ -14,27 +14,21 @@ import type { Engine } from "../engine/Engine.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "../engine/PendingCommit.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 
-/**
- * Whether the store must check a result without writes. If this attempt read everything from the store at one version,
- * no check is needed: that state was current while the transaction ran.
- */
-export const needsCheck = (attempt: Attempt): boolean => attempt.isFromMemory
-
-/** Whether a single read is enough for this check. That is cheaper than sending a commit without writes. */
+/** Whether a single read can check a result without writes. That is cheaper than sending a commit without writes. */
 export const canCheckByRead = (attempt: Attempt): boolean =>
-  attempt.isFromMemory && attempt.engine.backend.readCache !== undefined && attempt.lineage === undefined
+  attempt.snapshot.state === "cached" && attempt.engine.backend.readCache !== undefined
 
 /** Checks that what an attempt read from memory is still current. If not, sets `attempt.stale`. */
 export const checkReads = (attempt: Attempt): Effect.Effect<void, StoreError> => {
   const { reader } = attempt.engine
-  return reader instanceof AsyncReader ? reader.checkSnapshot(attempt) : Effect.void
+  return reader instanceof AsyncReader ? reader.fetcher.checkCached(attempt) : Effect.void
 }
 
 /** Waits for the outcome of all commits that an attempt has read from. Sets `attempt.stale` if a read is not valid. */
 export const awaitDependencies = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> =>
-  attempt.lineage === undefined || !(engine.reader instanceof AsyncReader)
+  attempt.snapshot.state !== "speculative" || !(engine.reader instanceof AsyncReader)
     ? Effect.void
-    : engine.reader.returnToStoreReads(attempt)
+    : engine.reader.fetcher.returnToStore(attempt)
 
 /**
  * The commit was not sent, because it would write what a transaction with priority has read. Retry when priorities
@@ -100,7 +94,8 @@ export const submit = (
   const unanswered = attempt.version > speculativeReads.version ? groupCommit.newestSent : undefined
   const again = Effect.suspend(() => submit(transaction, attempt, writes, exit))
   if (unanswered !== undefined) return Effect.andThen(groupCommit.awaitOutcome(unanswered), again)
-  if (attempt.lineage === undefined || speculativeReads.moveToNewest(attempt) !== "impossible") return submitted
+  if (attempt.snapshot.state !== "speculative" || speculativeReads.moveToNewest(attempt) !== "impossible")
+    return submitted
   return Effect.matchEffect(awaitDependencies(engine, attempt), {
     onSuccess: () =>
       attempt.stale === undefined ? again : Effect.succeed<Resolution>({ _tag: "Stale", stale: attempt.stale }),

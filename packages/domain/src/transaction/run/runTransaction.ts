@@ -23,7 +23,7 @@ import { type Fence, Fences, fencesOf, firstLost } from "./LockFences.ts"
 import { afterConflict, blockAllWriters } from "./afterConflict.ts"
 import { eventually, hasTakenEffect, type InterruptedCommit } from "./eventually.ts"
 import type { OperationEffect } from "./OperationSpec.ts"
-import { checkReads, canCheckByRead, needsCheck, awaitDependencies, submit } from "./commitAsync.ts"
+import { checkReads, canCheckByRead, awaitDependencies, submit } from "./commitAsync.ts"
 import { commitSync } from "../engine/commitSync.ts"
 import { isSignal } from "../engine/signals.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -221,6 +221,7 @@ const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommi
 const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffect => {
   const { engine, fiber, operationOrLabel } = transaction
   const attempt = new Attempt(engine, transaction)
+  if (transaction.attempt !== undefined) engine.reader.prepareRetry(attempt, transaction.attempt)
   transaction.attempt = attempt
   engine.stats.attempts++
   let body = self
@@ -315,7 +316,7 @@ const commitToAsyncStore = (
   }
   attempt.active = false
   const writes = Exit.isSuccess(exit) && attempt.journal.hasWrites ? attempt.journal.writes() : []
-  if (writes.length === 0 && !needsCheck(attempt)) {
+  if (writes.length === 0 && !attempt.snapshot.needsCheck) {
     engine.stats.readOnly++
     engine.metrics.counted()
     return finish(transaction, attempt, exit)

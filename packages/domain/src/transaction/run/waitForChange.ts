@@ -26,7 +26,7 @@ export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<v
 }
 
 const waitForCommit = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {
-  if (attempt.version < 0) return Effect.never
+  if (attempt.snapshot.state === "empty") return Effect.never
   const { reader } = engine
   return reader instanceof AsyncReader
     ? waitForReportedCommit(engine, reader, attempt)
@@ -76,7 +76,7 @@ const waitForReportedCommit = (
   Effect.flatMap(untilTouched(engine, attempt), (isTouched) => {
     if (isTouched) return Effect.void
     // The feed doesn't remember all commits since the snapshot. Checks the store once, which moves the snapshot.
-    return Effect.flatMap(reader.checkRead(attempt), (version) =>
+    return Effect.flatMap(reader.fetcher.check(attempt), (version) =>
       version === undefined ? Effect.void : waitForReportedCommit(engine, reader, attempt)
     )
   })

@@ -35,9 +35,8 @@ export const versioned = <Id, A>(
   if (isFinal === undefined) return versionedOf(store, label, operation)
   const unchecked = Effect.tap(operation, (value) =>
     Effect.withFiber((fiber) => {
-      const attempt = attemptOf(fiber)!
-      // Commits of this process that have no outcome yet could still fail.
-      if (attempt.lineage === undefined && isFinal(value)) attempt.isFromMemory = false
+      // A speculative snapshot is still checked, because commits that have no outcome yet could fail.
+      if (isFinal(value)) attemptOf(fiber)!.snapshot.confirm()
       return Effect.void
     })
   )

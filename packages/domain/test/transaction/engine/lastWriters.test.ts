@@ -84,7 +84,7 @@ it("finds whether a commit since then has overwritten a range, in every history"
       assert.strictEqual(reads.mayHaveChanged({ start, end }, since, position), isChanged, message)
       const journal = new Journal()
       journal.addRange({ start, end, entries: [] })
-      assert.strictEqual(reads.findOverwritten({ journal, position, version: since }) !== undefined, isChanged, message)
+      assert.strictEqual(reads.findOverwritten(journal, { position, version: since }) !== undefined, isChanged, message)
     }
   }
   assert.isAbove(found, 50)
@@ -101,7 +101,7 @@ it("many transactions on different keys commit at once without being compared wi
     journal.addRead(key, undefined)
     journal.addRange({ start: `r${i}/`, end: `r${i}0`, entries: [] })
     // All have read the store before the first one committed.
-    assert.isUndefined(reads.findOverwritten({ journal, position: -1, version: 1 }))
+    assert.isUndefined(reads.findOverwritten(journal, { position: -1, version: 1 }))
     const writes: ReadonlyArray<Write> = [
       { _tag: "Set", key, value },
       { _tag: "Append", prefix: `q${i}/`, index: 0, suffix: "", value }

@@ -1,0 +1,35 @@
+/** One request of an attempt to the store, and the fibers that wait for it. */
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Range } from "../../../core/commits/Commit.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import type { PendingCommit } from "../PendingCommit.ts"
+import type { Reads } from "./Fetched.ts"
+
+/** The reads that the fibers of an attempt wait for. The first of these fibers sends them. */
+export class Fetch {
+  readonly keys: Array<Key> = []
+  readonly ranges: Array<Range> = []
+  /** Number of operations whose reads it holds. */
+  operations = 0
+  /** The newest pending commit that writes some of them, and that the attempt can't read from. */
+  behind: PendingCommit | undefined = undefined
+  isSent = false
+  exit: Exit.Exit<void, StoreError> | undefined = undefined
+  readonly waiters: Array<(exit: Exit.Exit<void, StoreError>) => void> = []
+  /** Its keys in `Fetcher.loading`. */
+  readonly loads: Array<string> = []
+
+  add({ keys, ranges }: Reads, behind: PendingCommit | undefined): void {
+    this.operations++
+    for (const key of keys) this.keys.push(key)
+    for (const range of ranges) this.ranges.push(range)
+    if (behind !== undefined && behind.position > (this.behind?.position ?? -1)) this.behind = behind
+  }
+
+  /** Waits until it has ended. The operation that waited must then look again for what it needs. */
+  get ended(): Effect.Effect<void, StoreError> {
+    return Effect.callback((resume) => void (this.exit === undefined ? this.waiters.push(resume) : resume(this.exit)))
+  }
+}

@@ -1,0 +1,124 @@
+/** What an attempt has fetched from the store, and what it expects to read but doesn't have. */
+import type { Cell, Entry, Range, ReadReply } from "../../../core/commits/Commit.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import type { Version } from "../../../core/commits/Version.ts"
+
+/** Keys and ranges to read. */
+export interface Reads {
+  readonly keys: ReadonlyArray<Key>
+  readonly ranges: ReadonlyArray<Range>
+}
+
+export const noReads: Reads = { keys: [], ranges: [] }
+
+/** When data was read. */
+export interface ReadPoint {
+  /** The store's version. */
+  readonly version: Version
+  /** Commits of this process after this position may have changed the data, unless they are part of `version`. */
+  readonly position: number
+}
+
+/** How data was fetched. */
+export interface Origin extends ReadPoint {
+  /**
+   * Whether an operation waited for it. The operation then uses it even if a commit of this process has overwritten it
+   * meanwhile. Otherwise a reader beside a busy writer might never get a value.
+   */
+  readonly wasAwaited: boolean
+}
+
+export interface FetchedCell {
+  readonly cell: Cell | undefined
+  readonly origin: Origin
+}
+
+export interface FetchedRange {
+  readonly range: Range
+  readonly entries: ReadonlyArray<Entry>
+  readonly origin: Origin
+}
+
+export class Fetched {
+  readonly cells = new Map<Key, FetchedCell>()
+  /** By `rangeName`. */
+  readonly ranges = new Map<string, FetchedRange>()
+  /** What earlier attempts have read, and what a move of the snapshot has invalidated. The next request includes it. */
+  expected: Reads = noReads
+  /** What `KnownRows.overflows` of the speculative rows was when the attempt first missed one of them. */
+  overflows: number | undefined = undefined
+
+  /** Keeps a reply. `firstCell` and `firstRange` tell where the response to `reads` begins in it. */
+  add({ keys, ranges }: Reads, reply: ReadReply, firstCell: number, firstRange: number, origin: Origin): void {
+    for (let i = 0; i < keys.length; i++) this.cells.set(keys[i]!, { cell: reply.cells[firstCell + i], origin })
+    for (let i = 0; i < ranges.length; i++) {
+      const range = ranges[i]!
+      this.ranges.set(rangeName(range), { range, entries: reply.ranges[firstRange + i]!, origin })
+    }
+  }
+
+  /** All that is here or expected. */
+  get all(): Reads {
+    const { keys, ranges } = this.expected
+    return {
+      keys: [...this.cells.keys(), ...keys],
+      ranges: [...Array.from(this.ranges.values(), ({ range }) => range), ...ranges]
+    }
+  }
+
+  /** Returns what is here and contains a changed key. */
+  among(changed: ReadonlyArray<Key>): Reads {
+    const ranges: Array<Range> = []
+    for (const { entries, range } of changed.length === 0 ? [] : this.ranges.values()) {
+      const { end, start } = readPartOf(range, entries)
+      if (changed.some((key) => start <= key && key < end)) ranges.push(range)
+    }
+    return { keys: changed.filter((key) => this.cells.has(key)), ranges }
+  }
+
+  /** Drops what contains a changed key, or else everything, and expects it to be read. */
+  invalidate(changed: ReadonlyArray<Key> | undefined): void {
+    if (this.cells.size + this.ranges.size === 0) return
+    if (changed === undefined) {
+      this.expected = this.all
+      this.cells.clear()
+      this.ranges.clear()
+      return
+    }
+    const dropped = this.among(changed)
+    for (const key of dropped.keys) this.cells.delete(key)
+    for (const range of dropped.ranges) this.ranges.delete(rangeName(range))
+    this.expected = concat(this.expected, dropped)
+  }
+}
+
+export const sizeOf = ({ keys, ranges }: Reads): number => keys.length + ranges.length
+
+export const concat = (first: Reads, second: Reads): Reads => {
+  if (sizeOf(second) === 0) return first
+  if (sizeOf(first) === 0) return second
+  return { keys: [...first.keys, ...second.keys], ranges: [...first.ranges, ...second.ranges] }
+}
+
+/** Returns each key and range once, and none that is in `known`. */
+export const distinct = ({ keys, ranges }: Reads, known: Reads = noReads): Reads => {
+  const keySet = new Set(keys)
+  for (const key of known.keys) keySet.delete(key)
+  if (ranges.length === 0) return { keys: [...keySet], ranges }
+  const byName = new Map(ranges.map((range) => [rangeName(range), range]))
+  for (const range of known.ranges) byName.delete(rangeName(range))
+  return { keys: [...keySet], ranges: [...byName.values()] }
+}
+
+export const rangeName = ({ end, limit, reverse, start }: Range): string =>
+  `${reverse === true ? "-" : "+"}${limit ?? ""}:${start.length}:${start}${end}`
+
+/** Returns the range that holds only this key. */
+export const rangeOf = (key: Key): Range => ({ start: key, end: `${key}\0` })
+
+/** Returns the part of a range that a read depends on: up to the last row if the limit was reached, else all. */
+export const readPartOf = ({ end, limit, reverse, start }: Range, found: ReadonlyArray<Entry>): Range => {
+  if (limit === undefined || found.length < limit) return { start, end }
+  const last = found[found.length - 1]!.key
+  return reverse === true ? { start: last, end } : { start, end: `${last}\0` }
+}
