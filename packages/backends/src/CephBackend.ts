@@ -75,6 +75,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
         Effect.tryPromise({ try: () => store.raiseEpoch(version), catch: asStoreError })
       ),
     hasTurn: () => store.hasTurn,
+    recentKeys: (from, to) => store.localState.recent.recentKeys(from, to),
     readCache: {
       version: () => store.cached,
       cell: (key) => (store.localState.has(key) ? store.localState.cell(key) : "unknown"),

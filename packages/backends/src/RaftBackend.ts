@@ -243,6 +243,7 @@ const backendOf = (
       ),
     outcome: (id) => outcome(commitBatch, id),
     raiseEpoch: (above) => raiseEpoch(node, above),
+    recentKeys: (from, to) => machine.machine.recent.recentKeys(from, to),
     readCache: {
       version: () => (node.driver.ended ? -1 : machine.version),
       cell: (key) => machine.machine.cell(key),

@@ -13,7 +13,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
-import { checkFormat, epochAfter } from "@weft/domain/BackendKit"
+import { checkFormat, epochAfter, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
@@ -27,9 +27,9 @@ import { ChangeReader } from "./internal/redis/ChangeReader.ts"
 import { Health } from "./internal/redis/Health.ts"
 import { keysOf } from "./internal/redis/keys.ts"
 import { commitScriptText } from "./internal/redis/luaCommit.ts"
-import { ReadCache } from "./internal/redis/ReadCache.ts"
+import { readScriptText } from "./internal/redis/luaRead.ts"
 import type { Writer } from "./internal/shared/msgpack.ts"
-import { ReadBatcher, readScript } from "./internal/redis/ReadBatcher.ts"
+import { readRecentKeys, readReply, writeRead } from "./internal/redis/readCodec.ts"
 import { toStoreError, failureOf } from "./internal/redis/redisError.ts"
 import { CallFailed, Server } from "./internal/redis/Server.ts"
 
@@ -70,6 +70,7 @@ export const limitsDefault: Partial<Limits> = {
 }
 
 const commitScript = scriptOf(commitScriptText)
+const readScript = scriptOf(readScriptText)
 
 /** Opens the store. Fails with a `StoreError` that says what to do if the server cannot or must not be used. */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
@@ -112,10 +113,12 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   }
   const emptyBatch = encodeBatch([], [])
   const emptyRead = (to: Writer): void => void to.array(0)
+  const cache = new ReadCache()
   const server = new Server(
     connection,
     {
       storeLabel,
+      cache,
       failoverMillis: options.failoverMillis ?? settings.nodeTimeoutMillis ?? failoverMillisDefault,
       patienceMillis: options.patienceMillis ?? 30_000
     },
@@ -124,8 +127,6 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   )
   yield* Effect.tryPromise({ try: (signal) => server.call(commitScript, emptyBatch, signal), catch: asStoreError })
   server.onServerReplaced = () => health.startOver()
-  const cache = new ReadCache(server)
-  const reads = new ReadBatcher(server, cache)
   const changeReader = yield* Effect.acquireRelease(
     Effect.sync(() => new ChangeReader(connection, () => server.call(readScript, emptyRead))),
     (changeReader) => Effect.sync(() => changeReader.close())
@@ -143,7 +144,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       rules,
       limits
     },
-    read: (request) => read(reads, request),
+    read: yield* ReadBatcher.make({ cache, send: (request) => read(server, request), maxCalls: maxReadCalls }),
     commit,
     changes: (request) => changes(changeReader, request),
     outcome: (id) => outcome(commit, id),
@@ -151,6 +152,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       Effect.flatMap(epochAfter(above), (version) =>
         Effect.tryPromise({ try: (signal) => server.raiseEpoch(version, signal), catch: asStoreError })
       ),
+    recentKeys: cache.recentKeys,
     readCache: cache
   })
 })
@@ -226,8 +228,17 @@ const asStoreError = (error: unknown): StoreError.StoreError =>
         new StoreError.Unavailable({ message: "The store is closed. Nothing was written.", cause: error })
       )
 
-const read = (reads: ReadBatcher, request: ReadRequest) =>
-  Effect.tryPromise({ try: () => reads.read(request), catch: asStoreError })
+/** Reads in flight at once. Each call has a fixed cost in the server, which has one thread. */
+const maxReadCalls = 1
+
+const read = (server: Server, request: ReadRequest) =>
+  Effect.tryPromise({
+    try: async () => {
+      const response = await server.call(readScript, (to) => writeRead(to, request))
+      return { ...readReply(response), recentKeys: readRecentKeys(response.rest) }
+    },
+    catch: asStoreError
+  })
 
 /** What `commitBatch` needs of the opened store. */
 interface CommitContext {
@@ -256,9 +267,8 @@ const commitBatch = (
         const response = await server.call(commitScript, encodeBatch(requests, refused), signal)
         const { rest } = response
         const versionWatermark = rest.number()
-        const versionBefore = rest.number()
         const replies = readReplies(rest, requests, refused, { limits, versionWatermark })
-        cache.addCommits(requests, replies, response, versionBefore)
+        cache.addCommits(requests, replies, { version: response.version, recentKeys: readRecentKeys(rest) })
         // The engine sends the batch again and asks for the outcomes of these ids.
         if (response.isResent && replies.some(({ _tag }) => _tag === "TooOld"))
           throw new CallFailed(true, outcomeForgotten(storeLabel))

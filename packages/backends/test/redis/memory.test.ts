@@ -29,16 +29,18 @@ onRedis("cells in memory", ({ fresh }) => {
     )
   )
 
-  it.live("a commit on top of those of another process tells nothing of what that one changed", () =>
+  it.live("a commit on top of those of another process drops only what that one changed", () =>
     Effect.scoped(
       Effect.gen(function* () {
         const [one, other] = yield* two
         yield* one.set("a", "1")
+        yield* one.set("c", "3")
         const base = yield* one.version
         yield* other.set("a", "2")
         // No read in between, from which it would learn.
         yield* one.store.commit([one.request(base, [{ _tag: "Delete", key: "b" }])])
         assert.strictEqual(told(one, "a"), "unknown")
+        assert.strictEqual(told(one, "c"), "3")
         yield* one.version
         assert.strictEqual(told(one, "a"), "unknown")
         assert.strictEqual(yield* one.get("a"), "2")

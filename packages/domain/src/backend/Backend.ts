@@ -20,6 +20,7 @@ import type {
   Range,
   ReadReply,
   ReadRequest,
+  RecentKeys,
   Reply
 } from "../core/commits/Commit.ts"
 import type { Key } from "../core/keys/Key.ts"
@@ -141,6 +142,11 @@ export class Backend extends Context.Service<
     readonly raiseEpoch?: ((above: Version) => Effect.Effect<void, StoreError>) | undefined
     readonly sync?: SyncLane | undefined
     readonly readCache?: ReadCache | undefined
+    /**
+     * Returns the keys of each commit after `from`, up to `to`, from the memory of this process. Returns none unless it has
+     * all of them. Optional. A server sends them to its clients, which otherwise drop their read caches at each commit.
+     */
+    readonly recentKeys?: ((from: Version, to: Version) => RecentKeys) | undefined
     /**
      * Whether it is this process's turn to write, for stores whose processes take turns. Optional. During its turn no
      * other process can cause a conflict, so the engine retries immediately.

@@ -133,6 +133,20 @@ export const readCacheLaws: ReadonlyArray<Law> = [
       })
   },
   {
+    name: "recentKeys lists the keys of each commit between two versions, and none beyond the store",
+    skip: (_, { store }) => (store.recentKeys === undefined ? "the store has no recentKeys" : undefined),
+    run: ({ store }) =>
+      Effect.gen(function* () {
+        const client = new Client(store, "one")
+        const from = yield* client.write(set("a", "1"))
+        yield* client.write(set("b", "1"), deleteKey("absent"))
+        const to = yield* client.write(deleteRange("a", "b"))
+        assert.deepEqual(store.recentKeys!(from, to), [["b"], ["a"]])
+        assert.deepEqual(store.recentKeys!(from, to - 1), [["b"]])
+        assert.deepEqual(store.recentKeys!(from, to + 1), [])
+      })
+  },
+  {
     name: "a read cache never shows a request that was not committed",
     skip: skipWithoutReadCache,
     run: ({ store }) =>

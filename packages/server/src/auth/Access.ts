@@ -78,10 +78,14 @@ export class Access {
     this.readable = [...this.writable, ...rangesOf(read), restoreMarker]
   }
 
+  mayRead(key: Key): boolean {
+    return this.readable.some(({ end, start }) => start <= key && key < end)
+  }
+
   /** The first key of a request that the user may not read, or `undefined`. */
   unreadableKey({ keys, ranges }: Pick<ReadRequest, "keys" | "ranges">): Key | undefined {
     return (
-      keys.find((key) => !isCovered(this.readable, key, successor(key))) ??
+      keys.find((key) => !this.mayRead(key)) ??
       ranges.find(({ end, start }) => !isCovered(this.readable, start, end))?.start
     )
   }

@@ -55,6 +55,7 @@ export const withAuditLog = (
       Effect.flatMap(Clock.currentTimeMillis, (now) => backend.commit(requests.map((each) => recorded(each, now)))),
     changes: (request) => backend.changes(request),
     raiseEpoch: backend.raiseEpoch,
+    recentKeys: backend.recentKeys,
     outcome: (id) => backend.outcome(id)
   }
 }

@@ -23,6 +23,7 @@ export const withOwnIds = (backend: Backend["Service"], user: string): Backend["
     read: (request) => backend.read(request),
     commit: (requests) => backend.commit(requests.map((each) => ({ ...each, id: each.id && toStored(each.id) }))),
     changes: (request) => Stream.map(backend.changes(request), toGiven),
+    recentKeys: backend.recentKeys,
     outcome: (id) => backend.outcome(toStored(id))
   }
 }

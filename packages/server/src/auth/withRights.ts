@@ -4,13 +4,15 @@
  * - **A commit** also checks that the user's rights are unchanged since the server looked. So a right that was taken
  *   away ends with the next commit, whatever runs at the same time.
  * - **A read** is answered only if the user had the right at the version that it shows.
+ * - **The keys of recent commits** are only those that the user may read, and none if the rights have changed. The client
+ *   then drops its read cache.
  * - **A stream of changes** has only what the user may read. It begins anew when the rights change.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
-import type { Change, ChangesRequest, CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import type { Change, ChangesRequest, CommitRequest, RecentKeys, Reply } from "@weft/domain/core/commits/Commit"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
@@ -24,36 +26,45 @@ import { rights } from "./Rights.ts"
 interface KnownRights {
   readonly version: Version
   readonly access: Access
+  /** The rights are known to be the same up to this version of the store. */
+  sameUpTo: Version
 }
 
 const noAccess = new Access({ read: [], write: [] })
+
+const unknownRights = (): KnownRights => ({ version: -1, access: noAccess, sameUpTo: -1 })
 
 /** Returns the store as `user` may use it. `store` is the same one, and contains the collection of rights. */
 export const withRights = (backend: Backend["Service"], store: Store.Shape, user: string): Backend["Service"] => {
   /** The key of the user's rights in the store. */
   const rightsKey = encode([rights.name, true, user])
-  let known: KnownRights = { version: -1, access: noAccess }
+  let known = unknownRights()
 
   const latest = Effect.map(rights.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
-      known = { version, access: Option.isSome(found) ? new Access(found.value.value) : noAccess }
+      known = { version, access: Option.isSome(found) ? new Access(found.value.value) : noAccess, sameUpTo: version }
     }
     return known
   }).pipe(Effect.provideService(Store, store))
 
   const read: Backend["Service"]["read"] = (request) =>
     Effect.gen(function* () {
+      // The store does no work for a read that is denied anyway.
+      const deniedKey =
+        known.access.unreadableKey(request) === undefined ? undefined : (yield* latest).access.unreadableKey(request)
+      if (deniedKey !== undefined) return yield* Effect.fail(StoreError.make(denied(user, deniedKey)))
       const reply = yield* backend.read({ ...request, keys: [...request.keys, rightsKey] })
       const cells = reply.cells.slice(0, -1)
       // A reply for an older version has older rights.
       const isSame = request.at === undefined && (reply.cells.at(-1)?.version ?? 0) === known.version
       const { access } = isSame ? known : yield* latest
+      if ((reply.cells.at(-1)?.version ?? 0) === known.version) known.sameUpTo = Math.max(known.sameUpTo, reply.version)
       const key = access.unreadableKey(request)
       if (key !== undefined) return yield* Effect.fail(StoreError.make(denied(user, key)))
       // Keys that have changed since the version that the client knows. Leave out those that the user may not read.
       if (typeof reply.changed !== "object") return { ...reply, cells }
-      const changed = reply.changed.filter((each) => access.unreadableKey({ keys: [each], ranges: [] }) === undefined)
+      const changed = reply.changed.filter((each) => access.mayRead(each))
       return { ...reply, cells, changed }
     })
 
@@ -75,15 +86,48 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
     if (refused !== undefined) {
       // Without a conflict, this may be a copy of a commit that took effect when the user still had the right.
       if (reply._tag !== "Conflict" && id !== undefined) return reply
-      const isReadable = known.access.unreadableKey({ keys: [refused], ranges: [] }) === undefined
+      const isReadable = known.access.mayRead(refused)
       return { _tag: "Refused", reason: "Denied", key: refused, message: deniedWrite(user, refused, isReadable) }
     }
     if (reply._tag !== "Conflict") return reply
     const keys = reply.keys.filter(({ key }) => key !== rightsKey)
-    if (keys.length < reply.keys.length) known = { version: -1, access: noAccess }
+    if (keys.length < reply.keys.length) known = unknownRights()
     return { ...reply, keys }
   }
 
+  return {
+    capabilities: backend.capabilities,
+    read,
+    commit,
+    changes: readableChanges(backend, user, rightsKey, latest),
+    recentKeys: (from, to) => readableKeys(backend, rightsKey, known, from, to),
+    outcome: (id) => backend.outcome(id)
+  }
+}
+
+const readableKeys = (
+  backend: Backend["Service"],
+  rightsKey: Key,
+  known: KnownRights,
+  from: Version,
+  to: Version
+): RecentKeys => {
+  const { access, sameUpTo, version } = known
+  if (version < 0 || version > from) return []
+  // The client names `from`, so the rights may have changed before it.
+  const first = Math.min(from, sameUpTo)
+  const commits = backend.recentKeys?.(first, to) ?? []
+  if (commits.length === 0 || commits.some((keys) => keys.includes(rightsKey))) return []
+  known.sameUpTo = Math.max(sameUpTo, to)
+  return commits.slice(from - first).map((keys) => keys.filter((key) => access.mayRead(key)))
+}
+
+const readableChanges = (
+  backend: Backend["Service"],
+  user: string,
+  rightsKey: Key,
+  latest: Effect.Effect<KnownRights, StoreError.StoreError>
+): Backend["Service"]["changes"] => {
   const changes = (request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>
     Stream.unwrap(
       Effect.map(latest, ({ access, version }) => {
@@ -108,7 +152,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       })
     )
 
-  return { capabilities: backend.capabilities, read, commit, changes, outcome: (id) => backend.outcome(id) }
+  return changes
 }
 
 /**

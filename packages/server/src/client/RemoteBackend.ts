@@ -9,7 +9,8 @@
  * If a call gets no response, it is sent again: the connection may have broken, or the server may have been replaced.
  * Each commit has an id, so it takes effect only once.
  *
- * Cost: one round trip per read of a transaction, and one per batch of commits.
+ * Cost: one round trip per batch of commits, and one for all reads that miss the read cache at the same time. A transaction
+ * without writes needs at least one, in which the server confirms what it has read.
  */
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
@@ -19,8 +20,8 @@ import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
-import { checkFormat } from "@weft/domain/BackendKit"
-import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { checkFormat, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
+import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { sizeOf } from "@weft/domain/core/commits/Writes"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as StoreError from "@weft/domain/StoreError"
@@ -28,6 +29,7 @@ import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { maxFrameBytes } from "../protocol/messageSize.ts"
 import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
+import { joinChunks, type ReadResponse } from "../protocol/readChunks.ts"
 import { reportContended } from "./reportContended.ts"
 import { hasLostStore, isAnswer, refusalForNow, retryOf, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
@@ -56,7 +58,8 @@ export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError.St
 export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
   yield* checkFailover(options.failoverMillis)
-  const client = yield* RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true })
+  const cache = new ReadCache()
+  const client = yield* clientWith(cache)
   // After the client has closed, no call gets a response.
   let isClosed = false
   yield* Effect.addFinalizer(() => Effect.sync(() => void (isClosed = true)))
@@ -85,7 +88,9 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       const bytes = requests.reduce((sum, request) => sum + bytesOf(request), 0)
       if (bytes > maxBatchBytes) return batchTooLarge(requests.length, bytes)
       let wasLost = false
-      const copy = client("Store.commit", { requests }, { headers }).pipe(
+      const copy = Effect.suspend(() => client("Store.commit", { requests, since: cache.version() }, { headers })).pipe(
+        Effect.tap((response) => Effect.sync(() => cache.addCommits(requests, response.replies, response))),
+        Effect.map(({ replies }) => replies),
         Effect.tap(seen.noteCommits),
         Effect.tapCause((cause) => Effect.sync(() => void (wasLost ||= !isAnswer(cause) && !wasNotSent(cause))))
       )
@@ -103,6 +108,15 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       })
     })
 
+  const send = (request: ReadRequest, since: number) => {
+    const copy = Effect.flatMap(client("Store.read", { request, since }, { headers }), (whole) =>
+      whole === null
+        ? Effect.map(Stream.runCollect(client("Store.readInChunks", { request, since }, { headers })), joinChunks)
+        : Effect.succeed(whole)
+    )
+    return orProtocolError("Store.read", ask(seen.refuseOlder(copy)))
+  }
+
   const open = (request: ChangesRequest) => client("Store.changes", { request }, { headers })
   const changes = (request: ChangesRequest) => continuing(open, request, { retry, millis, leaveServer })
 
@@ -111,8 +125,9 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 
   return Backend.of({
     capabilities,
-    read: (request) =>
-      orProtocolError("Store.read", ask(seen.refuseOlder(request, client("Store.read", { request }, { headers })))),
+    read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls }),
+    readCache: cache,
+    recentKeys: cache.recentKeys,
     commit,
     changes,
     raiseEpoch: (above) => orProtocolError("Store.raiseEpoch", ask(client("Store.raiseEpoch", { above }, { headers }))),
@@ -123,6 +138,27 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 /** A failover takes as long as the slower side needs. */
 const longerOf = (own: number | undefined, ofServer: () => number | undefined) => (): number | undefined =>
   own === undefined ? ofServer() : Math.max(own, ofServer() ?? 0)
+
+/** Reads in flight at once. With several, a read need not wait for the round trip of the one before it. */
+const maxReadCalls = 4
+
+const clientWith = (cache: ReadCache) =>
+  RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true }).pipe(
+    Effect.updateService(RpcClient.Protocol, (connection) => clearingOnLoss(connection, cache))
+  )
+
+/** Clears the cache whenever the connection breaks. The next server may have another store, with the same versions. */
+const clearingOnLoss = (
+  connection: RpcClient.Protocol["Service"],
+  cache: ReadCache
+): RpcClient.Protocol["Service"] => ({
+  ...connection,
+  run: (clientId, receive) =>
+    connection.run(clientId, (message) => {
+      if (message._tag === "ClientProtocolError") cache.clear()
+      return receive(message)
+    })
+})
 
 /** How a call is retried. `LeaveServer` explains `leaveServer`. */
 interface Repetition {
@@ -178,8 +214,8 @@ const seenVersions = (isLocal: boolean, leaveServer = () => Effect.void) => {
       Effect.sync(() => {
         for (const reply of replies) if (reply._tag === "Committed") note(reply.version)
       }),
-    refuseOlder: <E>({ at }: ReadRequest, asked: Effect.Effect<ReadReply, E>): Effect.Effect<ReadReply, E | string> => {
-      if (!isLocal || at !== undefined) return asked
+    refuseOlder: <E>(asked: Effect.Effect<ReadResponse, E>): Effect.Effect<ReadResponse, E | string> => {
+      if (!isLocal) return asked
       return Effect.suspend(() => {
         const seenBefore = newest
         const leave = leaveServer()

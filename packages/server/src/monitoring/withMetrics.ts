@@ -108,6 +108,7 @@ export const withMetrics = (backend: Backend["Service"]): Backend["Service"] => 
       ),
     changes: (request) => backend.changes(request),
     raiseEpoch: backend.raiseEpoch,
+    recentKeys: backend.recentKeys,
     outcome: (id) => backend.outcome(id)
   }
 }

@@ -11,12 +11,13 @@ import * as SchemaGetter from "effect/SchemaGetter"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
-import { type Capabilities, type ChangesRequest, type ReadReply, type ReadRequest } from "@weft/domain/Backend"
+import { type Capabilities, type ChangesRequest, type ReadRequest } from "@weft/domain/Backend"
 import type { Cell, Change, CommitRequest, Outcome, Reply, Write } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
 import { type ContendedTransaction, maxContended, maxContendedKeys } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
 import { limitMessages, maxFrameBytes } from "./messageSize.ts"
+import type { ReadChunk, ReadResponse } from "./readChunks.ts"
 import { wire } from "./Wire.ts"
 
 /** Number of the protocol of this group. It rises when an older client or server would misunderstand a message. */
@@ -72,14 +73,16 @@ const Read = wire<ReadRequest>(
   })
 )
 
-const ReadAnswer = wire<ReadReply>(
-  Schema.Struct({
-    version: Version,
-    cells: Schema.Array(Schema.UndefinedOr(StoredCell)),
-    ranges: EntryLists,
-    changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")]))
-  })
-)
+/** The version of the client's read cache. With it, the response has the keys of the commits since then. */
+const since = Schema.optional(Version)
+const cacheUpdate = { version: Version, recentKeys: Schema.Array(Schema.Array(Key)) }
+
+const readResponse = {
+  ...cacheUpdate,
+  cells: Schema.Array(Schema.UndefinedOr(StoredCell)),
+  ranges: EntryLists,
+  changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")]))
+}
 
 const AnyWrite = wire<Write>(
   Schema.Union([
@@ -202,10 +205,21 @@ const Contended = wire<ContendedTransaction>(
 /** The RPCs of a store. `open` comes first and returns what the store supports. */
 export class StoreRpcs extends RpcGroup.make(
   Rpc.make("Store.open", { payload: { protocol: Schema.Number }, success: StoreCapabilities, error: StoreError }),
-  Rpc.make("Store.read", { payload: { request: Read }, success: ReadAnswer, error: StoreError }),
+  // The response is `null` if it would be longer than one chunk.
+  Rpc.make("Store.read", {
+    payload: { request: Read, since },
+    success: wire<ReadResponse | null>(Schema.NullOr(Schema.Struct(readResponse))),
+    error: StoreError
+  }),
+  Rpc.make("Store.readInChunks", {
+    payload: { request: Read, since },
+    success: wire<ReadChunk>(Schema.Struct({ ...readResponse, firstRange: Schema.Number })),
+    error: StoreError,
+    stream: true
+  }),
   Rpc.make("Store.commit", {
-    payload: { requests: Schema.Array(CommitRequestWire) },
-    success: Schema.Array(CommitReply),
+    payload: { requests: Schema.Array(CommitRequestWire), since },
+    success: Schema.Struct({ ...cacheUpdate, replies: Schema.Array(CommitReply) }),
     error: StoreError
   }),
   Rpc.make("Store.outcome", { payload: { id: Id }, success: FinalOutcome, error: StoreError }),

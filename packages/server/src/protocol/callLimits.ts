@@ -95,6 +95,7 @@ export const limited = (backend: Backend["Service"], { maxCalls, maxSubscription
     commit: (requests) => calls.call("Store.commit", () => backend.commit(requests)),
     changes: (request) => streams.stream("Store.changes", backend.changes(request)),
     raiseEpoch: backend.raiseEpoch,
+    recentKeys: backend.recentKeys,
     outcome: (id) => calls.call("Store.outcome", () => backend.outcome(id))
   }
 }

@@ -2,14 +2,12 @@
  * Keeps calls and answers below the length of a message. The other side can't read a longer one. The connection would
  * break, with all its calls, waits and leases, and again each time the call is retried.
  */
-import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { hasProperty } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as Rpc from "effect/rpc/Rpc"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
-import type { ReadReply } from "@weft/domain/Backend"
 import type { Cell, Change, Reply } from "@weft/domain/core/commits/Commit"
 import { LimitExceeded, make as storeError, StoreError } from "@weft/domain/StoreError"
 
@@ -20,17 +18,8 @@ export const maxFrameBytes = 128 * 1024 * 1024
 const overheadBytes = 512
 
 /** At most so many bytes. A character of a key takes one or two. */
-const sizeOf = (key: string, ...cells: ReadonlyArray<Cell | undefined>): number =>
+export const sizeOf = (key: string, ...cells: ReadonlyArray<Cell | undefined>): number =>
   cells.reduce((sum, cell) => sum + (cell === undefined ? 0 : cell.value.size + 32), 2 * key.length + 8)
-
-/** Fails if the response is too long for a message. */
-export const inOneMessage = (reply: ReadReply): Effect.Effect<ReadReply, StoreError> => {
-  let bytes = overheadBytes
-  for (const cell of reply.cells) bytes += sizeOf("", cell)
-  for (const range of reply.ranges) for (const { cell, key } of range) bytes += sizeOf(key, cell)
-  if (typeof reply.changed === "object") for (const key of reply.changed) bytes += sizeOf(key)
-  return bytes <= maxFrameBytes ? Effect.succeed(reply) : Effect.fail(tooLong(bytes))
-}
 
 /** Leaves out what takes have moved, where it would make the replies too long for a message. The client reads it then. */
 export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArray<Reply> => {

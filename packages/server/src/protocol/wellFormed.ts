@@ -16,6 +16,8 @@ const isWhole = (number: number): boolean => Number.isSafeInteger(number) && num
 const isRange = ({ end, start }: { readonly start: string; readonly end: string }): boolean =>
   isBytes(start) && isBytes(end)
 
+const isLimit = (limit = 0): boolean => limit >= 0 && Math.floor(limit) === limit
+
 const isWrite = (write: Write): boolean => {
   switch (write._tag) {
     case "Set":
@@ -35,7 +37,7 @@ const isWrite = (write: Write): boolean => {
 }
 
 export const isRead = ({ at = 0, keys, ranges }: ReadRequest): boolean =>
-  isWhole(at) && keys.every(isBytes) && ranges.every(isRange)
+  isWhole(at) && keys.every(isBytes) && ranges.every((range) => isRange(range) && isLimit(range.limit))
 
 export const isChanges = ({ from, ranges = [] }: ChangesRequest): boolean => isWhole(from) && ranges.every(isRange)
 

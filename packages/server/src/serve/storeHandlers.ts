@@ -7,9 +7,12 @@ import type { Headers } from "effect/http/Headers"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend } from "@weft/domain/Backend"
+import type { CommitRequest, ReadRequest, RecentKeys } from "@weft/domain/core/commits/Commit"
+import type { Version } from "@weft/domain/core/commits/Version"
 import { contendedOn } from "@weft/domain/internal"
 import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
-import { inMessages, inOneMessage, repliesInOneMessage } from "../protocol/messageSize.ts"
+import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
+import { chunksOf, fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../protocol/wellFormed.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
@@ -40,19 +43,26 @@ export const layerHandlers: Layer.Layer<
     return StoreRpcs.of({
       "Store.open": ({ protocol: theirs }) =>
         theirs === protocol ? Effect.succeed(shared.capabilities) : Effect.fail(otherProtocol(theirs)),
-      "Store.read": ({ request }, call) =>
+      "Store.read": ({ request, since }, call) =>
         withoutDefects(
           "Store.read",
           Effect.flatMap(storeFor(call, isRead(request)), (own) =>
-            answerWhenRead(Effect.flatMap(own.read(request), inOneMessage))
+            answerWhenRead(Effect.map(read(own, request, since), (whole) => (fitsOneChunk(whole) ? whole : null)))
           )
         ),
-      "Store.commit": ({ requests }, call) =>
+      "Store.readInChunks": ({ request, since }, call) =>
+        streamWithoutDefects(
+          "Store.readInChunks",
+          Effect.flatMap(storeFor(call, isRead(request)), (own) => read(own, request, since)).pipe(
+            Effect.map((whole) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
+            Stream.unwrap,
+            partsWhenRead
+          )
+        ),
+      "Store.commit": ({ requests, since }, call) =>
         withoutDefects(
           "Store.commit",
-          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) =>
-            Effect.map(own.commit(requests), repliesInOneMessage)
-          ),
+          Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) => commit(own, requests, since)),
           requests.find(({ id }) => id !== undefined)?.id
         ),
       "Store.outcome": ({ id }, call) =>
@@ -77,10 +87,30 @@ export const layerHandlers: Layer.Layer<
   })
 )
 
+/** What a client needs to bring its read cache from version `since` to `version`. */
+const recentKeysOf = (store: Backend["Service"], since: Version | undefined, version: Version): RecentKeys =>
+  since !== undefined && isVersion(since) && since < version ? (store.recentKeys?.(since, version) ?? []) : []
+
+const read = (
+  store: Backend["Service"],
+  request: ReadRequest,
+  since: Version | undefined
+): Effect.Effect<ReadResponse, StoreError> =>
+  Effect.map(store.read(request), (reply) => ({ ...reply, recentKeys: recentKeysOf(store, since, reply.version) }))
+
+const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest>, since: Version | undefined) =>
+  Effect.map(store.commit(requests), (replies) => {
+    const version = replies.reduce(
+      (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
+      -1
+    )
+    return { replies: repliesInOneMessage(replies), version, recentKeys: recentKeysOf(store, since, version) }
+  })
+
 const malformed = storeError(
   new InvalidInput({
     message:
-      "The request has a character that is no byte, or a number that is no version. Nothing was read or written. Use the client of @weft/server"
+      "The request has a character that is no byte, or a number that is no version or limit. Nothing was read or written. Use the client of @weft/server"
   })
 )
 

@@ -125,6 +125,22 @@ describe("a user of a store", () => {
       })
     ))
 
+  it("gets only readable keys of recent commits, and none after the rights have changed", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, backend, mayRead, set } = yield* served
+        const ada = adaOn({})
+        yield* mayRead("prices")
+        const { version } = yield* ada.read({ keys: [price], ranges: [] })
+        yield* Effect.andThen(set(secret), set(price))
+        expect(ada.recentKeys!(version, version + 2)).toEqual([[], [price]])
+        yield* Effect.andThen(mayRead(), set(price))
+        const last = backend.sync!.version
+        expect(ada.recentKeys!(version, last)).toEqual([])
+        expect(ada.recentKeys!(last - 1, last)).toEqual([])
+      })
+    ))
+
   it("sees in changes neither the rights, nor anything after the loss of the right", () =>
     run(
       Effect.gen(function* () {

@@ -149,7 +149,7 @@ it.for([
   expect(commits).toBeGreaterThan(5)
 })
 
-it("a response that is too long for a message is refused, and other calls go on", async () => {
+it("a response that is too long for a message arrives in chunks, and other calls go on", async () => {
   const photos = DMap.make("photos", { key: Schema.Int, value: Schema.Uint8Array })
   const count = 9
   await Effect.gen(function* () {
@@ -166,8 +166,7 @@ it("a response that is too long for a message is refused, and other calls go on"
     const remote = RemoteBackend.layer({ timeout: "1 minute" }).pipe(Layer.provide(protocol(port, "binary")))
     yield* Effect.gen(function* () {
       const waiting = yield* Effect.forkChild(Stream.runHead(Store.changes()))
-      const { reason } = yield* Effect.flip(photos.entries())
-      expect(reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxFrameBytes" })
+      expect((yield* photos.values()).map(({ length }) => length)).toEqual(Array(count).fill(photo.length))
       expect(yield* photos.size).toBe(count)
       expect(yield* photos.entries({ limit: 1 })).toHaveLength(1)
       yield* photos.removeMany([0])

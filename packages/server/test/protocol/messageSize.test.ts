@@ -5,7 +5,7 @@ import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { expect, it } from "vitest"
 import type { Change } from "@weft/domain/core/commits/Commit"
 import { Value } from "@weft/domain/core/values/Value"
-import { inMessages, inOneMessage, maxFrameBytes } from "../../src/protocol/messageSize.ts"
+import { inMessages, maxFrameBytes } from "../../src/protocol/messageSize.ts"
 import { layerSerialization } from "../../src/protocol/StoreRpcs.ts"
 
 const value = new Value(new Uint8Array(50 * 1024 * 1024))
@@ -30,14 +30,6 @@ it("changes are sent in several, and a commit that is too long by itself is a ga
     [6, 7]
   ])
   expect(messages[1]![1]).toEqual({ _tag: "Gap", from: 3, to: 4, reason: "overrun" })
-})
-
-it("who reads too much at once hears of the stream", async () => {
-  const cell = { value, version: 1 }
-  const error = await Effect.runPromise(
-    Effect.flip(inOneMessage({ version: 1, cells: [cell, cell, cell], ranges: [] }))
-  )
-  expect(error.message).toContain("use `stream()` instead of `entries()`")
 })
 
 it("a stream ends on both sides if its next part is too long", async () => {

@@ -65,7 +65,7 @@ export class LocalState implements Apply.View {
   private readonly known: KnownRows
   /** The readers in progress, the oldest first. `since` is what `known.overflows` was when one began. */
   private readonly readers = new Set<{ readonly since: number }>()
-  private recent: RecentCommits
+  recent: RecentCommits
   private outcomes: Outcomes
 
   constructor(options: Options) {

@@ -11,7 +11,7 @@ import { type Wanted, WaitingStreams } from "@weft/domain/core/machine/WaitingSt
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Connection, StreamEntry } from "./Connection.ts"
 import { Reader } from "../shared/msgpack.ts"
-import { readCell } from "./ReadBatcher.ts"
+import { readCell } from "./readCodec.ts"
 import type { ScriptResponse } from "./Server.ts"
 
 /** Commits and bytes that are kept in memory for subscribers. */

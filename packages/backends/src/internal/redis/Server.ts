@@ -8,6 +8,7 @@
  */
 import { randomBytes } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
+import type { ReadCache } from "@weft/domain/BackendKit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Connection, Script } from "./Connection.ts"
@@ -21,6 +22,8 @@ export interface Options {
   readonly failoverMillis: number
   /** How long a call is retried before it fails, in milliseconds. */
   readonly patienceMillis: number
+  /** Each call names its version. A new history clears it. */
+  readonly cache: ReadCache
 }
 
 /** Pause after a silence in which the server may have been replaced, in milliseconds. */
@@ -167,10 +170,11 @@ export class Server {
     write: (to: Writer) => void,
     deadline: number
   ): Promise<readonly [code: number, rest: Reader]> {
-    const to = new Writer().array(6)
+    const to = new Writer().array(7)
     to.number(deadline).text(this.id).text(this.history).number(this.highestVersion)
     to.text(`${this.clientName}${this.callCount++}`)
     write(to)
+    to.number(this.options.cache.version())
     const reply = new Reader(await this.run(script, to.finish()))
     reply.array()
     const code = reply.number()
@@ -199,6 +203,7 @@ export class Server {
     const version = rest.number()
     const kept = rest.number()
     if (history !== this.history) {
+      this.options.cache.clear()
       this.history = history
       this.highestVersion = version
     } else if (version > this.highestVersion) this.highestVersion = version

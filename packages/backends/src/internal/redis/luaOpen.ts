@@ -6,7 +6,8 @@
  * contains. All of them exist from the first commit on and are never deleted: a script with an absent key is refused
  * while its slot moves.
  *
- * ARGV[1]: MessagePack of { deadline, server, history, version that the client has seen, name for a new history, ... }.
+ * ARGV[1]: MessagePack of { deadline, server, history, version that the client has seen, name for a new history, the
+ * argument of the script, version of the client's read cache }.
  * A call that arrives after its deadline by the server's clock does nothing. Nor does one at a server that is not the
  * one the client knows: the server may have been replaced. A replica refuses, too: it may be behind.
  *
@@ -14,6 +15,8 @@
  * `master_replid` is new, when the client has seen a version above the present one, or when it knows the present epoch
  * under another name. Each means that acknowledged commits may be lost.
  */
+import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
+
 export const openLua = String.raw`
 local call, spack, sunpack, floor, max = redis.call, struct.pack, struct.unpack, math.floor, math.max
 local sub, byte, format = string.sub, string.byte, string.format
@@ -56,6 +59,25 @@ end
 
 -- Cells by key, as version (float64) and value; false where absent. "cellsBefore" stays as it was loaded.
 local currentCells, cellsBefore = {}, {}
+`
+
+/** Most bytes of keys that a response brings for the read cache of its client. */
+const maxMissedBytes = 256 * 1024
+
+/**
+ * Sets `missed` to the entries of TOUCHED that the client's read cache has not seen, up to the version `last`. It is empty if
+ * they are forgotten or too many. Needs the local `kept`.
+ */
+export const missedLua = (last: string): string => String.raw`
+local missed = ''
+if ARGUMENT[7] < ${last} and ARGUMENT[7] >= max(kept, ${last} - ${maxRecentCommits}) then
+  local entries, size = call('XRANGE', TOUCHED, format('%.0f', ARGUMENT[7] + 1), '+'), 0
+  for j = 1, #entries do
+    entries[j] = entries[j][2][2]
+    size = size + #entries[j]
+  end
+  if size <= ${maxMissedBytes} then missed = table.concat(entries) end
+end
 `
 
 /** Functions that load many cells at once, and the recent commits. They need the locals of `openLua`. */

@@ -2,12 +2,15 @@
  * The last part of the Lua script that commits a batch in Redis. It writes the changes, after the parts before it have
  * checked the whole batch.
  */
+import { missedLua } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
 
 export const writeLua = String.raw`
 -- An entry of a stream has at most 1 GiB. An error after the first write would leave half a commit.
 local entry = version > versionBefore and mpack({ history, records }) or ''
 if #entry > ${maxEntryBytes} then return redis.error_reply('WEFTLARGE ' .. #entry .. ' bytes') end
+${missedLua("versionBefore")}
+local touchedEntry = version > versionBefore and mpack(commits) or ''
 -- From here on, the script writes to the store.
 if keyCount == 0 then
   for j = 7, #KEYS do call('HSET', KEYS[j], hashOf('\0') == KEYS[j] and '\1' or '\0', '') end
@@ -63,7 +66,7 @@ if version > versionBefore then
   end
   local id = format('%.0f-0', version)
   call('XADD', CHANGES, id, '', entry)
-  call('XADD', TOUCHED, id, '', mpack(commits))
+  call('XADD', TOUCHED, id, '', touchedEntry)
   -- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
   if halfVersion == version or floor(version / 64) > floor(versionBefore / 64) then
     local oldest = format('%.0f', kept + 1)
@@ -106,5 +109,5 @@ end
 if isNewHistory or uses > 0 or version > versionBefore then
   call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient }))
 end
-return mpack({ 0, now, server, history, version, kept, versionWatermarkBefore, versionBefore, replies })
+return mpack({ 0, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
 `

@@ -48,6 +48,9 @@ export interface ReadReply {
   readonly changed?: ReadonlyArray<Key> | "unknown" | undefined
 }
 
+/** The keys that each of some consecutive commits has changed, the oldest commit first. */
+export type RecentKeys = ReadonlyArray<ReadonlyArray<Key>>
+
 /** Identifies one commit. `sequence` rises for each client. A request that is sent again keeps its id. */
 export interface CommitId {
   /** Identifies one engine in one run of a process: 22 random latin1 characters. */

@@ -8,7 +8,8 @@
  *
  * The number of commits is limited, and so are the bytes of their keys and values, before and after each change.
  */
-import type { CommitId, CommitRecord, KeyChange } from "../commits/Commit.ts"
+import type { CommitId, CommitRecord, KeyChange, RecentKeys } from "../commits/Commit.ts"
+import { listRecentKeys } from "./KeyLog.ts"
 import { cellOf } from "./History.ts"
 import type { Key } from "../keys/Key.ts"
 import type { Value } from "../values/Value.ts"
@@ -244,6 +245,12 @@ export class RecentCommits {
       if (keys.size > maxChangedKeys) return "unknown"
     }
     return [...keys].sort()
+  }
+
+  /** The keys of each commit after `from`, up to `to`. None if they are forgotten or too many. */
+  recentKeys(from: Version, to: Version): RecentKeys {
+    if (!this.remembers(from) || to > this.version) return []
+    return listRecentKeys(from, to, (version) => this.changes(version).map(({ key }) => key))
   }
 
   /** Returns the commit at a version that is still kept. */

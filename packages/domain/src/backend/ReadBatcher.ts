@@ -1,0 +1,172 @@
+/**
+ * Combines the reads of many fibers into few calls to a remote store, and keeps a `ReadCache` up to date with the
+ * responses.
+ *
+ * A read never joins a call that was sent already. So it sees every commit that was acknowledged before it.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as FiberSet from "effect/FiberSet"
+import type * as Scope from "effect/Scope"
+import type { Range, ReadReply, ReadRequest } from "../core/commits/Commit.ts"
+import type { Version } from "../core/commits/Version.ts"
+import type { Key } from "../core/keys/Key.ts"
+import type { CacheUpdate, ReadCache } from "./ReadCache.ts"
+import { closedError, InvalidInput, make as storeError, type StoreError } from "./StoreError.ts"
+
+export interface Options {
+  readonly cache: ReadCache
+  /**
+   * Reads at the current version of the store, in one call. `since` is the version of the cache, or -1 if it has none. The
+   * response should have the keys of all commits after it.
+   */
+  readonly send: (request: ReadRequest, since: Version) => Effect.Effect<ReadReply & CacheUpdate, StoreError>
+  /** Calls that may be in flight at once. Further reads wait, and share the next call. */
+  readonly maxCalls: number
+}
+
+/** A call takes no further read once it has so many reads, keys and ranges together. */
+const maxCallSize = 1024
+
+interface QueuedRead {
+  readonly request: ReadRequest
+  /** `undefined` once the read has its result, or was interrupted. */
+  resume: ((result: Exit.Exit<ReadReply, StoreError>) => void) | undefined
+}
+
+/**
+ * Returns the `read` of a `Backend`. A read with `at` needs no call if the cache has its cells at that version. A read that
+ * the store refuses fails alone, but all reads of a call fail if the store is `Unavailable`. Reads fail once the scope has
+ * closed.
+ */
+export const make = Effect.fnUntraced(function* (
+  options: Options
+): Effect.fn.Return<(request: ReadRequest) => Effect.Effect<ReadReply, StoreError>, never, Scope.Scope> {
+  const queue = new Set<QueuedRead>()
+  let calls = 0
+  let isScheduled = false
+  let isClosed = false
+  const fork = yield* FiberSet.makeRuntime<never, void, never>()
+  yield* Effect.addFinalizer(() =>
+    Effect.sync(() => {
+      isClosed = true
+      for (const read of queue) finish(read, Exit.fail(closedError()))
+    })
+  )
+
+  const sendNext = Effect.suspend(() => {
+    const reads = takeCall(queue)
+    isScheduled = false
+    calls++
+    schedule()
+    return Effect.onExit(send(options, reads), (exit) =>
+      Effect.sync(() => {
+        calls--
+        if (Exit.isFailure(exit))
+          for (const read of reads) finish(read, isClosed ? Exit.fail(closedError()) : Exit.failCause(exit.cause))
+        schedule()
+      })
+    )
+  })
+  // The other fibers run first, so that their reads join the call.
+  const sendSoon = Effect.andThen(Effect.yieldNow, sendNext)
+  const schedule = (): void => {
+    if (isScheduled || isClosed || queue.size === 0 || calls >= options.maxCalls) return
+    isScheduled = true
+    fork(sendSoon)
+  }
+
+  return (request) =>
+    Effect.callback((resume) => {
+      if (isClosed) return resume(Exit.fail(closedError()))
+      const invalid = request.ranges.find(hasInvalidLimit)
+      if (invalid !== undefined) return resume(Exit.fail(invalidLimit(invalid)))
+      const cached = options.cache.read(request)
+      if (cached !== undefined) return resume(Exit.succeed(cached))
+      const read: QueuedRead = { request, resume }
+      queue.add(read)
+      schedule()
+      return Effect.sync(() => {
+        queue.delete(read)
+        read.resume = undefined
+      })
+    })
+})
+
+const finish = (read: QueuedRead, result: Exit.Exit<ReadReply, StoreError>): void => {
+  const { resume } = read
+  read.resume = undefined
+  resume?.(result)
+}
+
+/** Removes the reads of the next call from the queue. */
+const takeCall = (queue: Set<QueuedRead>): ReadonlyArray<QueuedRead> => {
+  const reads: Array<QueuedRead> = []
+  let size = 0
+  for (const read of queue) {
+    size += 1 + read.request.keys.length + read.request.ranges.length
+    if (size > maxCallSize && reads.length > 0) break
+    reads.push(read)
+    queue.delete(read)
+  }
+  return reads
+}
+
+/** Sends reads as one, and gives each its result. If the store refuses the call, each half is sent by itself. */
+const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect<void> =>
+  Effect.suspend(() => {
+    if (reads.length === 0) return Effect.void
+    const { cache } = options
+    const since = cache.version()
+    const joined = join(reads)
+    return Effect.flatMap(Effect.exit(options.send(joined, since)), (exit) => {
+      if (Exit.isSuccess(exit)) {
+        cache.addRead(joined, exit.value, since)
+        // A fiber that gets its reply runs at once, and may change the cache.
+        split(reads, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
+        return Effect.void
+      }
+      const isUnavailable = exit.cause.reasons.some(
+        (reason) => reason._tag === "Fail" && reason.error.reason._tag === "Unavailable"
+      )
+      if (reads.length === 1 || isUnavailable) return Effect.sync(() => reads.forEach((read) => finish(read, exit)))
+      const half = reads.length >> 1
+      const halves = [reads.slice(0, half), reads.slice(half)]
+      return Effect.forEach(halves, (part) => send(options, part), { concurrency: 2, discard: true })
+    })
+  })
+
+const join = (reads: ReadonlyArray<QueuedRead>): ReadRequest => {
+  const keys: Array<Key> = []
+  const ranges: Array<Range> = []
+  for (const { request } of reads) {
+    for (const key of request.keys) keys.push(key)
+    for (const range of request.ranges) ranges.push(range)
+  }
+  return { keys, ranges }
+}
+
+/** Returns the reply to each read, from the reply to all of them. */
+const split = (reads: ReadonlyArray<QueuedRead>, all: ReadReply, cache: ReadCache): ReadonlyArray<ReadReply> => {
+  const { version } = all
+  const changedSince = new Map<Version, ReadReply["changed"]>()
+  let cellCount = 0
+  let rangeCount = 0
+  return reads.map(({ request: { at, keys, ranges: asked } }) => {
+    const cells = all.cells.slice(cellCount, (cellCount += keys.length))
+    const ranges = all.ranges.slice(rangeCount, (rangeCount += asked.length))
+    if (at === undefined || at === version) return { version, cells, ranges }
+    if (!changedSince.has(at)) {
+      const changed = cache.changedKeys(at, version)
+      changedSince.set(at, changed === "unknown" ? changed : [...changed])
+    }
+    return { version, cells, ranges, changed: changedSince.get(at) }
+  })
+}
+
+const hasInvalidLimit = ({ limit = 0 }: Range): boolean => !(limit >= 0 && Math.floor(limit) === limit)
+
+const invalidLimit = ({ limit }: Range): StoreError =>
+  storeError(
+    new InvalidInput({ message: `A range has the limit ${limit}. Nothing was read. Use a whole number of at least 0` })
+  )

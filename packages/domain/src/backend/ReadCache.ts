@@ -1,0 +1,215 @@
+/**
+ * Caches what a process has read from or written to a remote store, all as of one version. Transactions can then read
+ * without a round trip.
+ *
+ * Each call to the store names the version of the cache. Its response has the keys of the commits since then, so a commit
+ * of another process removes only the cells that it has changed. The cache sends nothing by itself: it falls behind
+ * while the process is idle, and the engine validates what it reads here.
+ */
+import type {
+  Cell,
+  CommitRequest,
+  Entry,
+  Range,
+  ReadReply,
+  ReadRequest,
+  RecentKeys,
+  Reply,
+  Write
+} from "../core/commits/Commit.ts"
+import type { Version } from "../core/commits/Version.ts"
+import { appendKey, resolveTakes } from "../core/commits/Writes.ts"
+import { type Key, successor } from "../core/keys/Key.ts"
+import { CellCache } from "../core/machine/CellCache.ts"
+import { KeyLog } from "../core/machine/KeyLog.ts"
+import { fromCounter, toCounter, Value } from "../core/values/Value.ts"
+import type * as Backend from "./Backend.ts"
+
+/** What a response of the store says about its commits. */
+export interface CacheUpdate {
+  readonly version: Version
+  /**
+   * The keys of the last commits up to `version`. If they don't reach back to the version of the cache, it drops all cells.
+   * So a store that does not know them, or has begun a new epoch, returns none.
+   */
+  readonly recentKeys: RecentKeys
+}
+
+/** Maximum number of cached ranges. Each changed key is compared with all of them. */
+const maxRanges = 32
+
+/** Estimated memory of an entry of a range besides its key and value, in bytes. */
+const entryBytes = 200
+
+/** Marks a cell that has changed since it was cached. */
+const outdated: Cell = { version: -1, value: new Value(new Uint8Array(3)) }
+
+/** The value of a key that has no cell. The version beside it is the one since which that is known. */
+const absent = new Value(new Uint8Array(3))
+
+const rangeId = ({ end, limit, reverse, start }: Range): string =>
+  `${reverse === true ? "-" : "+"}${limit ?? ""}:${start.length}:${start}${end}`
+
+/** The entries of a range at `version`. They depend only on the keys from `start` to `end`. */
+interface CachedRange {
+  readonly start: Key
+  readonly end: Key
+  readonly version: Version
+  readonly entries: ReadonlyArray<Entry>
+}
+
+const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Version): CachedRange => {
+  const { end, limit, reverse, start } = range
+  const last = entries.length === limit ? entries.at(-1)?.key : undefined
+  if (last === undefined) return { start, end, version, entries }
+  return reverse === true ? { start: last, end, version, entries } : { start, end: successor(last), version, entries }
+}
+
+const bytesOf = (entries: ReadonlyArray<Entry>): number =>
+  entries.reduce((sum, { cell, key }) => sum + entryBytes + key.length + cell.value.size, 0)
+
+export class ReadCache implements Backend.ReadCache {
+  private readonly cells: CellCache
+  private readonly ranges = new Map<string, CachedRange>()
+  /** Its version is that of the whole cache. */
+  private readonly log: KeyLog
+  private readonly maxValueBytes: number
+  private readonly maxRangeBytes: number
+
+  /** `maxBytes`: memory for everything, 40 MiB by default. Three quarters of it are for cells. */
+  constructor(maxBytes = 40 * 1024 * 1024) {
+    this.cells = new CellCache(maxBytes * 0.75)
+    this.log = new KeyLog(maxBytes * 0.05)
+    this.maxValueBytes = maxBytes / 32
+    this.maxRangeBytes = (maxBytes * 0.2) / maxRanges
+  }
+
+  version(): Version {
+    return this.log.version
+  }
+
+  cell(key: Key): Cell | "unknown" | undefined {
+    return this.cellAt(key, this.log.version)
+  }
+
+  range(range: Range): ReadonlyArray<Entry> | undefined {
+    return this.ranges.get(rangeId(range))?.entries
+  }
+
+  /** For `Backend.recentKeys`. */
+  readonly recentKeys = (from: Version, to: Version): RecentKeys => this.log.recentKeys(from, to)
+
+  /** The keys that have changed after version `from`, up to `to`. */
+  changedKeys(from: Version, to: Version): ReadonlySet<Key> | "unknown" {
+    return this.log.changedKeys(from, to)
+  }
+
+  /**
+   * Answers a read at a version, if all its cells and ranges are cached and have not changed since that version. Returns
+   * `undefined` for a read of nothing, which asks for the version of the store.
+   */
+  read({ at, keys, ranges }: ReadRequest): ReadReply | undefined {
+    if (at === undefined || !this.log.remembers(at) || keys.length + ranges.length === 0) return undefined
+    const cells: Array<Cell | undefined> = []
+    for (const key of keys) {
+      const cell = this.cellAt(key, at)
+      if (cell === "unknown") return undefined
+      cells.push(cell)
+    }
+    const found: Array<ReadonlyArray<Entry>> = []
+    for (const range of ranges) {
+      const cached = this.ranges.get(rangeId(range))
+      if (cached === undefined || cached.version > at) return undefined
+      found.push(cached.entries)
+    }
+    return { version: at, cells, ranges: found }
+  }
+
+  /** Adds the response to a read, which was sent when the cache had version `since`. */
+  addRead({ keys, ranges }: ReadRequest, reply: ReadReply & CacheUpdate, since: Version): void {
+    const { version } = reply
+    // The store has gone back, so it is another one, or has lost commits.
+    if (version < since) this.clear()
+    this.advance(reply)
+    // The response to a later call may have arrived first.
+    const changed = this.log.changedKeys(version, this.log.version)
+    if (changed === "unknown") return
+    keys.forEach((key, i) => {
+      if (!changed.has(key)) this.put(key, reply.cells[i] ?? { version, value: absent })
+    })
+    if (changed.size > 0) return
+    for (let i = Math.max(0, ranges.length - maxRanges); i < ranges.length; i++) {
+      const entries = reply.ranges[i]!
+      if (bytesOf(entries) > this.maxRangeBytes) continue
+      if (this.ranges.size >= maxRanges) this.ranges.delete(this.ranges.keys().next().value!)
+      this.ranges.set(rangeId(ranges[i]!), cachedRange(ranges[i]!, entries, version))
+    }
+  }
+
+  /** Adds the response to a batch of commits. The cache keeps the cells that they have written. */
+  addCommits(requests: ReadonlyArray<CommitRequest>, replies: ReadonlyArray<Reply>, update: CacheUpdate): void {
+    const own = new Map<Version, ReadonlyArray<Write>>()
+    replies.forEach((reply, i) => {
+      // A request that changes nothing has the version of the commit before it.
+      if (reply._tag === "Committed" && !own.has(reply.version))
+        own.set(reply.version, resolveTakes(requests[i]!.writes, reply.taken))
+    })
+    this.advance(update, own)
+  }
+
+  /** Drops everything. Call it when the next response may come from another store. */
+  clear(): void {
+    this.restart(-1)
+  }
+
+  private restart(version: Version): void {
+    this.cells.clear()
+    this.ranges.clear()
+    this.log.restart(version)
+  }
+
+  private advance({ recentKeys, version }: CacheUpdate, own?: ReadonlyMap<Version, ReadonlyArray<Write>>): void {
+    const { log } = this
+    const before = version - recentKeys.length
+    if (before > log.version) this.restart(before)
+    while (log.version < version) {
+      const keys = recentKeys[log.version - before]!
+      const writes = own?.get(log.version + 1)
+      const written = writes === undefined ? undefined : this.writtenBy(writes, log.version + 1)
+      for (const key of keys) {
+        this.put(key, written?.get(key) ?? outdated)
+        for (const [id, { end, start }] of this.ranges) if (start <= key && key < end) this.ranges.delete(id)
+      }
+      log.push(keys)
+    }
+  }
+
+  /** The cells that a request leaves at its version, as far as the cache can tell at the version before. */
+  private writtenBy(writes: ReadonlyArray<Write>, version: Version): ReadonlyMap<Key, Cell> | undefined {
+    const written = new Map<Key, Cell>()
+    for (const write of writes) {
+      if (write._tag === "Set") written.set(write.key, { value: write.value, version })
+      else if (write._tag === "Delete") written.set(write.key, { value: absent, version })
+      else if (write._tag === "Append") written.set(appendKey(write, version), { value: write.value, version })
+      else if (write._tag === "Add") {
+        const { value } = written.get(write.key) ?? this.cells.get(write.key) ?? outdated
+        const sum = value === absent ? 0 : toCounter(value)
+        written.set(write.key, sum === undefined ? outdated : { value: fromCounter(sum + write.delta), version })
+      }
+      // The store decides which keys any other write changes.
+      else return undefined
+    }
+    return written
+  }
+
+  private cellAt(key: Key, at: Version): Cell | "unknown" | undefined {
+    const cell = this.cells.get(key)
+    if (cell === undefined || cell === outdated || cell.version > at) return "unknown"
+    return cell.value === absent ? undefined : cell
+  }
+
+  private put(key: Key, cell: Cell): void {
+    if (cell !== outdated && cell.value.size <= this.maxValueBytes) this.cells.set(key, cell)
+    else if (this.cells.has(key)) this.cells.set(key, outdated)
+  }
+}

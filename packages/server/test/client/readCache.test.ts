@@ -1,0 +1,144 @@
+/** The read cache and the read batcher of a served store, beside another process that writes. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
+import { expect, it } from "vitest"
+import { Backend } from "@weft/domain/Backend"
+import type { ReadCheck, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
+import { Value } from "@weft/domain/core/values/Value"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreError from "@weft/domain/StoreError"
+import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
+import { chunkBytes } from "../../src/protocol/readChunks.ts"
+import { listen, protocol, proxy, storeServer } from "../support/connection.ts"
+import { run } from "../support/served.ts"
+
+let sequence = 0
+
+const set = (store: Backend["Service"], key: string, size = 3, reads: ReadonlyArray<ReadCheck> = []) => {
+  const id = { session: "test", sequence: ++sequence }
+  const writes = [{ _tag: "Set", key, value: new Value(new Uint8Array(size)) } as const]
+  return store.commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads, ranges: [], writes }])
+}
+
+const get = (store: Backend["Service"], key: string, at?: number) => store.read({ keys: [key], ranges: [], at })
+
+/** Serves a new store. `afterRead` runs in the server between a read and its response. */
+const serve = Effect.fnUntraced(function* (
+  afterRead = (_: ReadRequest): Effect.Effect<unknown, StoreError.StoreError> => Effect.void
+) {
+  const store = MemoryBackend.make()
+  const calls: Array<ReadRequest> = []
+  const served = Backend.of({
+    ...store,
+    capabilities: { ...store.capabilities, identity: undefined },
+    read: (request) => Effect.tap(store.read(request), () => (calls.push(request), afterRead(request)))
+  })
+  return { store, calls, port: yield* Effect.provideService(listen(storeServer), Backend, served) }
+})
+
+const connect = (port: number) =>
+  Effect.map(Layer.build(Layer.provide(RemoteBackend.layer(), protocol(port))), Context.get(Backend))
+
+it("concurrent reads share one call, and a read at a cached version needs none", () =>
+  run(
+    Effect.gen(function* () {
+      const { calls, port, store } = yield* serve()
+      const client = yield* connect(port)
+      const keys = Array.from({ length: 40 }, (_, i) => `k${i}`)
+      for (const key of keys) yield* set(store, key)
+      const replies = yield* Effect.forEach(keys, (key) => get(client, key), { concurrency: "unbounded" })
+      expect(replies.map(({ cells }) => cells[0]?.version)).toEqual(keys.map((_, i) => i + 1))
+      yield* set(client, "k1")
+      expect(yield* get(client, "k0", 40)).toMatchObject({ version: 40, cells: [{ version: 1 }] })
+      expect(calls).toHaveLength(1)
+      expect(yield* get(client, "k1", 40)).toMatchObject({ version: 41, cells: [{ version: 41 }], changed: ["k1"] })
+    })
+  ))
+
+it("a conflict drops the cells that others have changed, and no others", () =>
+  run(
+    Effect.gen(function* () {
+      const { calls, port, store } = yield* serve()
+      const client = yield* connect(port)
+      yield* client.read({ keys: ["a", "b"], ranges: [] })
+      yield* set(store, "a")
+      expect(yield* set(client, "c", 3, [{ key: "a", version: 0 }])).toMatchObject([{ _tag: "Conflict" }])
+      yield* set(store, "d")
+      yield* set(client, "c")
+      const cache = client.readCache!
+      expect(cache.version()).toBe(3)
+      expect(["a", "b", "c"].map((key) => cache.cell(key))).toMatchObject(["unknown", undefined, { version: 3 }])
+      expect(calls).toHaveLength(1)
+    })
+  ))
+
+it("a read does not join a call that was sent, and a late response does not outdate the cache", () =>
+  run(
+    Effect.gen(function* () {
+      const [hasRead, mayRespond] = [yield* Latch.make(), yield* Latch.make()]
+      const { calls, port, store } = yield* serve(() =>
+        calls.length === 2 ? Effect.andThen(hasRead.open, mayRespond.await) : Effect.void
+      )
+      const client = yield* connect(port)
+      yield* get(client, "other")
+      const first = yield* Effect.forkChild(get(client, "a"))
+      yield* hasRead.await
+      yield* set(store, "a")
+      expect((yield* get(client, "a")).cells).toMatchObject([{ version: 1 }])
+      yield* mayRespond.open
+      expect((yield* Fiber.join(first)).cells).toEqual([undefined])
+      expect(client.readCache!.cell("a")).toMatchObject({ version: 1 })
+    })
+  ))
+
+it("a read that the server denies fails alone", () =>
+  run(
+    Effect.gen(function* () {
+      const denied = StoreError.make(new StoreError.Denied({ message: "no right" }))
+      const { port } = yield* serve(({ keys }) => (keys.includes("c") ? Effect.fail(denied) : Effect.void))
+      const client = yield* connect(port)
+      const keys = ["a", "b", "c", "d", "e"]
+      const failed = yield* Effect.forEach(keys, (key) => Effect.isFailure(get(client, key)), { concurrency: 5 })
+      expect(failed).toEqual([false, false, true, false, false])
+    })
+  ))
+
+it("the cache survives neither a switch to another store with the same versions, nor a new epoch", () =>
+  run(
+    Effect.gen(function* () {
+      const [one, other] = [yield* serve(), yield* serve()]
+      yield* set(one.store, "a", 3)
+      yield* set(other.store, "a", 4)
+      let { port } = one
+      const between = yield* proxy(() => port)
+      const client = yield* connect(between.port)
+      yield* get(client, "a")
+      port = other.port
+      between.cut()
+      yield* get(client, "b")
+      expect(client.readCache!.cell("a")).toBe("unknown")
+      yield* other.store.raiseEpoch!(1)
+      yield* get(client, "c")
+      expect(client.readCache!.cell("b")).toBe("unknown")
+    })
+  ))
+
+it("the chunks of a large reply are joined to the same cells and ranges", () =>
+  run(
+    Effect.gen(function* () {
+      const { port, store } = yield* serve()
+      const client = yield* connect(port)
+      for (const key of "abcd") yield* set(store, key, chunkBytes / 2)
+      const all = { start: "a", end: "z" }
+      const none = { start: "x", end: "y" }
+      const request = { keys: ["a", "x", "b", "c"], ranges: [none, all, none, { ...all, reverse: true }, none] }
+      const outline = ({ cells, ranges }: ReadReply) => [
+        cells.map((cell) => cell?.version),
+        ranges.map((range) => range.map(({ cell, key }) => [key, cell.value.size]))
+      ]
+      expect(outline(yield* client.read(request))).toEqual(outline(yield* store.read(request)))
+    })
+  ))
