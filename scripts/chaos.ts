@@ -1,6 +1,6 @@
 /**
  * Kills processes at random moments while they use one file, then checks the data. The last line is a report as JSON, with
- * `--json` the only one. The exit code is 1 if anything is wrong. `weft chaos` does the same with nodes of a cluster.
+ * `--json` the only one. The exit code is 1 if anything is wrong. `weft chaos --disks` does the same with nodes of a cluster.
  *
  *   npm run chaos -- file   [--kills 500] [--journal wal|rollback]
  *   npm run chaos -- locks  [--kills 150] [--pauses 150] [--histories 100000] [--lease 600] [--skewed]

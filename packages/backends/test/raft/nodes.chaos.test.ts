@@ -1,6 +1,6 @@
 /**
  * Three nodes in their own processes, while processes, the network and disks fail: one round of faults for each kind of node
- * fault. `weft chaos` is the full size.
+ * fault. `weft chaos --disks` is the full size.
  */
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"

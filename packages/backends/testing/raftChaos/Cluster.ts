@@ -1,6 +1,6 @@
 /** The processes of a cluster, and the network between them. */
 import { Member } from "./Member.ts"
-import { Network } from "./network.ts"
+import { clients, Network } from "./network.ts"
 import type { End } from "./nodeWorker.ts"
 
 export interface ClusterOptions {
@@ -9,6 +9,8 @@ export interface ClusterOptions {
   /** `quorum` allows stale reads. See `RaftBackend.Consistency`. */
   readonly consistency: "linearizable" | "quorum"
   readonly hasSpares: boolean
+  /** URL of a module that exports `serve: Serve`. Then each node also serves clients. */
+  readonly server?: string | undefined
 }
 
 /** How long a healthy cluster may take to answer. Long, because the machine may be busy. */
@@ -19,6 +21,8 @@ export const pause = (millis: number): Promise<void> => new Promise((go) => setT
 export class Cluster {
   readonly network: Network
   readonly members: ReadonlyArray<Member>
+  /** Where clients reach each node, if the nodes serve them. */
+  readonly serverAddresses = new Map<string, string>()
   /** What is wrong with the processes. */
   readonly errors: Array<string> = []
   /** Names of nodes that a fault may stop. */
@@ -45,6 +49,8 @@ export class Cluster {
     const addresses: Record<string, string> = {}
     for (let i = 1; i <= options.nodes; i++) addresses[`node${i}`] = await network.open(`node${i}`)
     const cluster = new Cluster(options, network, addresses)
+    if (options.server !== undefined)
+      for (const { id } of cluster.members) cluster.serverAddresses.set(id, await network.open(id, clients))
     for (const member of cluster.members) member.start()
     await cluster.ready()
     return cluster

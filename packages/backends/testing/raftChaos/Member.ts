@@ -11,6 +11,7 @@ export interface MemberOptions {
   readonly directory: string
   readonly members: Readonly<Record<string, string>>
   readonly consistency: string
+  readonly server?: string | undefined
   readonly network: Network
   /** Always has the next process loaded, because loading takes longer than everything else. */
   readonly hasSpares: boolean
@@ -44,10 +45,10 @@ export class Member {
 
   /** Loads a process. It waits for a message before it starts its node. */
   private load(): ChildProcess {
-    const { consistency, id, members } = this.options
+    const { consistency, id, members, server = "" } = this.options
     return fork(
       fileURLToPath(import.meta.resolve("@weft/backends/testing/RaftChaosNode")),
-      [id, this.log, JSON.stringify(members), consistency],
+      [id, this.log, JSON.stringify(members), consistency, server],
       {
         stdio: ["ignore", "ignore", "pipe", "ipc"],
         execArgv: ["--no-warnings", "--import", import.meta.resolve("@weft/raft/testing/hangingLog")],
@@ -69,6 +70,7 @@ export class Member {
       if (told._tag === "Listens") network.ports.set(id, told.port)
       else if (told._tag === "Ready") {
         this.isReady = true
+        if (told.serverPort !== undefined) network.serverPorts.set(id, told.serverPort)
         if (hasSpares) this.spare ??= this.load()
       } else if (told._tag === "Ends") last = told
       else this.answered(told.id, told.answer)
@@ -119,11 +121,17 @@ export class Member {
     })
   }
 
-  async pause(millis: number): Promise<void> {
+  /** Stops the process. Returns a function that lets it continue. */
+  suspend(): () => void {
     const { child } = this
     child?.kill("SIGSTOP")
+    return () => void child?.kill("SIGCONT")
+  }
+
+  async pause(millis: number): Promise<void> {
+    const resume = this.suspend()
     await new Promise((go) => setTimeout(go, millis))
-    child?.kill("SIGCONT")
+    resume()
   }
 
   /** The process cannot write to its log any more, until it starts again. Works on Linux. */

@@ -110,7 +110,11 @@ export const nodeFaults = {
 }
 
 /** A pair of nodes is cut in both directions. */
-const separate = ({ network }: Cluster, some: ReadonlyArray<Member>, others: ReadonlyArray<Member>): void => {
+export const separate = (
+  { network }: Cluster,
+  some: ReadonlyArray<Pick<Member, "id">>,
+  others: ReadonlyArray<Pick<Member, "id">>
+): void => {
   for (const { id: a } of some) {
     for (const { id: b } of others) {
       network.cut(a, b)

@@ -64,12 +64,17 @@ const forward = (from: net.Socket, to: net.Socket, link: Link): void => {
   from.on("close", () => pipe.close(() => to.destroy()))
 }
 
+/** The name of all clients of servers, for `cut`. */
+export const clients = "clients"
+
 export class Network {
   private readonly links = new Map<string, Link>()
   private readonly sockets = new Set<net.Socket>()
   private readonly servers: Array<net.Server> = []
   /** Port at which each running node listens. */
   readonly ports = new Map<string, number>()
+  /** Port at which each running node serves clients, if it does. */
+  readonly serverPorts = new Map<string, number>()
 
   private link(from: string, to: string): Link {
     const name = `${from}>${to}`
@@ -78,14 +83,18 @@ export class Network {
     return link
   }
 
-  /** Opens the proxy of a node. Returns its address, which never changes. Names of nodes look like `node1`. */
-  async open(to: string): Promise<string> {
+  /**
+   * Opens the proxy of a node, for other nodes or for clients. Returns its address, which never changes. Names of nodes
+   * look like `node1`.
+   */
+  async open(to: string, callers: "nodes" | typeof clients = "nodes"): Promise<string> {
     const server = net.createServer((socket) => {
       this.track(socket)
       // The first bytes of a connection contain the names of the caller and of the called node, in this order.
       socket.once("data", (hello) => {
-        const from = /node\d/.exec(hello.toString("latin1"))?.[0] ?? "unknown"
-        const target = this.track(net.connect({ host: "127.0.0.1", port: this.ports.get(to) ?? 1 }))
+        const from = callers === clients ? clients : (/node\d/.exec(hello.toString("latin1"))?.[0] ?? "unknown")
+        const ports = callers === clients ? this.serverPorts : this.ports
+        const target = this.track(net.connect({ host: "127.0.0.1", port: ports.get(to) ?? 1 }))
         forward(socket, target, this.link(from, to))
         forward(target, socket, this.link(to, from))
         socket.emit("data", hello)

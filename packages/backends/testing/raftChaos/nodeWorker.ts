@@ -1,9 +1,10 @@
 /**
- * One node with its store, in its own process: `nodeWorker.ts ID LOG MEMBERS CONSISTENCY`. It starts at the first message of
+ * One node with its store, in its own process: `nodeWorker.ts ID LOG MEMBERS CONSISTENCY SERVER`. It starts at the first message of
  * its parent. It tells the port at which it listens, then that it is ready, and answers requests until it is killed. If it
  * has to stop by itself, it tells why.
  */
-import { Cause, Context, Effect, Layer } from "effect"
+import { Cause, Context, Effect, Layer, type Scope } from "effect"
+import type { Backend } from "@weft/domain/Backend"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { LogStorageError } from "@weft/raft/LogStorage"
@@ -37,11 +38,16 @@ export type End = "Unreadable" | "NoLeader" | "Stopped"
 
 export type Told =
   | { readonly _tag: "Listens"; readonly port: number }
-  | { readonly _tag: "Ready" }
+  | { readonly _tag: "Ready"; readonly serverPort: number | undefined }
   | { readonly _tag: "Answered"; readonly id: number; readonly answer: Answer }
   | { readonly _tag: "Ends"; readonly because: End; readonly message: string }
 
-const [, , id = "", path = "", members = "{}", consistency] = process.argv
+/** Serves the store of a node to clients. Returns the port. */
+export type Serve = Effect.Effect<number, StoreError, Backend | Scope.Scope>
+
+const [, , id = "", path = "", members = "{}", consistency, server = ""] = process.argv
+
+const serve: Serve | undefined = server === "" ? undefined : (await import(server)).serve
 
 process.on("disconnect", () => process.exit(1))
 
@@ -104,7 +110,8 @@ const main = Effect.gen(function* () {
   process.on("message", ({ body, id }: Request) =>
     Effect.runForkWith(store)(Effect.flatMap(answer(body), (answer) => tell({ _tag: "Answered", id, answer })))
   )
-  yield* tell({ _tag: "Ready" })
+  const serverPort = serve === undefined ? undefined : yield* Effect.provideContext(serve, backend)
+  yield* tell({ _tag: "Ready", serverPort })
   yield* Effect.catch(node.stopped, end("Stopped"))
 })
 

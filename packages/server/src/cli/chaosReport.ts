@@ -1,5 +1,18 @@
 /** Makes a web page of a chaos run: what the clients got in each second, and when which faults lasted. One file, no scripts. */
-import type { Report } from "@weft/backends/testing/RaftChaos"
+import type * as RaftChaos from "@weft/backends/testing/RaftChaos"
+import type { Row } from "./output.ts"
+
+type Report = Pick<RaftChaos.Report, "timeline" | "wrong">
+
+/** What a run has found, for people. */
+export interface Findings {
+  readonly report: Report
+  /** A row for each kind of fault. */
+  readonly rows: ReadonlyArray<Row>
+  readonly totals: string
+  /** What holds if nothing is wrong. */
+  readonly verdict: string
+}
 
 const width = 1000
 const height = 160
@@ -45,11 +58,10 @@ const plot = (title: string, unit: string, lines: ReadonlyArray<Line>, report: R
 const row = (cells: ReadonlyArray<unknown>): string =>
   `<tr>${cells.map((cell) => `<td>${text(cell)}</td>`).join("")}</tr>`
 
-export const reportPage = (report: Report, title: string): string => {
-  const { counts, faults, newLeaderMillis, operations, timeline, wrong } = report
+export const reportPage = ({ report, rows, totals, verdict }: Findings, title: string): string => {
+  const { timeline, wrong } = report
   const { seconds } = timeline
   const values = (get: (second: (typeof seconds)[number]) => number) => seconds.map(get)
-  const latencies = values(({ p99Millis }) => p99Millis).toSorted((a, b) => a - b)
   return `<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>Weft under faults</title>
 <style>
@@ -63,9 +75,7 @@ td { padding: 0.2em 1.5em 0.2em 0; }
 </style>
 <h1>Weft under faults</h1>
 <p>${text(title)}, ${Math.round(seconds.length / 6) / 10} minutes. ${
-    wrong.length === 0
-      ? "Nothing that was acknowledged is lost, nothing counts twice, and no read was stale."
-      : `<strong>Wrong: ${text(wrong.join("; "))}</strong>`
+    wrong.length === 0 ? text(verdict) : `<strong>Wrong: ${text(wrong.join("; "))}</strong>`
   }</p>
 ${shades(report)}
 ${plot(
@@ -81,22 +91,14 @@ ${plot(
   "Time of an operation",
   "ms",
   [
-    { name: "99 of 100", color: "#7a8fd0", values: values((second) => second.p99Millis) },
+    { name: "p99", color: "#7a8fd0", values: values((second) => second.p99Millis) },
     { name: "median", color: "#1f8f8a", values: values((second) => second.medianMillis) }
   ],
   report
 )}
-<p>The shaded times have a fault.</p>
+<p>The shaded times have a fault. ${text(totals)}</p>
 <table>
-${row(["Acknowledged operations", operations])}
-${row(["Refused", counts.refused])}
-${row(["Without a response", counts.unknown])}
-${row(["99 of 100 operations, in half of the seconds", `${latencies[latencies.length >> 1] ?? 0} ms`])}
-${row(["New leader after a kill, median", `${newLeaderMillis.median} ms`])}
-${row(["New leader after a kill, longest", `${newLeaderMillis.longest} ms`])}
-${Object.entries(faults)
-  .map(([kind, count]) => row([`Faults: ${kind}`, count]))
-  .join("\n")}
+${[Object.keys(rows[0] ?? {}), ...rows.map(Object.values)].map(row).join("\n")}
 </table></html>
 `
 }

@@ -2,15 +2,43 @@ import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
 import { afterAll, expect, it } from "vitest"
+import { differences, stepKey, steps } from "../../src/chaos/ledger.ts"
 import { runWeft } from "../support/runWeft.ts"
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-cli-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
-it("weft chaos starts a cluster, lets it fail, and checks its data", { timeout: 300_000 }, async () => {
+it("weft chaos: old and new clients go on during each kind of fault", { timeout: 600_000 }, async () => {
+  const { errors, printed } = await runWeft({})("chaos", "--faults", "1", "--seed", "1", "--json")
+  const { operations, stalls, wrong } = JSON.parse(printed)
+  expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
+  expect(stalls).toMatchObject(
+    ["kill", "pause", "powerCut", "partition", "silence"].map((fault) => ({ fault, times: 1 }))
+  )
+  // For each fault, two processes place an order by an old client and one by a new client.
+  expect(operations).toBeGreaterThanOrEqual(5 * 2 * 2)
+})
+
+it("what is lost, doubled or made up is wrong", () => {
+  const order = { id: "1", from: "a", to: "b", amount: 5 }
+  const right = {
+    terms: 1,
+    locked: 1,
+    a: -5,
+    b: 5,
+    ...Object.fromEntries(steps.map((step) => [stepKey(step, "1"), 1]))
+  }
+  const wrongWith = (counts: Record<string, number>) => differences([order], Object.entries({ ...right, ...counts }))
+  expect(wrongWith({})).toEqual([])
+  for (const counts of [{ "job of order 1": 0 }, { "tuple of order 1": 2 }, { "transfer of order 2": 1 }, { terms: 2 }])
+    expect(wrongWith(counts)).toHaveLength(1)
+})
+
+it("weft chaos --disks starts a cluster, lets it fail, and checks its data", { timeout: 300_000 }, async () => {
   const report = path.join(directory, "chaos.html")
   const { errors, printed } = await runWeft({})(
     "chaos",
+    "--disks",
     "--time",
     "1 millis",
     "--seed",
@@ -22,5 +50,5 @@ it("weft chaos starts a cluster, lets it fail, and checks its data", { timeout: 
   const { faults, operations, wrong } = JSON.parse(printed)
   expect({ errors, wrong }).toEqual({ errors: "", wrong: [] })
   expect(operations).toBeGreaterThan(0)
-  expect(fs.readFileSync(report, "utf8")).toContain(`Faults: ${Object.keys(faults)[0]}`)
+  expect(fs.readFileSync(report, "utf8")).toContain(`<td>${Object.keys(faults)[0]}</td>`)
 })

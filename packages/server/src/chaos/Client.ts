@@ -1,0 +1,47 @@
+/** A client process of a fault run, as the process that causes the faults sees it. */
+import { type ChildProcess, fork } from "node:child_process"
+import * as path from "node:path"
+import type { Command, Told } from "./clientWorker.ts"
+
+/** Returns the path of a module of this folder, in the sources or in a build. */
+export const moduleHere = (name: string): string =>
+  path.join(import.meta.dirname, name + path.extname(import.meta.filename))
+
+export class Client {
+  /** Whether the process has yet to start, or to do its last command. */
+  isBusy = true
+  /** The response to `Count`. */
+  counts: ReadonlyArray<readonly [string, number]> = []
+  readonly #child: ChildProcess
+
+  constructor(
+    args: readonly [name: string, url: string, seed: string],
+    placed: (told: Told & { readonly _tag: "Placed" }) => void,
+    failed: (message: string) => void
+  ) {
+    this.#child = fork(moduleHere("clientWorker"), args, {
+      stdio: ["ignore", "ignore", "pipe", "ipc"],
+      execArgv: ["--no-warnings"]
+    })
+    let stderr = ""
+    this.#child.stderr!.on("data", (data) => (stderr = (stderr + String(data)).slice(-2000)))
+    this.#child.on("message", (told: Told) => {
+      if (told._tag === "Placed") return placed(told)
+      if (told._tag === "Failed") return failed(`${args[0]} has failed: ${told.message}`)
+      this.isBusy = false
+      this.counts = told.counts ?? []
+    })
+    this.#child.once("close", (code, signal) => {
+      if (!this.#child.killed) failed(`${args[0]} has ended (${code ?? signal}): ${stderr}`)
+    })
+  }
+
+  send(command: Command): void {
+    this.isBusy = true
+    this.#child.send(command, () => {})
+  }
+
+  kill(): void {
+    this.#child.kill("SIGKILL")
+  }
+}

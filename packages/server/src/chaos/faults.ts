@@ -1,0 +1,44 @@
+/** The faults that a cluster must hide from its clients. Each hits one server, and returns how to end it. */
+import { type Cluster, clients, type Member, separate } from "@weft/backends/testing/RaftChaos"
+
+type Fault = (cluster: Cluster, victim: Member) => Promise<() => void> | (() => void)
+
+const partition = (cluster: Cluster, victim: Member) => {
+  separate(
+    cluster,
+    [victim],
+    cluster.members.filter((member) => member !== victim)
+  )
+  return () => cluster.network.heal()
+}
+
+const silence = (cluster: Cluster, victim: Member) => {
+  separate(cluster, [victim], [{ id: clients }])
+  return () => cluster.network.heal()
+}
+
+const kill = async (_: Cluster, victim: Member) => {
+  await victim.kill()
+  return () => victim.start()
+}
+
+export const faults = {
+  kill,
+  pause: (_, victim) => victim.suspend(),
+  /** The process ends, and nobody hears that its connections close. Its disk keeps what was not synced. */
+  powerCut: async (cluster, victim) => {
+    partition(cluster, victim)
+    silence(cluster, victim)
+    const restart = await kill(cluster, victim)
+    return () => {
+      cluster.network.heal()
+      restart()
+    }
+  },
+  /** The server reaches its clients, but no other server. */
+  partition,
+  /** The server reaches the other servers, but no client. */
+  silence
+} satisfies Record<string, Fault>
+
+export type FaultKind = keyof typeof faults

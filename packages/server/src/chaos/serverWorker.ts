@@ -1,0 +1,12 @@
+/** Makes a node of a fault run a server, with default settings. The node's process loads this module. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { SocketServer } from "effect/socket/SocketServer"
+import type { Serve } from "@weft/backends/testing/RaftChaos"
+import * as StoreServer from "../StoreServer.ts"
+
+export const serve: Serve = Effect.map(Layer.build(StoreServer.layer({ port: 0 })), (context) => {
+  const { address } = Context.get(context, SocketServer)
+  return "port" in address ? address.port : 0
+})

@@ -1,0 +1,163 @@
+/**
+ * Runs servers and client processes with default settings, while one server after the other fails. Checks that nothing
+ * is lost or doubled, that no call fails and no lock is lost, and that old and new clients go on during each fault.
+ */
+import { pathToFileURL } from "node:url"
+import * as Struct from "effect/Struct"
+import { Cluster, type Member, type Report as NodeReport, Timeline } from "@weft/backends/testing/RaftChaos"
+import { Prng } from "@weft/domain/testing/Prng"
+import { Client, moduleHere } from "./Client.ts"
+import type { Command } from "./clientWorker.ts"
+import { type FaultKind, faults } from "./faults.ts"
+import { differences, type Order } from "./ledger.ts"
+
+export interface Options {
+  readonly seed: number
+  readonly nodes: number
+  readonly directory: string
+  /** Ends the run after so many faults of each kind, or after this time in milliseconds. There is at least one fault. */
+  readonly faultsPerKind: number
+  readonly millis: number
+  readonly afterFault: () => void
+  /** Kills all processes when it is aborted. */
+  readonly signal: AbortSignal
+}
+
+/** A stall is the longest time that an order took during one fault, from its start until all its steps were done. */
+export interface Stalls {
+  readonly fault: FaultKind
+  readonly times: number
+  /** How often the server was the leader. */
+  readonly ofLeader: number
+  readonly medianMillis: number
+  readonly longestMillis: number
+  /** Of clients that were opened during the fault, including the time to connect. */
+  readonly longestNewMillis: number
+}
+
+export interface Report extends Pick<NodeReport, "operations" | "timeline" | "wrong"> {
+  readonly stalls: ReadonlyArray<Stalls>
+}
+
+interface Stall {
+  readonly fault: FaultKind
+  readonly isLeader: boolean
+  old: number
+  new: number
+}
+
+const clientProcesses = 2
+
+class Run {
+  readonly timeline = new Timeline()
+  readonly orders: Array<Order> = []
+  readonly stalls: Array<Stall> = []
+  readonly clients: ReadonlyArray<Client>
+  readonly #cluster: Cluster
+  readonly #prng: Prng
+
+  constructor(cluster: Cluster, prng: Prng) {
+    this.#cluster = cluster
+    this.#prng = prng
+    this.clients = Array.from(
+      { length: clientProcesses },
+      (_, i) =>
+        new Client(
+          [`client${i + 1}`, this.#url(cluster.members[i % cluster.members.length]!), `${prng.below(1_000_000)}`],
+          ({ client, millis, order }) => {
+            this.orders.push(order)
+            this.timeline.operation(millis, true)
+            const stall = this.stalls.at(-1)
+            if (stall !== undefined) stall[client] = Math.max(stall[client], millis)
+          },
+          (message) => cluster.errors.push(message)
+        )
+    )
+  }
+
+  get isRight(): boolean {
+    return this.#cluster.errors.length === 0
+  }
+
+  #url(first: Member): string {
+    const order = [first, ...this.#prng.shuffle(this.#cluster.members.filter((member) => member !== first))]
+    return `weft://${order.map(({ id }) => this.#cluster.serverAddresses.get(id)).join()}`
+  }
+
+  /** Waits until all clients have done a command. It is an error if that takes a minute. */
+  async all(what: string, command?: Command): Promise<void> {
+    if (command !== undefined && this.isRight) for (const client of this.clients) client.send(command)
+    await this.#cluster.until(what, () => !this.isRight || this.clients.every(({ isBusy }) => !isBusy))
+  }
+
+  /** The fault lasts until all clients have gone on. Then the server recovers. */
+  async fault(fault: FaultKind, atLeader: boolean): Promise<void> {
+    const cluster = this.#cluster
+    const leader = await cluster.leader()
+    const victim = (atLeader ? leader : undefined) ?? this.#prng.pick(cluster.members.filter((each) => each !== leader))
+    await this.all(`clients have connected to ${victim.id}`, { _tag: "Prepare", url: this.#url(victim) })
+    this.stalls.push({ fault, isLeader: victim === leader, old: 0, new: 0 })
+    await this.timeline.fault(fault, async () => {
+      const end = await faults[fault](cluster, victim)
+      await this.all(`clients have gone on during the ${fault} of ${victim.id}`, { _tag: "Probe" })
+      end()
+    })
+    await cluster.ready(victim)
+    await cluster.nextCommit([victim])
+  }
+}
+
+const summary = (all: ReadonlyArray<Stall>): ReadonlyArray<Stalls> =>
+  Struct.keys(faults).flatMap((fault) => {
+    const stalls = all.filter((stall) => stall.fault === fault)
+    const millis = stalls.map((stall) => Math.round(Math.max(stall.old, stall.new))).toSorted((a, b) => a - b)
+    if (stalls.length === 0) return []
+    return {
+      fault,
+      times: stalls.length,
+      ofLeader: stalls.filter(({ isLeader }) => isLeader).length,
+      medianMillis: millis[millis.length >> 1]!,
+      longestMillis: millis.at(-1)!,
+      longestNewMillis: Math.round(Math.max(...stalls.map((stall) => stall.new)))
+    }
+  })
+
+/** Every second fault of a kind hits the leader, beginning with the first. */
+function* plan(faultsPerKind: number, prng: Prng): Generator<readonly [FaultKind, atLeader: boolean]> {
+  for (let round = 0; round < faultsPerKind; round++)
+    for (const fault of prng.shuffle(Struct.keys(faults))) yield [fault, round % 2 === 0]
+}
+
+/** Runs until the faults are over or something is wrong. */
+export const stackChaos = async (options: Options): Promise<Report> => {
+  const prng = new Prng(options.seed)
+  const server = pathToFileURL(moduleHere("serverWorker")).href
+  const cluster = await Cluster.start({ ...options, consistency: "linearizable", hasSpares: true, server })
+  const run = new Run(cluster, prng.fork())
+  const stop = (): Promise<void> => {
+    for (const client of run.clients) client.kill()
+    return cluster.stop()
+  }
+  options.signal.addEventListener("abort", () => void stop())
+  try {
+    await run.all("clients have started")
+    const end = performance.now() + options.millis
+    for (const [fault, atLeader] of plan(options.faultsPerKind, prng)) {
+      await run.fault(fault, atLeader)
+      options.afterFault()
+      if (!run.isRight || performance.now() > end || options.signal.aborted) break
+    }
+    await run.all("the last orders are done", { _tag: "Finish" })
+    await run.all("clients have read the data", { _tag: "Count" })
+  } finally {
+    await stop()
+  }
+  const { clients, orders, stalls, timeline } = run
+  const wrong = run.isRight ? clients.flatMap(({ counts }) => differences(orders, counts)) : cluster.errors
+  return {
+    operations: orders.length,
+    stalls: summary(stalls),
+    wrong: [...new Set(wrong)].slice(0, 20),
+    timeline: { seconds: timeline.seconds, faults: timeline.faults }
+  }
+}
