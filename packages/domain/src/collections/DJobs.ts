@@ -18,8 +18,8 @@
  *
  * A job runs at least once. To store its result exactly once, call `run.complete` in the transaction that stores it.
  *
- * Conflicts: `add` reads nothing, or the job with its id. Workers conflict with each other when they take jobs, and with
- * an `add` only if its job comes before those that they take.
+ * Conflicts: `add` reads nothing, or the job with its id. Workers don't conflict, because the store chooses their
+ * jobs. With `maxActive` or `rateLimit`, and in `process`, a take reads the first jobs and conflicts with other takes.
  */
 import type * as Duration from "effect/Duration"
 import type * as Schedule from "effect/Schedule"

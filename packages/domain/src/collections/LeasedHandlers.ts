@@ -134,12 +134,12 @@ export class LeasedHandlers<H extends LeasedItem> {
   readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber(({ context }) => {
     if (Context.getOrUndefined(context, Transaction) !== undefined) return dieInsideTransaction
     return Effect.flatMap(this.#groupTakes.takeOne, (taken) =>
-      isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(this.#handleMissing(taken), this.take)
+      isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(this.handleMissing(taken), this.take)
     )
   })
 
   /** Called if a take found no item for this process. */
-  #handleMissing(taken: Unreadable | SessionEnded): Effect.Effect<void, StoreError, any> {
+  handleMissing(taken: Unreadable | SessionEnded): Effect.Effect<void, StoreError, any> {
     const { base, label } = this.#provider
     // The next take opens a new session, unless another one has done so already.
     if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
@@ -247,7 +247,8 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 }
 
-const interruptedByItself = Exit.die(new Error("the handler was interrupted, but not by its caller or worker"))
+/** How a run ends whose handler has interrupted itself. */
+export const interruptedByItself = Exit.die(new Error("the handler was interrupted, but not by its caller or worker"))
 
 /**
  * Returns how a run has ended. If nobody outside has interrupted the handler, the interruption is a failure. Otherwise

@@ -5,18 +5,24 @@
  * Each job has two cells. One has its id and its content. The other is an entry in the list of its state, ordered by
  * priority or time. The key of the entry follows from the job's record, so a job can be found both by its id and by its
  * position in a list.
+ *
+ * The store moves entries from the waiting list to the active one (`take`), without changing the job's own cell. So a
+ * job whose cell says `waiting` may be active, and its entry tells. The entries of these two lists have a copy of a
+ * small job, so that a worker needs no read. Each change of the job writes its entry, too.
  */
 import * as Hash from "effect/Hash"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { jsonOf } from "../../core/values/JsonValue.ts"
 import { Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
 import { checkRoomToGrow, limitsOf } from "../../transaction/run/refusals.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Range } from "../../core/commits/Commit.ts"
+import { IdleWorkers } from "./IdleWorkers.ts"
 import type { Job, State } from "./JobTypes.ts"
-import { type JobContent, decodeJob, type JobRecord, encodeJob, type ListPosition } from "./JobValue.ts"
+import { copyOfJob, type JobContent, decodeJob, type JobRecord, encodeJob, type ListPosition } from "./JobValue.ts"
 import { nextTime } from "./StoredCron.ts"
 
 /** Crashes after which a job is dead. It may be what kills its processes. */
@@ -47,6 +53,15 @@ const maxLateMillis = 60_000
 
 /** Most jobs that one transaction moves because their time has come. */
 const maxTimedJobs = 256
+
+/** Largest job that is copied into its entry, in bytes. A worker reads a larger one by its id. */
+const maxCopiedBytes = 2_048
+
+/** Most jobs of one take. They stay below `maxTakenBytes`, so a take that finds fewer has emptied the list. */
+export const maxTakenJobs = 128
+
+/** The end of the key of an active job's entry. */
+export const runSuffix = (session: string, started: number): Key => encodePart(session) + encodePart(started)
 
 /** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
 const unreadableMillis = { min: 1_000, max: 60_000 }
@@ -99,6 +114,18 @@ export type TimedState = "delayed" | "completed" | "dead" | "used"
 const numberLength = 9
 
 const marker = new Value(encodeString("", 0))
+/** Whether the value of an entry is a copy of its job. */
+export const isCopy = (entry: Value): boolean => entry.size > marker.size
+
+/** A take changes no counter. So waiting and active jobs share one. Active jobs are few, and counted when asked. */
+const counterOf = (state: JobRecord["state"]) => (state === "active" ? "waiting" : state)
+
+/** Names a worker among those of all processes. `number` is unique within the session. */
+export interface WorkerName {
+  readonly session: string
+  readonly number: number
+}
+
 const states = ["waiting", "delayed", "active", "completed", "dead", "used"] as const
 
 export class JobCells {
@@ -108,12 +135,17 @@ export class JobCells {
   readonly lists: Readonly<Record<JobRecord["state"], Key>>
   /** `(name, null, "next")`: jobs that were added while the job with their id ran. */
   readonly next: Key
+  /** `(name, null, "scheduler")`: which worker watches the clock for all (`Maintenance.ts`). */
+  readonly scheduler: Key
+  readonly idleWorkers: IdleWorkers
   readonly #counters: Key
 
   constructor(name: string) {
     this.jobs = encode([name, true])
     this.lists = Object.fromEntries(states.map((state) => [state, encode([name, false, state])])) as typeof this.lists
     this.next = encode([name, null, "next"])
+    this.scheduler = encode([name, null, "scheduler"])
+    this.idleWorkers = new IdleWorkers(name)
     this.#counters = encode([name, null])
   }
 
@@ -122,15 +154,61 @@ export class JobCells {
   /** Returns the job with this id. */
   getJob(tx: TxView, id: string): StoredJob | undefined {
     const stored = tx.get(this.jobs + encodePart(id))
-    return stored === undefined ? undefined : { id, ...decodeJob(stored) }
+    if (stored === undefined) return undefined
+    const job = { id, ...decodeJob(stored) }
+    if (job.record.state !== "waiting") return job
+    const waitingKey = this.listKey(id, job.record)
+    if (tx.get(waitingKey) !== undefined) return job
+    const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
+    return this.#asActive(tx.range({ start, end: prefixEnd(start), limit: 1 })[0]!.key, job)
   }
 
-  /** The key of a job in the list of its state: by priority, session and time, as far as these matter to the state. */
+  /** Returns the job whose entry in the active list has this key, if it is still there. */
+  activeJob(tx: TxView, key: Key): StoredJob | undefined {
+    const entry = tx.get(key)
+    return entry && this.jobOfEntry(tx, "active", { key, value: entry })
+  }
+
+  /** Returns the job of an entry. `undefined` if it is gone, which can't be if the transaction has read the entry. */
+  jobOfEntry(tx: TxView, state: JobRecord["state"], { key, value }: Item): StoredJob | undefined {
+    const id = this.#idAt(state, key)
+    const stored = isCopy(value) ? value : tx.get(this.jobs + encodePart(id))
+    if (stored === undefined) return undefined
+    const job = { id, ...decodeJob(stored) }
+    return state === "active" ? this.#asActive(key, job) : job
+  }
+
+  /** Adds the run that the key of an active entry names. */
+  #asActive(key: Key, { id, record, value }: StoredJob): StoredJob {
+    const sessionAt = this.lists.active.length + 2 * numberLength + encodePart(id).length
+    const { next, part: session } = decodePart(key, sessionAt)
+    const started = decodePart(key, next).part as number
+    return { id, value, record: { ...record, state: "active", session: session as string, started } }
+  }
+
+  /** Lets the store make the first `count` waiting jobs active, at the commit. */
+  take(tx: TxView, count: number, session: string, started: number): void {
+    tx.take(this.lists.waiting, count, this.lists.active, runSuffix(session, started))
+  }
+
+  /**
+   * Returns the active entries whose run begins with `run`. Adds nothing to the read set, because other workers change
+   * this list all the time.
+   */
+  activeEntries(tx: TxView, run: Key): ReadonlyArray<Item> {
+    const { active } = this.lists
+    return tx
+      .peek({ start: active, end: prefixEnd(active) })
+      .filter(({ key }) => key.startsWith(run, decodePart(key, active.length + 2 * numberLength).next))
+  }
+
+  /** The key of a job in the list of its state: by priority, time and run, as far as these matter to the state. */
   listKey(id: string, { finished, priority, ready, session, started, state, uniqueUntil }: ListPosition): Key {
     const list = this.lists[state]
     const idPart = encodePart(id)
     if (state === "waiting") return list + encodePart(priority) + encodePart(ready) + idPart
-    if (state === "active") return list + encodePart(session!) + encodePart(started!) + idPart
+    if (state === "active")
+      return list + encodePart(priority) + encodePart(ready) + idPart + runSuffix(session!, started!)
     return list + encodePart(state === "delayed" ? ready : state === "used" ? uniqueUntil! : finished!) + idPart
   }
 
@@ -151,15 +229,17 @@ export class JobCells {
   replace(tx: TxView, before: StoredJob | undefined, after: StoredJob): void {
     const from = before === undefined ? undefined : this.listKey(before.id, before.record)
     const to = this.listKey(after.id, after.record)
-    if (from !== to) {
-      if (from !== undefined) tx.delete(from)
-      tx.set(to, marker)
-    }
-    if (before?.record.state !== after.record.state) {
+    const { state } = after.record
+    const stored = encodeJob(after)
+    if (from !== undefined && from !== to) tx.delete(from)
+    if (state === "waiting" || state === "active") tx.set(to, stored.size > maxCopiedBytes ? marker : copyOfJob(stored))
+    else if (from !== to) tx.set(to, marker)
+    if (before === undefined || counterOf(before.record.state) !== counterOf(state)) {
       if (before !== undefined) this.#adjustCount(tx, before.record.state, -1)
-      this.#adjustCount(tx, after.record.state, 1)
+      this.#adjustCount(tx, state, 1)
     }
-    tx.set(this.jobs + encodePart(after.id), encodeJob(after))
+    if (state === "waiting" && from !== to) this.idleWorkers.wakeOne(tx)
+    tx.set(this.jobs + encodePart(after.id), stored)
   }
 
   /** Changes the record of a job, and moves its entry. If the job is done, the next one with its id takes its place. */
@@ -192,14 +272,13 @@ export class JobCells {
     tx.delete(this.jobs + encodePart(job.id))
   }
 
-  /** Active jobs are few, and counted when asked. */
   #adjustCount(tx: TxView, state: JobRecord["state"], delta: number): void {
-    if (state !== "active" && state !== "used") tx.add(this.#counters + encodePart(state), delta)
+    if (state !== "used") tx.add(this.#counters + encodePart(counterOf(state)), delta)
   }
 
   count(tx: TxView, state: State): number {
-    if (state !== "active") return tx.counter(this.#counters + encodePart(state))
-    return tx.range({ start: this.lists.active, end: prefixEnd(this.lists.active) }).length
+    if (state === "active") return tx.range({ start: this.lists.active, end: prefixEnd(this.lists.active) }).length
+    return tx.counter(this.#counters + encodePart(state)) - (state === "waiting" ? this.count(tx, "active") : 0)
   }
 
   /** Returns jobs of a list, from `start` and before `end`. */
@@ -208,14 +287,15 @@ export class JobCells {
     state: JobRecord["state"],
     { end = prefixEnd(this.lists[state]), limit, start = this.lists[state] }: Partial<Range>
   ): ReadonlyArray<StoredJob> {
-    const ids = tx.range({ start, end, limit }).map(({ key }) => this.#idAt(state, key))
+    const entries = tx.range({ start, end, limit })
+    const ids = entries.filter(({ value }) => !isCopy(value)).map(({ key }) => this.#idAt(state, key))
     if (ids.length > 1) {
       tx.prefetch(
         ids.map((id) => this.jobs + encodePart(id)),
         []
       )
     }
-    return ids.map((id) => this.getJob(tx, id)!)
+    return entries.map((entry) => this.jobOfEntry(tx, state, entry)!)
   }
 
   /**
@@ -235,7 +315,8 @@ export class JobCells {
       for (const job of page) {
         if (bytes > maxBytes) return { jobs, isMore: true }
         jobs.push(job)
-        bytes += job.value?.size ?? 0
+        const size = job.value?.size ?? 0
+        bytes += size < maxCopiedBytes ? 2 * size : size
       }
       if (page.length < limit) return { jobs, isMore: false }
       start = successor(this.listKey(page.at(-1)!.id, page.at(-1)!.record))
@@ -248,6 +329,13 @@ export class JobCells {
     const list = this.lists[state]
     const next = tx.range({ start: this.#endAfter(state, millis), end: prefixEnd(list), limit: 1 })[0]
     return next === undefined ? undefined : Math.floor(decodePart(next.key, list.length).part as number)
+  }
+
+  /** Returns when the first delayed job is due, or infinity. Adds nothing to the read set. */
+  peekFirstDelayed(tx: TxView): number {
+    const { delayed } = this.lists
+    const first = tx.peek({ start: delayed, end: prefixEnd(delayed), limit: 1 })[0]
+    return first === undefined ? Infinity : Math.floor(decodePart(first.key, delayed.length).part as number)
   }
 
   /** The end of a list's part until `millis`. Times within that millisecond have fractions. */
@@ -294,7 +382,7 @@ export class JobCells {
     const now = tx.nowMillis()
     const { max, min } = unreadableMillis
     const wait = Math.min(max, Math.max(min, (now - job.record.added) / 4))
-    this.move(tx, job, { ...job.record, state: "delayed", ready: now + wait })
+    this.move(tx, job, { ...withoutRun(job.record), state: "delayed", ready: now + wait })
   }
 
   /** Ends a run whose handler has failed. The job is retried after a backoff, or dead if there is none. */
@@ -320,8 +408,13 @@ export class JobCells {
    * processes is dead, unless another one that lost many ran beside it. Then nobody knows which of them was the reason.
    */
   endAbandoned(tx: TxView, session: string, max: number): number {
-    const start = this.lists.active + encodePart(session)
-    const jobs = this.listJobs(tx, "active", { start, end: prefixEnd(start), limit: max })
+    const keys = this.activeEntries(tx, encodePart(session))
+      .slice(0, max)
+      .map(({ key }) => key)
+    tx.prefetch([...keys, this.scheduler], [])
+    const jobs = keys.flatMap((key) => this.activeJob(tx, key) ?? [])
+    this.idleWorkers.removeSession(tx, session)
+    if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
     const suspects = jobs.filter(({ record: { crashes = 0 } }) => crashes + 1 >= maxCrashes / 2)
     for (const job of jobs) {
       const crashes = (job.record.crashes ?? 0) + 1
@@ -333,7 +426,13 @@ export class JobCells {
       else if (backoff === 0) this.move(tx, job, { ...after, state: "waiting" })
       else this.move(tx, job, { ...after, state: "delayed", ready: tx.nowMillis() + backoff })
     }
-    return jobs.length
+    return keys.length
+  }
+
+  /** Returns the worker that watches the clock for all. */
+  schedulerOf(tx: TxView): WorkerName | undefined {
+    const stored = tx.get(this.scheduler)
+    return stored && (jsonOf(stored) as WorkerName)
   }
 
   /** Deletes a job that is done. Its id may stay taken for a while, or the next job with this id takes its place. */

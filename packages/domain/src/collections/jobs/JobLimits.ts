@@ -33,6 +33,11 @@ export class JobLimits {
     this.#startCount = encode([name, null, "starts"])
   }
 
+  /** Whether the queue has a limit. */
+  get isAny(): boolean {
+    return this.#limits.maxActive < Number.POSITIVE_INFINITY || this.#limits.rate !== undefined
+  }
+
   /**
    * Returns how many of `count` jobs can start now. If it is the rate that stops them, a wait ends when the next can.
    */

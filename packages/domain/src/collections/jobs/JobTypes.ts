@@ -136,8 +136,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> {
    */
   readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
   /**
-   * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs are
-   * ordered by session, then by their start. For the next page, pass the last job as `after`.
+   * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs keep
+   * the order in which they waited. For the next page, pass the last job as `after`.
    */
   readonly list: (
     state: State,

@@ -13,7 +13,7 @@
 import type * as Schema from "effect/Schema"
 import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
-import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
+import { codecBytes, headerBytes, isAscii, withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import type { State } from "./JobTypes.ts"
 import type { StoredCron } from "./StoredCron.ts"
 
@@ -100,6 +100,28 @@ class JobValue extends Value {
 
 /** Makes the value of a job. The record must not change afterwards. */
 export const encodeJob = (content: JobContent): Value => new JobValue(content)
+
+class JobCopy extends Value {
+  private readonly job: Value
+  private encodedBytes: Uint8Array | undefined
+
+  constructor(job: Value) {
+    super(undefined, jobTag, 0, 0)
+    this.decoded = job.decoded
+    this.job = job
+  }
+
+  override get size(): number {
+    return this.job.size
+  }
+
+  override get bytes(): Uint8Array {
+    return (this.encodedBytes ??= withSchemaNumber(this.job.bytes, 0))
+  }
+}
+
+/** Copies a result of `encodeJob` for the job's entry. Its schema number is 0, so a migration finds each job once. */
+export const copyOfJob = (job: Value): Value => new JobCopy(job)
 
 /** Returns the content of a job's value. Throws `RangeError` or `SyntaxError` for other bytes. */
 export const decodeJob = (stored: Value): JobContent => {

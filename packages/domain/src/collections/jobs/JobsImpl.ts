@@ -8,17 +8,21 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as Schedule from "effect/Schedule"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
-import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
-import { type LeasedItem, type ItemProvider, messageOf, LeasedHandlers, type Unreadable } from "../LeasedHandlers.ts"
+import { type ItemProvider, messageOf, LeasedHandlers, type Unreadable } from "../LeasedHandlers.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
+import { Dispatcher } from "./Dispatcher.ts"
 import {
   attemptsOf,
   canRunAgain,
+  isCopy,
   isDone,
   isReplaceable,
   listPositionOf,
@@ -43,15 +47,7 @@ const defaultPageJobs = 100
 /** Longest list. It must fit into one request. */
 const maxPageJobs = 10_000
 
-/** A job that a handler of this process runs. */
-export interface ActiveJob<A> extends LeasedItem {
-  readonly id: string
-  readonly value: A
-  /** The record as it was when the run began. */
-  readonly record: JobRecord
-  /** Whether the handler has completed it. Its transaction may still fail. */
-  isCompleted: boolean
-}
+const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
 export interface Settings<B> {
   readonly retry: Schedule.Schedule<unknown>
@@ -162,45 +158,82 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     // All are decoded before anything is written, because a codec may stop this operation.
     const values = this.#base.convertAll(jobs, (job) => this.#decode(tx, job))
     this.#limits.recordStarts(tx, values.filter(Result.isSuccess).length)
-    return jobs.map((job, i): ActiveJob<A> | Unreadable => {
-      const { id, record } = job
+    return jobs.map((job, i) => {
       const read = values[i]!
-      const label = `job ${JSON.stringify(id)}`
-      if (read._tag === "Failure") {
-        cells.delayUnreadable(tx, job)
-        return { unreadable: label, why: read.failure.message }
-      }
-      const active: JobRecord = { ...record, state: "active", session: session.id, started: startMillis(tx) }
-      cells.move(tx, job, active)
-      return {
-        id,
-        label,
-        session,
-        sinceMillis: tx.nowMillis(),
-        value: read.success,
-        record: active,
-        isCompleted: false
-      }
+      if (read._tag === "Failure") return this.#leaveUnreadable(tx, job, read.failure)
+      const record: JobRecord = { ...job.record, state: "active", session: session.id, started: startMillis(tx) }
+      cells.move(tx, job, record)
+      return this.#activeJob(tx, { ...job, record }, read.success, session, undefined)
     })
   }
 
+  /** Decodes the jobs that the store has made active. Those that were removed since are left out. */
+  #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
+    const cells = this.#cells
+    const found = entries.flatMap((entry) => {
+      const cell = "cell" in entry ? entry.cell : undefined
+      const job =
+        cell !== undefined && isCopy(cell.value)
+          ? cells.jobOfEntry(tx, "active", { key: entry.key, value: cell.value })
+          : cells.activeJob(tx, entry.key)
+      return job === undefined ? [] : [{ key: entry.key, cell, job }]
+    })
+    const values = this.#base.convertAll(found, ({ job }) => this.#decode(tx, job))
+    return found.flatMap(({ cell, job, key }, i): ReadonlyArray<ActiveJob<A> | Unreadable> => {
+      const read = values[i]!
+      if (read._tag === "Success") return [this.#activeJob(tx, job, read.success, session, cell)]
+      const stored = cells.activeJob(tx, key)
+      return stored === undefined ? [] : [this.#leaveUnreadable(tx, stored, read.failure)]
+    })
+  }
+
+  #leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
+    this.#cells.delayUnreadable(tx, job)
+    return { unreadable: labelOf(job.id), why: error.message }
+  }
+
+  #activeJob(
+    tx: TxView,
+    { id, record }: StoredJob,
+    value: A,
+    session: Sessions.Session,
+    entry: Cell | undefined
+  ): ActiveJob<A> {
+    const key = this.#cells.listKey(id, record)
+    return {
+      id,
+      label: labelOf(id),
+      session,
+      sinceMillis: tx.nowMillis(),
+      value,
+      record,
+      key,
+      entry,
+      isCompleted: false
+    }
+  }
+
   /** Ends a run if the job still belongs to it. Returns whether it does. */
-  #ifStillOurs(tx: TxView, { id, record, session }: ActiveJob<A>, end: (stored: StoredJob) => void): boolean {
-    const stored = this.#cells.getJob(tx, id)
-    if (stored?.record.session !== session.id || stored.record.started !== record.started) return false
-    end(stored)
-    return true
+  #ifStillOurs(tx: TxView, { key }: ActiveJob<A>, end: (stored: StoredJob) => void): boolean {
+    const stored = this.#cells.activeJob(tx, key)
+    if (stored !== undefined) end(stored)
+    return stored !== undefined
   }
 
   #complete(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
-      const encoded = this.#settings.result?.encode(result)
-      return this.#ifStillOurs(tx, job, (stored) => {
-        if (this.#settings.keepMillis.completed === 0) return this.#cells.removeFinished(tx, stored)
-        const finished = tx.nowMillis()
-        const done = { ...stored.record, state: "completed", session: undefined, finished, ...encoded } as const
-        return this.#cells.move(tx, stored, done)
-      })
+      job.entry = undefined
+      return this.#completeIn(tx, job, result)
+    })
+  }
+
+  #completeIn(tx: TxView, job: ActiveJob<A>, result: B): boolean {
+    const encoded = this.#settings.result?.encode(result)
+    return this.#ifStillOurs(tx, job, (stored) => {
+      if (this.#settings.keepMillis.completed === 0) return this.#cells.removeFinished(tx, stored)
+      const finished = tx.nowMillis()
+      const done = { ...stored.record, state: "completed", session: undefined, finished, ...encoded } as const
+      return this.#cells.move(tx, stored, done)
     })
   }
 
@@ -246,9 +279,31 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       label: this.#label,
       store: this.#base.store,
       options,
-      runNext: (running) =>
-        this.#handlers.handleNext((job) => handler(job.value, this.#runOf(job)), this.#endRun, running),
-      maintain: this.#maintenance.runNext
+      scheduler: () => this.#maintenance.scheduler(),
+      start: (concurrency, running, context) => {
+        const handlers = this.#handlers
+        const handle = (job: ActiveJob<A>) => handler(job.value, this.#runOf(job))
+        // A limit must be read before a take, so these workers take as `process` does.
+        if (this.#limits.isAny) {
+          const loops = Array.from({ length: concurrency }, () => handlers.handleNext(handle, this.#endRun, running))
+          return { loops, stop: Effect.void }
+        }
+        const { next, stop } = new Dispatcher<A, B>(
+          {
+            base: this.#base,
+            cells: this.#cells,
+            handlers,
+            handler: handle,
+            open: (tx, entries, session) => this.#open(tx, entries, session),
+            complete: (tx, job, result) => this.#completeIn(tx, job, result),
+            end: this.#endRun
+          },
+          concurrency,
+          running,
+          context
+        )
+        return { loops: [next], stop }
+      }
     })
   }
 
@@ -269,9 +324,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       progress: (progress) =>
         failIfLost(
           this.#base.operation("progress", (tx) =>
-            this.#ifStillOurs(tx, job, (stored) =>
+            this.#ifStillOurs(tx, job, (stored) => {
+              job.entry = undefined
               this.#cells.move(tx, stored, { ...stored.record, progress: encodeProgress(progress) })
-            )
+            })
           )
         )
     }

@@ -1,17 +1,42 @@
 /**
  * Does what is due in a `DJobs` queue: makes delayed jobs ready, adds the jobs of schedules, and removes jobs that were
- * kept long enough. Handlers that wait for a job start it on time by themselves. So this matters while all are busy.
+ * kept long enough.
+ *
+ * One worker of all processes, the *scheduler*, does this, so that workers don't race when a job is due. The newest
+ * worker takes this role. Another one takes it over if the scheduler stops, dies, or is late.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
-import { retry } from "../../transaction/run/TxView.ts"
+import { jsonValue } from "../../core/values/JsonValue.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import { releaseInBackground } from "../../transaction/run/eventually.ts"
+import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
-import type { JobCells, TimedState } from "./JobCells.ts"
+import type { JobCells, TimedState, WorkerName } from "./JobCells.ts"
+import { startMillis } from "./newJob.ts"
+import type { WorkerPart } from "./runWorker.ts"
 
-/** Least time between two rounds of a worker. */
-const workerInterval = "1 second"
+/** Least time between two removals of old jobs, in milliseconds. */
+const removalIntervalMillis = 1_000
+
+/** While jobs wait, the scheduler looks for new delayed jobs this often, in milliseconds. */
+const busyIntervalMillis = 250
+
+/** Another worker takes over from a scheduler that is this late, in milliseconds. */
+const maxLateMillis = 1_000
+
+/** What a worker does after a round. */
+interface NextRound {
+  readonly isScheduler: boolean
+  /** Whether jobs wait. Then it doesn't watch the store, which would report every commit of the busy workers. */
+  readonly isBusy: boolean
+  /** The wall time of the round. */
+  readonly nowMillis: number
+  /** When the next round begins at the latest. */
+  readonly untilMillis: number
+}
 
 /** Least time between two rounds of `process`, in milliseconds. */
 const processIntervalMillis = 60_000
@@ -39,46 +64,99 @@ export class Maintenance {
   }
 
   /** Does what is due. Returns whether there may be more. */
-  get #run(): Effect.Effect<boolean, StoreError, any> {
-    return this.#base.operation("keep", (tx) => {
-      const cells = this.#cells
-      let isMore = cells.makeDueJobsReady(tx)
-      for (const [state, keepMillis] of this.#kept) {
-        const found = cells.listUntil(tx, state, tx.nowMillis() - keepMillis)
-        for (const job of found.jobs) cells.removeFinished(tx, job)
-        isMore ||= found.isMore
-      }
-      return isMore
-    })
+  #doDue(tx: TxView): boolean {
+    const cells = this.#cells
+    let isMore = cells.makeDueJobsReady(tx)
+    for (const [state, keepMillis] of this.#kept) {
+      if (keepMillis === Number.POSITIVE_INFINITY) continue
+      const found = cells.listUntil(tx, state, tx.nowMillis() - keepMillis)
+      for (const job of found.jobs) cells.removeFinished(tx, job)
+      isMore ||= found.isMore
+    }
+    return isMore
   }
 
-  /**
-   * Waits until something is due, until that time has changed, or until a job waits. While jobs wait, the worker is busy
-   * and only pauses, because the store reports all commits to a process that waits for changes.
-   */
-  readonly #untilDue = Effect.suspend(() => {
-    let expected: number | undefined
-    return this.#base.operation("due", (tx) => {
-      const { waiting } = this.#cells.lists
-      if (tx.range({ start: waiting, end: prefixEnd(waiting), limit: 1 }).length > 0) return
-      let next = Number.POSITIVE_INFINITY
-      for (const [state, keepMillis] of [["delayed", 0] as const, ...this.#kept]) {
-        if (keepMillis === Number.POSITIVE_INFINITY) continue
-        const first = this.#cells.nextTimeAfter(tx, state, -1)
-        if (first !== undefined) next = Math.min(next, first + keepMillis)
+  /** Returns when something is due next. Old jobs are removed together, not before `removalMillis`. */
+  #nextDue(tx: TxView, removalMillis: number): number {
+    let next = this.#cells.nextTimeAfter(tx, "delayed", -1) ?? Number.POSITIVE_INFINITY
+    for (const [state, keepMillis] of this.#kept) {
+      const first = keepMillis < Number.POSITIVE_INFINITY ? this.#cells.nextTimeAfter(tx, state, -1) : undefined
+      if (first !== undefined) next = Math.min(next, Math.max(first + keepMillis, removalMillis))
+    }
+    return next
+  }
+
+  #isScheduler(tx: TxView, name: WorkerName | undefined): boolean {
+    const scheduler = this.#cells.schedulerOf(tx)
+    return scheduler !== undefined && scheduler.session === name?.session && scheduler.number === name.number
+  }
+
+  /** One round of a worker. `isNew`: it is the first under this name. */
+  #round(tx: TxView, session: Sessions.Session, name: WorkerName, isNew: boolean): NextRound {
+    const cells = this.#cells
+    const nowMillis = tx.nowMillis()
+    const first = (start: string) => ({ start, end: prefixEnd(start), limit: 1 })
+    const [waiting, delayed] = [first(cells.lists.waiting), first(cells.lists.delayed)]
+    tx.prefetch([cells.scheduler], [waiting, delayed])
+    const isBusy = tx.peek(waiting).length > 0
+    if (!this.#isScheduler(tx, name)) {
+      const lateMillis = cells.peekFirstDelayed(tx) + maxLateMillis
+      if (!isNew && cells.schedulerOf(tx) !== undefined && lateMillis > nowMillis) {
+        // The scheduler may have died with a wake-up.
+        if (isBusy && cells.idleWorkers.isAny(tx)) cells.idleWorkers.wakeOne(tx)
+        const untilMillis = Math.min(lateMillis, nowMillis + (isBusy ? maxLateMillis : session.leaseMillis / 2))
+        return { isScheduler: false, isBusy, nowMillis, untilMillis }
       }
-      // After a change, the worker pauses before it looks again. A busy queue has many.
-      if (next <= tx.nowMillis() || next !== (expected ??= next)) return
+      if (Sessions.exists(tx, session)) {
+        Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
+        tx.set(cells.scheduler, jsonValue(name))
+      }
+    }
+    // The worker that was woken for these jobs may be dead or blocked.
+    if (isBusy && cells.idleWorkers.isAny(tx)) cells.idleWorkers.wakeOne(tx)
+    const dueMillis = isBusy ? cells.peekFirstDelayed(tx) : Number.POSITIVE_INFINITY
+    const waitMillis = this.#doDue(tx) ? 0 : isBusy ? busyIntervalMillis : session.leaseMillis / 4
+    return { isScheduler: true, isBusy, nowMillis, untilMillis: Math.min(nowMillis + waitMillis, dueMillis) }
+  }
+
+  /** Waits until the next round. */
+  #wait({ isBusy, isScheduler, nowMillis, untilMillis }: NextRound, name: WorkerName) {
+    if (isBusy || untilMillis <= nowMillis) return Effect.sleep(Math.max(0, untilMillis - nowMillis))
+    return this.#base.operation("due", (tx) => {
+      if (isScheduler ? !this.#isScheduler(tx, name) : this.#cells.schedulerOf(tx) === undefined) return
+      const next = Math.min(untilMillis, isScheduler ? this.#nextDue(tx, nowMillis + removalIntervalMillis) : Infinity)
+      if (next <= tx.nowMillis() || tx.nowMillis() < nowMillis) return
       tx.wakeAt(next)
       throw retry
     })
-  })
+  }
 
-  /** For a worker, which repeats this: does what is due, and waits until there is more to do. */
-  get runNext(): Effect.Effect<void, StoreError, any> {
-    return Effect.flatMap(this.#run, (isMore) =>
-      isMore ? Effect.void : Effect.andThen(Effect.sleep(workerInterval), this.#untilDue)
-    )
+  /** Makes the part of a worker that is the scheduler, or stands by. */
+  scheduler(): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
+    const base = this.#base
+    let name: WorkerName | undefined
+    let next: NextRound | undefined
+    const round = Effect.flatMap(Sessions.current(base.store), (session) => {
+      const isNew = name?.session !== session.id
+      const ran = base.operation("keep", (tx) => {
+        if (name?.session !== session.id) name = { session: session.id, number: startMillis(tx) }
+        return this.#round(tx, session, name, isNew)
+      })
+      return Effect.map(ran, (result) => void (next = result))
+    })
+    const waitAndRun = Effect.suspend(() => {
+      const last = next
+      next = undefined
+      return last === undefined ? round : Effect.andThen(this.#wait(last, name!), round)
+    })
+    const resign = base.operation("resign", (tx) => {
+      if (this.#isScheduler(tx, name)) tx.delete(this.#cells.scheduler)
+    })
+    return {
+      begin: round,
+      loops: [waitAndRun],
+      stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
+    }
   }
 
   /** `process` does this in case no worker runs: once a minute, or at once if more is left to do. */
@@ -88,9 +166,12 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        return Effect.map(this.#run, (isMore) => {
-          if (isMore) this.#ranMillis.delete(engine)
-        })
+        return Effect.map(
+          this.#base.operation("keep", (tx) => this.#doDue(tx)),
+          (isMore) => {
+            if (isMore) this.#ranMillis.delete(engine)
+          }
+        )
       })
     )
   }

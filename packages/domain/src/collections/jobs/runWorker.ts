@@ -2,8 +2,9 @@
  * Runs the jobs of a `DJobs` queue until the worker is interrupted. Several jobs can run at the same time. If the store
  * does not answer, the worker waits and tries again.
  */
+import type * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
@@ -12,7 +13,7 @@ import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { WorkerOptions } from "./JobTypes.ts"
 
 /** Backoff after the store did not answer, or was busy. */
-const storeBackoff = "1 second"
+export const storeBackoff = "1 second"
 
 /** Limits on how many requests may wait. They say nothing about the request itself. */
 const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
@@ -23,15 +24,26 @@ export const isTemporary = ({ reason }: StoreError): boolean =>
   reason._tag === "CommitUnknown" ||
   (reason._tag === "LimitExceeded" && limitsOfWaiting.includes(reason.limit))
 
+/** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
+export type Running = Set<Fiber.Fiber<unknown, unknown>>
+
+/** A part of a worker. */
+export interface WorkerPart {
+  /** The worker repeats each of these in a fiber of its own. */
+  readonly loops: ReadonlyArray<Effect.Effect<unknown, StoreError, any>>
+  /** Runs after they have ended. */
+  readonly stop: Effect.Effect<void, never, any>
+}
+
 interface WorkerSteps {
   /** Name of the job queue in messages. */
   readonly label: string
   readonly store: StoreKey<any>
   readonly options: WorkerOptions | undefined
-  /** Runs one job. Its handler continues after an interruption, and can be interrupted through the set. */
-  readonly runNext: (running: Set<Fiber.Fiber<unknown, unknown>>) => Effect.Effect<unknown, StoreError, any>
-  /** Does what is due, and waits until it must run again. */
-  readonly maintain: Effect.Effect<void, StoreError, any>
+  /** Makes the part that runs jobs. */
+  readonly start: (concurrency: number, running: Running, context: Context.Context<any>) => WorkerPart
+  /** Makes the part that does what is due. `begin` runs before the first job is taken. */
+  readonly scheduler: () => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
 /**
@@ -39,9 +51,9 @@ interface WorkerSteps {
  * a store that does not answer for a while, or is too busy.
  */
 export const runWorker = ({
-  maintain,
   label,
-  runNext,
+  scheduler,
+  start,
   options,
   store
 }: WorkerSteps): Effect.Effect<never, StoreError, any> =>
@@ -67,19 +79,31 @@ export const runWorker = ({
           )
         )
       )
-    const running = new Set<Fiber.Fiber<unknown, unknown>>()
-    const loops = [maintain, ...Array.from({ length: concurrency }, () => runNext(running))].map(repeatDespiteOutages)
+    const running: Running = new Set()
+    const { begin, ...timers } = scheduler()
+    const parts = [timers, start(concurrency, running, yield* Effect.context<any>())]
+    const unbounded = { concurrency: "unbounded", discard: true } as const
+    const loops = Effect.forEach(
+      parts.flatMap(({ loops }) => loops),
+      repeatDespiteOutages,
+      unbounded
+    )
+    const failed = Deferred.makeUnsafe<never, StoreError>()
+    // The loops meet the same error, if it lasts.
+    const work = Effect.ensuring(
+      Effect.onError(Effect.andThen(Effect.ignore(begin), loops), (cause) => Deferred.failCause(failed, cause)),
+      Effect.forEach(parts, ({ stop }) => stop, unbounded)
+    )
     return yield* Effect.uninterruptibleMask((restore) =>
       Effect.gen(function* () {
-        const all = yield* Effect.forkChild(Effect.all(loops, { concurrency: "unbounded", discard: true }))
-        const exit = yield* Effect.exit(restore(Fiber.join(all)))
+        const all = yield* Effect.forkChild(work)
+        const exit = yield* Effect.exit(restore(Deferred.await(failed)))
         // Takes no more jobs, and lets the running handlers end.
         all.interruptUnsafe()
         yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
         for (const handler of running) handler.interruptUnsafe()
         yield* Fiber.await(all)
-        // The loops have no end of their own.
-        return yield* exit as Exit.Exit<never, StoreError>
+        return yield* exit
       })
     )
   })

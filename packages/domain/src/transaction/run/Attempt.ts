@@ -18,7 +18,7 @@
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import type { Entry, Range } from "../../core/commits/Commit.ts"
+import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
 import { JournalEntry, placeholderOf, WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
@@ -279,6 +279,20 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     }
     journal.addEmptyRange(rest, items[0]?.key)
     return items
+  }
+
+  peek(range: Range): ReadonlyArray<Item> {
+    this.check()
+    return this.parent === undefined ? itemsOf(this.reader.range(this, range)) : this.parent.peek(range)
+  }
+
+  assume(key: Key, cell: Cell): void {
+    const isFirstAttempt = this.parent === undefined && this.transaction.number === 1
+    if (!isFirstAttempt || this.engine.sync !== undefined || this.journal.find(key) !== undefined) return
+    const entry = new JournalEntry(key)
+    entry.base = cell
+    entry.known = true
+    this.journal.addEntry(entry)
   }
 
   private ownValue(entry: JournalEntry): Value {

@@ -10,7 +10,7 @@
  * An operation fails by throwing a `StoreError`, which becomes its typed error. It waits by throwing `retry`.
  */
 import type { Key } from "../../core/keys/Key.ts"
-import type { Range } from "../../core/commits/Commit.ts"
+import type { Cell, Range } from "../../core/commits/Commit.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { ExpiringCollection, EvictionCause } from "../engine/Evictor.ts"
@@ -32,6 +32,16 @@ export interface TxView {
   readonly counter: (key: Key) => number
   /** Returns the items of a range, including own writes. Adds the range up to the last key returned to the read set. */
   readonly range: (range: Range) => ReadonlyArray<Item>
+  /**
+   * Returns stored items of a range without own writes, and adds nothing to the read set. They may have changed by the
+   * commit, so use them only as hints, or `get` those that you depend on.
+   */
+  readonly peek: (range: Range) => ReadonlyArray<Item>
+  /**
+   * Says what a cell held when this process last saw it, so that a `get` needs no round trip. The commit validates it.
+   * After a conflict the cell is read as usual. Only for operations that are a transaction of their own, and write.
+   */
+  readonly assume: (key: Key, cell: Cell) => void
   /** Fetches keys and ranges in one round trip, if the store is on a network. Adds nothing to the read set. */
   readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
   readonly set: (key: Key, value: Value) => void

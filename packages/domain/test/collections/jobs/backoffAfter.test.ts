@@ -4,7 +4,7 @@ import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schedule from "effect/Schedule"
 import { expect, it } from "vitest"
-import { defaultRetry, backoffAfter } from "../../src/collections/jobs/backoffAfter.ts"
+import { defaultRetry, backoffAfter } from "../../../src/collections/jobs/backoffAfter.ts"
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 

@@ -1,9 +1,9 @@
 /** The bytes of stored jobs. Other processes read them, so the format must not change. */
 import { Buffer } from "node:buffer"
 import { describe, expect, it } from "vitest"
-import { type JobContent, decodeJob, type JobRecord, encodeJob } from "../../src/collections/jobs/JobValue.ts"
-import { Value } from "../../src/core/values/Value.ts"
-import { encodeString } from "../../src/core/values/ValueCodec.ts"
+import { type JobContent, decodeJob, type JobRecord, encodeJob } from "../../../src/collections/jobs/JobValue.ts"
+import { Value } from "../../../src/core/values/Value.ts"
+import { encodeString } from "../../../src/core/values/ValueCodec.ts"
 
 const record: JobRecord = { state: "waiting", priority: 0, added: 5, ready: 5.5 }
 const value = new Value(encodeString("hi", 258))

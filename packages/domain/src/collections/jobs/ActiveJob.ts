@@ -1,0 +1,19 @@
+/** What a process remembers of a job while one of its handlers runs it. */
+import type { Cell } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { LeasedItem } from "../LeasedHandlers.ts"
+import type { JobRecord } from "./JobValue.ts"
+
+/** A job that a handler of this process runs. */
+export interface ActiveJob<A> extends LeasedItem {
+  readonly id: string
+  readonly value: A
+  /** The record as it was when the run began. */
+  readonly record: JobRecord
+  /** The key of its entry in the active list. */
+  readonly key: Key
+  /** That entry, unless this process has reason to think that it has changed. */
+  entry: Cell | undefined
+  /** Whether the handler has completed it. Its transaction may still fail. */
+  isCompleted: boolean
+}

@@ -1,0 +1,287 @@
+/**
+ * Takes jobs for one worker of a queue without limits, and starts their handlers. Each round is one commit: it completes
+ * the jobs whose handlers have succeeded, and lets the store choose the next ones. It reads nothing that other workers
+ * write, so workers don't conflict.
+ *
+ * If a take may find too few jobs, the same commit joins the idle workers. So no job can arrive between the two.
+ */
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Cell, Entry } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import { releaseInBackground } from "../../transaction/run/eventually.ts"
+import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
+import { versionedOf } from "../../transaction/run/withVersion.ts"
+import type { Collection } from "../Collection.ts"
+import { interruptedByItself, type LeasedHandlers, type Unreadable } from "../LeasedHandlers.ts"
+import { type JobCells, maxTakenJobs, runSuffix } from "./JobCells.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
+import { startMillis } from "./newJob.ts"
+import { isTemporary, type Running, storeBackoff } from "./runWorker.ts"
+
+/** What a dispatcher needs of its queue. */
+export interface Dispatched<A, B> {
+  readonly base: Collection<A>
+  readonly cells: JobCells
+  readonly handlers: LeasedHandlers<ActiveJob<A>>
+  readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
+  /** Decodes the jobs of entries that the store has moved to the active list. */
+  readonly open: (
+    tx: TxView,
+    entries: ReadonlyArray<Item | Entry>,
+    session: Sessions.Session
+  ) => ReadonlyArray<ActiveJob<A> | Unreadable>
+  /** Returns `false` if the job does not belong to this run any more. */
+  readonly complete: (tx: TxView, job: ActiveJob<A>, result: B) => boolean
+  /** Ends a run in a transaction of its own. */
+  readonly end: (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
+}
+
+interface Succeeded<A, B> {
+  readonly job: ActiveJob<A>
+  readonly result: B
+}
+
+/** What one round does. */
+interface Round<A, B> {
+  readonly session: Sessions.Session
+  readonly succeeded: ReadonlyArray<Succeeded<A, B>>
+  /** How many jobs to take. */
+  readonly count: number
+  readonly joinsIdle: boolean
+  /** When its jobs start. Set by its first attempt, so that they can be found if the commit's outcome is unknown. */
+  started: number | undefined
+}
+
+/** What a round has committed, apart from the jobs that it took. */
+interface RoundResult<A, B> {
+  readonly lost: ReadonlyArray<Succeeded<A, B>>
+  /** The cell of the session. `undefined` if the session has ended, or the round has not looked. */
+  readonly exists: Cell | undefined
+}
+
+/**
+ * - `unknown`: it has not looked yet, or the last take found too few jobs
+ * - `busy`: the last take found all that it wanted
+ * - `idle`: it waits for a wake-up
+ * - `woken`: it got one, and must take
+ */
+type DispatcherState = "unknown" | "busy" | "idle" | "woken"
+
+export class Dispatcher<A, B> {
+  readonly #queue: Dispatched<A, B>
+  readonly #concurrency: number
+  readonly #running: Running
+  /** Runs that end in a transaction of their own. */
+  readonly #ending: Running = new Set()
+  readonly #changed = Latch.makeUnsafe()
+  #succeeded: Array<Succeeded<A, B>> = []
+  #state: DispatcherState = "unknown"
+  /** Its cell among the idle workers, if it may have one. */
+  #idleKey: Key | undefined
+  /** The session under which it has last taken, and that session's cell. */
+  #known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
+  #isStopping = false
+  /** The fiber that waits for a wake-up. */
+  #waiter: Fiber.Fiber<unknown, unknown> | undefined
+  /** Starts a fiber with the services of the worker. It outlives the rounds, for the grace. */
+  readonly #fork: (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
+
+  constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
+    this.#fork = Effect.runForkWith(context)
+    this.#queue = queue
+    this.#concurrency = concurrency
+    this.#running = running
+  }
+
+  /** Runs one round, or waits until there is something to do. The worker repeats this. */
+  readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
+    const free = this.#state === "idle" ? 0 : Math.min(maxTakenJobs, this.#concurrency - this.#running.size)
+    const mustLeave = this.#state === "busy" && this.#idleKey !== undefined
+    if (free === 0 && this.#succeeded.length === 0 && !mustLeave) {
+      this.#changed.closeUnsafe()
+      return this.#changed.await
+    }
+    return Effect.flatMap(Sessions.current(this.#queue.base.store), (session) =>
+      this.#runRound({
+        session,
+        succeeded: this.#succeeded.splice(0, maxTakenJobs),
+        count: free,
+        joinsIdle: free > 0 && (this.#state === "unknown" || (this.#state === "woken" && free > 1)),
+        started: undefined
+      })
+    )
+  })
+
+  #runRound(round: Round<A, B>): Effect.Effect<void, StoreError, any> {
+    const { base } = this.#queue
+    let open = round.succeeded
+    const committed = versionedOf(
+      base.store,
+      "worker.take",
+      base.operation("worker.take", (tx) => this.#write(tx, round))
+    )
+    const started = Effect.flatMap(committed, ({ taken, value: { exists, lost } }) => {
+      open = []
+      for (const each of lost) this.#endAlone(each.job, Exit.succeed(each.result))
+      if (this.#state !== "idle") this.#idleKey = undefined
+      if (round.count === 0) return Effect.void
+      if (exists !== undefined) return this.#startTaken(round, exists, taken?.[0])
+      this.#state = "unknown"
+      return Sessions.renew(base.store, round.session)
+    })
+    const undone = Effect.onExit(started, (exit) =>
+      Exit.isSuccess(exit) ? Effect.void : this.#undo(round, open, exit)
+    )
+    // A result may be invalid, or several too large together. Their own transactions deal with that.
+    return Effect.catch(undone, (error) => (open.length > 0 && !isTemporary(error) ? Effect.void : Effect.fail(error)))
+  }
+
+  #write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {
+    const { cells, complete } = this.#queue
+    const { count, session, succeeded } = round
+    const started = (round.started ??= startMillis(tx))
+    const isKnown = this.#known?.session === session
+    if (isKnown && count > 0) tx.assume(session.existsKey, this.#known!.exists)
+    for (const { job } of succeeded) if (job.entry !== undefined) tx.assume(job.key, job.entry)
+    tx.prefetch([session.existsKey, ...succeeded.map(({ job }) => job.key)].slice(count > 0 ? 0 : 1), [])
+    const value = count > 0 ? tx.get(session.existsKey) : undefined
+    const exists = value && { value, version: tx.versionOf(session.existsKey) }
+    if (exists !== undefined) {
+      if (!isKnown) Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#queue.base.name })
+      // The first take of the commit.
+      cells.take(tx, count, session.id, started)
+      if (round.joinsIdle) cells.idleWorkers.join(tx, started, session.id)
+    }
+    if (this.#state !== "idle" && this.#idleKey !== undefined) {
+      cells.idleWorkers.leave(tx, this.#idleKey)
+      if (exists === undefined || this.#state === "busy") cells.idleWorkers.wakeOne(tx)
+    }
+    return { exists, lost: succeeded.filter(({ job, result }) => !complete(tx, job, result) && !job.isCompleted) }
+  }
+
+  /** Starts the handlers of the jobs that a round has taken. `taken` is missing if the store's first reply was lost. */
+  #startTaken(
+    { count, joinsIdle, session, started }: Round<A, B>,
+    exists: Cell,
+    taken: ReadonlyArray<Entry> | undefined
+  ): Effect.Effect<void, StoreError, any> {
+    const { base, cells, handlers, open } = this.#queue
+    this.#known = { session, exists }
+    if (joinsIdle) this.#idleKey = cells.idleWorkers.keyOf(started!, session.id)
+    let found = 0
+    const opened =
+      taken?.length === 0
+        ? Effect.succeed([])
+        : base.operation("worker.open", (tx) => {
+            const entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
+            found = entries.length
+            return open(tx, entries, session)
+          })
+    return Effect.flatMap(opened, (jobs) => {
+      this.#state = found === count ? "busy" : joinsIdle ? "idle" : "unknown"
+      let unreadable: Unreadable | undefined
+      for (const job of jobs) {
+        if ("unreadable" in job) unreadable = job
+        else this.#start(job)
+      }
+      if (this.#state === "idle") this.#awaitWakeUp(session, this.#idleKey!)
+      return unreadable === undefined ? Effect.void : Effect.ignore(handlers.handleMissing(unreadable))
+    })
+  }
+
+  #start(job: ActiveJob<A>): void {
+    const fiber = this.#fork(Effect.suspend(() => this.#queue.handler(job))) as Fiber.Fiber<B, unknown>
+    this.#running.add(fiber)
+    const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
+    fiber.addObserver((exit) => {
+      unsubscribe()
+      this.#running.delete(fiber)
+      if (Exit.isSuccess(exit) && !this.#isStopping) this.#succeeded.push({ job, result: exit.value })
+      else {
+        const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
+        this.#endAlone(job, isInterrupted && !this.#isStopping && !job.session.isLost() ? interruptedByItself : exit)
+      }
+      // Handlers that end in the same turn share the next round.
+      queueMicrotask(this.#notify)
+    })
+  }
+
+  readonly #notify = (): void => void this.#changed.openUnsafe()
+
+  #endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
+    const fiber = this.#fork(this.#queue.handlers.end(job, exit, this.#queue.end))
+    this.#ending.add(fiber)
+    fiber.addObserver(() => this.#ending.delete(fiber))
+  }
+
+  #awaitWakeUp(session: Sessions.Session, key: Key): void {
+    let hasWaited = false
+    const woken = this.#queue.base.operation("worker.idle", (tx) => {
+      // The only change of this cell is its deletion, so a second read would only delay the job.
+      if (hasWaited || tx.get(key) === undefined) return
+      hasWaited = true
+      throw retry
+    })
+    // The next round meets the same error, if it lasts.
+    const ended = Effect.catch(woken, () => Effect.sleep(storeBackoff))
+    const fiber = (this.#waiter = this.#fork(ended))
+    const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())
+    fiber.addObserver(() => {
+      unsubscribe()
+      this.#state = "woken"
+      this.#notify()
+    })
+  }
+
+  /** After a round that failed or was interrupted: requeues what it may have taken, and ends its runs one by one. */
+  #undo(
+    { count, session, started }: Round<A, B>,
+    open: ReadonlyArray<Succeeded<A, B>>,
+    exit: Exit.Exit<unknown, unknown>
+  ): Effect.Effect<void, never, any> {
+    const { base, cells } = this.#queue
+    for (const { job, result } of open) {
+      // The round may have completed it, so it is not lost if it is gone.
+      job.isCompleted = true
+      this.#endAlone(job, Exit.succeed(result))
+    }
+    if (count === 0 || started === undefined) return Effect.void
+    // Its cell among the idle workers, from this round or an earlier one, is removed below.
+    const keys = [cells.idleWorkers.keyOf(started, session.id), this.#idleKey ?? []].flat()
+    this.#idleKey = undefined
+    this.#state = "unknown"
+    const requeue = base.operation("worker.cancel", (tx) => {
+      for (const { key } of cells.activeEntries(tx, runSuffix(session.id, started))) {
+        const job = cells.activeJob(tx, key)
+        if (job !== undefined) cells.endInterrupted(tx, job)
+      }
+      for (const key of keys) cells.idleWorkers.leave(tx, key)
+      cells.idleWorkers.wakeOne(tx)
+    })
+    return releaseInBackground(base.store, requeue, exit)
+  }
+
+  /** Runs after the last round. Waits until all handlers have ended, and their ends are recorded. */
+  readonly stop: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
+    const { base, cells } = this.#queue
+    this.#isStopping = true
+    this.#waiter?.interruptUnsafe()
+    for (const { job, result } of this.#succeeded.splice(0)) this.#endAlone(job, Exit.succeed(result))
+    const key = this.#idleKey
+    if (key !== undefined) {
+      const leave = base.operation("worker.stop", (tx) => {
+        cells.idleWorkers.leave(tx, key)
+        cells.idleWorkers.wakeOne(tx)
+      })
+      yield* releaseInBackground(base.store, leave)
+    }
+    while (this.#running.size + this.#ending.size > 0) yield* Fiber.awaitAll([...this.#running, ...this.#ending])
+  })
+}

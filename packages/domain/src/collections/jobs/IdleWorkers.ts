@@ -1,0 +1,55 @@
+/**
+ * Lets a new job wake one idle worker instead of all. An idle worker leaves a cell in a list, and waits until that cell
+ * is gone. Whoever makes a job ready lets the store delete the first cell. This reads nothing, so it never conflicts.
+ *
+ * A wake-up must end in a take. A worker that withdraws its cell without taking wakes another one instead, and so does
+ * the cleanup after a worker that has died.
+ */
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { fromCounter } from "../../core/values/Value.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+
+const marker = fromCounter(0)
+
+export class IdleWorkers {
+  /** `(name, null, "idle", since, session)`: the worker that has waited longest comes first. */
+  readonly #idle: Key
+
+  constructor(name: string) {
+    this.#idle = encode([name, null, "idle"])
+  }
+
+  /** Adds a worker to the list. `since` must be unique within the session. */
+  join(tx: TxView, since: number, session: string): void {
+    tx.set(this.keyOf(since, session), marker)
+  }
+
+  /** The key that a worker watches. */
+  keyOf(since: number, session: string): Key {
+    return this.#idle + encodePart(since) + encodePart(session)
+  }
+
+  /** Removes the cell of a worker, whether it was woken or not. */
+  leave(tx: TxView, key: Key): void {
+    tx.delete(key)
+  }
+
+  wakeOne(tx: TxView): void {
+    tx.take(this.#idle, 1)
+  }
+
+  /** Whether a worker is idle. Adds nothing to the read set. */
+  isAny(tx: TxView): boolean {
+    return tx.peek({ start: this.#idle, end: prefixEnd(this.#idle), limit: 1 }).length > 0
+  }
+
+  /** Removes the workers of a session that has ended. One of them may have got a wake-up, so this passes one on. */
+  removeSession(tx: TxView, session: string): void {
+    const suffix = encodePart(session)
+    for (const { key } of tx.peek({ start: this.#idle, end: prefixEnd(this.#idle) })) {
+      if (key.endsWith(suffix)) this.leave(tx, key)
+    }
+    this.wakeOne(tx)
+  }
+}
