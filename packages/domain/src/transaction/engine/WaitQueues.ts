@@ -4,6 +4,7 @@
  * looks. So a change wakes as many as it has something for, however many wait.
  */
 import * as Effect from "effect/Effect"
+import { WaitList } from "../../core/WaitList.ts"
 
 /** A transaction that can join a wait queue. */
 export interface QueuedTransaction {
@@ -18,7 +19,7 @@ interface Next {
 
 interface WaitQueue {
   first: QueuedTransaction
-  readonly others: Array<Next>
+  readonly others: WaitList<Next>
 }
 
 /** The wait queues of one engine. */
@@ -40,19 +41,15 @@ export class WaitQueues {
       // The first one may have left since the check above.
       if (this.isFirst(name, transaction)) return resume(Effect.void)
       const { others } = this.queues.get(name)!
-      const next: Next = { transaction, resume: () => resume(Effect.void) }
-      others.push(next)
-      return Effect.sync(() => {
-        const index = others.indexOf(next)
-        if (index >= 0) others.splice(index, 1)
-      })
+      const position = others.push({ transaction, resume: () => resume(Effect.void) })
+      return Effect.sync(() => others.remove(position))
     })
   }
 
   /** Whether a transaction is the first of a wait queue. It is from now on if there was none. */
   private isFirst(name: object, transaction: QueuedTransaction): boolean {
     const queue = this.queues.get(name)
-    if (queue === undefined) this.queues.set(name, { first: transaction, others: [] })
+    if (queue === undefined) this.queues.set(name, { first: transaction, others: new WaitList() })
     return queue === undefined || queue.first === transaction
   }
 

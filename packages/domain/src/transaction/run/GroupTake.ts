@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { WaitList } from "../../core/WaitList.ts"
 import { Transaction } from "../Transaction.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { eventually } from "./eventually.ts"
@@ -45,7 +46,7 @@ type TakeResult<A> = Exit.Exit<ReadonlyArray<A>, StoreError> | "first"
 export class GroupTake<A> {
   private readonly shape: StoreShape
   private readonly store: StoreKey<any>
-  private readonly waiting: Array<(result: TakeResult<A>) => void> = []
+  private readonly waiting = new WaitList<(result: TakeResult<A>) => void>()
   private isTaking = false
   /** Whether the last commit took for several fibers. */
   private wasGroup = false
@@ -91,14 +92,12 @@ export class GroupTake<A> {
   }
 
   private readonly waitForTurn: Effect.Effect<TakeResult<A>> = Effect.callback((resume) => {
-    const continueWith = (result: TakeResult<A>): void => resume(Exit.succeed(result))
-    this.waiting.push(continueWith)
+    const position = this.waiting.push((result) => resume(Exit.succeed(result)))
     return Effect.suspend(() => {
-      const index = this.waiting.indexOf(continueWith)
-      // A fiber that is about to receive an error of the store is no longer in the wait queue.
-      if (index < 0) return Effect.void
-      this.waiting.splice(index, 1)
-      return index + 1 < this.taken ? this.allDelivered : Effect.void
+      // The first item is for the fiber that takes.
+      const isTakenFor = this.waiting.isAmongFirst(position, this.taken - 1)
+      this.waiting.remove(position)
+      return isTakenFor ? this.allDelivered : Effect.void
     })
   })
 
@@ -138,7 +137,7 @@ export class GroupTake<A> {
   }
 
   private distribute(exit: Exit.Exit<ReadonlyArray<A>, StoreError>, { requeue }: Source<A>): void {
-    if (Exit.isFailure(exit) && isOfStore(exit)) for (const notify of this.waiting.splice(0)) notify(exit)
+    if (Exit.isFailure(exit) && isOfStore(exit)) for (const notify of this.waiting.shiftAll()) notify(exit)
     const items = Exit.isSuccess(exit) ? exit.value : []
     let next = 1
     while (next < items.length && this.waiting.length > 0) this.waiting.shift()!(Exit.succeed([items[next++]!]))
