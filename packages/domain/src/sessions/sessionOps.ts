@@ -9,7 +9,7 @@ import * as TokenRules from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { settleTake } from "../core/sessions/TupleRules.ts"
 import { fractionOf, JobCells } from "../collections/jobs/JobCells.ts"
-import { requeue } from "../collections/queue/QueueCells.ts"
+import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
 import { requeueTuple } from "./tupleCleanup.ts"
 import type { Attempt } from "../transaction/run/Attempt.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
@@ -89,6 +89,7 @@ export const runCleanup = (tx: TxView, sid: string, max: number): number => {
 const knownKinds: Readonly<Record<Cells.CleanupAction["kind"], true>> = {
   giveBack: true,
   jobs: true,
+  moveBack: true,
   remove: true,
   restore: true,
   ticket: true,
@@ -110,6 +111,7 @@ const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.Requeue
 
 const runAction = (tx: TxView, cleanupKey: Key, cleanup: Exclude<Cells.CleanupAction, Cells.Jobs>): void => {
   if (cleanup.kind === "giveBack") requeue(tx, withRandomBackoff(cleanup, cleanupKey), sessionEnded)
+  else if (cleanup.kind === "moveBack") moveBack(tx, cleanup)
   else if (cleanup.kind === "remove") for (const key of cleanup.keys) tx.delete(key)
   else if (cleanup.kind === "ticket") tx.delete(cleanup.prefix + LockCells.stampOf(cleanupKey))
   else if (cleanup.kind === "restore") requeueTuple(tx, cleanup, settleTake(cleanup.kind, "died") === "return")

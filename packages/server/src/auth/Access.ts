@@ -154,6 +154,8 @@ const keysOf = (action: CleanupAction): ReadonlyArray<unknown> => {
       const { dead, inFlight, backoff, ready, taken } = action
       return [inFlight, ready, dead, taken, ...(backoff === undefined ? [] : [backoff.delayed])]
     }
+    case "moveBack":
+      return [action.from, action.to]
     case "remove":
       return [...action.keys]
     case "unlock":

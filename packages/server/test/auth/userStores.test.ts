@@ -226,12 +226,20 @@ describe("a user who may write to one collection", () => {
     const requeue = { kind: "giveBack", ...queue, backoff: { delayed: own, tail: "", millis: 1 } } as const
     const tuple = { inFlight: own, ready: own, dead: own, registry: own, index: [own], masks: [], maxReturns: 1 }
     const restore = { kind: "restore", nonce: "", ...tuple } as const
-    const allowed: ReadonlyArray<CleanupAction> = [requeue, restore, { kind: "jobs", name: "orders" }]
+    const allowed: ReadonlyArray<CleanupAction> = [
+      requeue,
+      restore,
+      { kind: "moveBack", from: own, to: own },
+      { kind: "jobs", name: "orders" }
+    ]
     const forbidden: ReadonlyArray<CleanupAction> = [
       ...(["inFlight", "ready", "dead", "taken"] as const).map((name) => ({ ...requeue, [name]: secret })),
       { ...requeue, backoff: { ...requeue.backoff, delayed: secret } },
       ...(["inFlight", "ready", "dead", "registry"] as const).map((name) => ({ ...restore, [name]: secret })),
       { ...restore, index: [own, secret] },
+      { kind: "moveBack", from: secret, to: own },
+      { kind: "moveBack", from: own, to: secret },
+      { kind: "moveBack", from: own, to: key },
       { kind: "remove", keys: [own, secret] },
       { kind: "ticket", prefix: secret, nonce: "" },
       { kind: "unlock", tree: secret, nodes: [], holding: [], owner: "", nonce: "" },

@@ -22,7 +22,7 @@ import {
 import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
 import { encodePart, stampLength } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import type { RequeueItem } from "../../core/sessions/SessionCells.ts"
+import type { MoveBack, RequeueItem } from "../../core/sessions/SessionCells.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
@@ -58,6 +58,8 @@ export class QueueCells {
   readonly delayed: Key
   /** Prefix of the keys of items that were taken, but not acknowledged. */
   readonly inFlight: Key
+  /** The part of `inFlight` with the items of takes that are between their two commits (`QueueClaims.ts`). */
+  readonly claimed: Key
   /** Prefix of the keys of dead letters. */
   readonly dead: Key
   /** Key of the counter of items in flight and dead letters. */
@@ -87,6 +89,7 @@ export class QueueCells {
     this.itemsEnd = prefixEnd(base.items)
     this.delayed = base.index + encodePart("delayed")
     this.inFlight = base.index + encodePart("inFlight")
+    this.claimed = this.inFlight + encodePart("claimed")
     this.dead = base.index + encodePart("dead")
     this.taken = base.meta + encodePart("taken")
     this.capacity = new ShardedCapacity(base.meta + encodePart("capacity"), capacity)
@@ -284,6 +287,11 @@ export class QueueCells {
     return tx.range({ start: this.inFlight, end: prefixEnd(this.inFlight), limit: 1 }).length > 0
   }
 
+  /** Whether a delayed item is due. */
+  isAnyDue(tx: TxView): boolean {
+    return tx.range({ start: this.delayed, end: this.dueEnd(tx), limit: 1 }).length > 0
+  }
+
   /** The time at which a delayed item is due. */
   dueMillis(key: Key): number {
     return decodePart(key, this.delayed.length).part as number
@@ -362,6 +370,14 @@ export const requeue = (tx: TxView, cleanup: RequeueItem, failure?: string): voi
   tx.delete(cleanup.inFlight)
   if (failure === undefined) requeueOrMakeDead(tx, { ...cleanup, backoff: undefined }, value)
   else requeueOrMakeDead(tx, cleanup, withFailure(tx, value, failure))
+}
+
+/** Returns the items that are left of a claim to their positions. */
+export const moveBack = (tx: TxView, { from, to }: MoveBack): void => {
+  for (const { key, value } of tx.range({ start: from, end: prefixEnd(from) })) {
+    tx.delete(key)
+    tx.set(to + key.slice(from.length), value)
+  }
 }
 
 /** Adds the error of a delivery to its item, unless that would be too large then. It could never be requeued. */

@@ -25,6 +25,7 @@ import { limitsOf } from "../../transaction/run/refusals.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import * as Items from "../Items.ts"
 import type { QueueCells } from "./QueueCells.ts"
+import { QueueClaims, type TakenItem } from "./QueueClaims.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
 import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
 import { inSmallSteps } from "../scan.ts"
@@ -40,13 +41,11 @@ const defaultPageItems = 256
 
 const checkCount = (what: string, count: number, least: number): number => wholeNumber(what, count, least, maxBulkItems)
 
+const isBulkCount = (count: number): boolean => Number.isInteger(count) && count >= 1 && count <= maxBulkItems
+
 const checkLimit = (limit: number): number => checkCount("The limit", limit, 1)
 
-/** An item that was taken, and its cell. */
-interface TakenItem<A> {
-  readonly item: Item
-  readonly value: A
-}
+const valuesOf = <A>(taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<A> => taken.map(({ value }) => value)
 
 export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly name: string
@@ -54,6 +53,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly cells: QueueCells
   readonly #strategy: "suspend" | "dropping" | "sliding"
   readonly take: Effect.Effect<A, StoreError, any>
+  readonly #claims: QueueClaims<A>
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
 
   constructor(base: Collection<A>, cells: QueueCells, strategy: "suspend" | "dropping" | "sliding") {
@@ -61,17 +61,11 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.base = base
     this.cells = cells
     this.#strategy = strategy
+    this.#claims = new QueueClaims(base, cells)
+    const find = (tx: TxView, max: number) => this.#findItems(tx, 1, max)
     const takes = new GroupTakes<TakenItem<A>>(base, {
-      take: (wanted, found) =>
-        base.operation("take", (tx) => {
-          const taken = this.#takeItems(tx, 1, wanted())
-          found(taken.length)
-          return taken
-        }),
-      requeue: (taken) =>
-        base.operation("requeue", (tx) => {
-          for (const { item } of taken) cells.undoTake(tx, item)
-        })
+      take: (wanted, found) => this.#claims.take({ label: "take", wanted, found, find }),
+      requeue: this.#claims.requeue
     })
     this.take = Effect.map(takes.takeOne, ({ value }) => value)
     this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this))
@@ -164,16 +158,22 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   #takeValues(tx: TxView, min: number, max: number): ReadonlyArray<A> {
-    return this.#takeItems(tx, min, max).map(({ value }) => value)
+    const taken = this.#findItems(tx, min, max)
+    for (const { item } of taken) this.cells.remove(tx, item)
+    return valuesOf(taken)
   }
 
-  #takeItems(tx: TxView, min: number, max: number): ReadonlyArray<TakenItem<A>> {
+  /** Takes up to `wanted()` items, and waits for the first if `min` is 1. */
+  #takeSome(label: string, min: number, wanted: () => number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
+    return Effect.map(this.#claims.take({ label, wanted, find: (tx, max) => this.#findItems(tx, min, max) }), valuesOf)
+  }
+
+  /** Returns the items for a take. Waits until there are `min`. */
+  #findItems(tx: TxView, min: number, max: number): ReadonlyArray<TakenItem<A>> {
     const found = this.#readable(tx, max, (count) => this.cells.nextAvailable(tx, count))
     if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
     recoverAbandoned(tx, this.base.store)
-    const taken = found.slice(0, this.#countReturnable(tx, found, min))
-    for (const { item } of taken) this.cells.remove(tx, item)
-    return taken
+    return found.slice(0, this.#countReturnable(tx, found, min))
   }
 
   /** Returns how many of some items fit into one commit. If their taker is interrupted, they go back in one. */
@@ -199,6 +199,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   readonly takeBetween = (min: number, max: number) => {
+    if ((min === 0 || min === 1) && isBulkCount(max))
+      return inSmallSteps(max, (limit) => this.#takeSome("takeBetween", min, limit))
     return inSmallSteps(max, (limit) =>
       this.base.operation("takeBetween", (tx) => {
         checkCount("The least number to take", min, 0)
@@ -209,10 +211,14 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   get poll() {
-    return this.base.operation("poll", (tx) => Arr.head(this.#takeValues(tx, 0, 1)))
+    return Effect.map(
+      this.#takeSome("poll", 0, () => 1),
+      Arr.head
+    )
   }
 
   readonly pollUpTo = (max: number) => {
+    if (isBulkCount(max)) return inSmallSteps(max, (limit) => this.#takeSome("pollUpTo", 0, limit))
     return inSmallSteps(max, (limit) =>
       this.base.operation("pollUpTo", (tx) => {
         checkCount("The number to take", max, 0)
@@ -258,7 +264,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const { cells } = this
     const ranges = [
       { start: cells.items, end: cells.itemsEnd },
-      { start: cells.delayed, end: prefixEnd(cells.delayed) }
+      { start: cells.delayed, end: prefixEnd(cells.delayed) },
+      { start: cells.claimed, end: prefixEnd(cells.claimed) }
     ]
     return Items.clearInSteps(this.base, {
       size: (tx) => cells.size(tx),

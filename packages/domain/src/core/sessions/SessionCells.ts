@@ -77,6 +77,13 @@ export interface RequeueItem {
   readonly backoff?: { readonly delayed: Key; readonly tail: Key; readonly millis: number } | undefined
 }
 
+/** Undoes a `Take`: moves the cells whose keys begin with `from` back to the prefix `to`. */
+export interface MoveBack {
+  readonly kind: "moveBack"
+  readonly from: Key
+  readonly to: Key
+}
+
 /** Deletes keys. */
 export interface Remove {
   readonly kind: "remove"
@@ -140,7 +147,7 @@ export interface Jobs {
   readonly name: string
 }
 
-export type CleanupAction = RequeueItem | Remove | Unlock | Ticket | Restore | Jobs
+export type CleanupAction = RequeueItem | MoveBack | Remove | Unlock | Ticket | Restore | Jobs
 
 /** Makes the value of an action, which must not change afterwards. */
 export const cleanupValue = (cleanup: CleanupAction): Value => jsonValue(cleanup)

@@ -1,0 +1,186 @@
+/**
+ * Lets consumers in several processes take from one queue without conflicts.
+ *
+ * A take normally reads the first items and deletes them, in one commit. Once another process has beaten it to them, it
+ * makes a *claim* instead: the store moves the first items to a prefix that only this take uses. A second commit removes
+ * them from there. Until then they are in the store, so a lost reply or a dead process loses none.
+ */
+import type * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { closedError, type StoreError } from "../../backend/StoreError.ts"
+import { prefixEnd } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import type { MoveBack } from "../../core/sessions/SessionCells.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { Engine } from "../../transaction/engine/Engine.ts"
+import { Attempt } from "../../transaction/run/Attempt.ts"
+import { eventually, releaseInBackground } from "../../transaction/run/eventually.ts"
+import { shapeOf } from "../../transaction/run/GroupTake.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Collection } from "../Collection.ts"
+import { moveBack, type QueueCells } from "./QueueCells.ts"
+
+/** Claims after one conflict. Then a take reads again, because that is cheaper if the other consumers have gone. */
+const claimsPerConflict = 64
+
+/** An item that was taken, and its cell. */
+export interface TakenItem<A> {
+  readonly item: Item
+  readonly value: A
+}
+
+type Taking<A> = Effect.Effect<ReadonlyArray<TakenItem<A>>, StoreError, any>
+
+/** One take of a queue. */
+export interface TakeRequest<A> {
+  readonly label: string
+  /** The most items to take. Each attempt asks again. */
+  readonly wanted: () => number
+  /** Gets the number of items that the commit in flight takes at most. */
+  readonly found?: (count: number) => void
+  /** Reads up to `max` items without removing them. It may wait for them. */
+  readonly find: (tx: TxView, max: number) => ReadonlyArray<TakenItem<A>>
+}
+
+export class QueueClaims<A> {
+  readonly #base: Collection<A>
+  readonly #cells: QueueCells
+  /** How many more takes make a claim, for each engine. */
+  readonly #claimsLeft = new WeakMap<Engine, number>()
+
+  constructor(base: Collection<A>, cells: QueueCells) {
+    this.#base = base
+    this.#cells = cells
+  }
+
+  /** Takes items, by a claim if other processes take, too. Inside a transaction it always reads. */
+  take(request: TakeRequest<A>): Taking<A> {
+    return Effect.withFiber((fiber) => {
+      const engine = shapeOf(fiber, this.#base)?.engine
+      // Processes that share a file take turns to write, and a second commit would cost a second sync.
+      if (engine?.backend.capabilities.reach !== "network")
+        return this.#base.operation(request.label, (tx) =>
+          this.#remove(tx, request, request.find(tx, request.wanted()))
+        )
+      return (this.#claimsLeft.get(engine) ?? 0) > 0
+        ? this.#byClaim(engine, request)
+        : this.#byRead(engine, request, true)
+    })
+  }
+
+  /** Requeues items that were taken for a fiber that is gone. */
+  readonly requeue = (taken: ReadonlyArray<TakenItem<A>>): Effect.Effect<void, StoreError, any> =>
+    this.#base.operation("requeue", (tx) => {
+      for (const { item } of taken) this.#cells.undoTake(tx, item)
+    })
+
+  #remove(tx: TxView, { found }: TakeRequest<A>, taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<TakenItem<A>> {
+    for (const { item } of taken) this.#cells.remove(tx, item)
+    found?.(taken.length)
+    return taken
+  }
+
+  #byRead(engine: Engine, request: TakeRequest<A>, mayClaim: boolean): Taking<A> {
+    const read = this.#base.operation(request.label, (tx) => {
+      const max = request.wanted()
+      const taken = request.find(tx, max)
+      // A take that finds fewer also conflicts with offers. A claim would not help it.
+      const isContended = mayClaim && max > 0 && taken.length === max && hasLostToOtherProcess(tx)
+      return isContended ? undefined : this.#remove(tx, request, taken)
+    })
+    return Effect.flatMap(read, (taken) => {
+      if (taken !== undefined) return Effect.succeed(taken)
+      this.#claimsLeft.set(engine, claimsPerConflict)
+      return this.#byClaim(engine, request)
+    })
+  }
+
+  #byClaim(engine: Engine, request: TakeRequest<A>): Taking<A> {
+    const max = request.wanted()
+    request.found?.(max)
+    this.#claimsLeft.set(engine, this.#claimsLeft.get(engine)! - 1)
+    return Effect.flatMap(this.#claimInBackground(engine, request.label, max), (taken) => {
+      request.found?.(taken.length)
+      if (taken.length > 0) return Effect.succeed(taken)
+      // Only a read can wait, take delayed items, and pass over those that this process can't decode.
+      this.#claimsLeft.set(engine, 0)
+      return this.#byRead(engine, request, false)
+    })
+  }
+
+  /** A claim runs to its end in a fiber of the store. If its caller is interrupted, the items are requeued. */
+  #claimInBackground(engine: Engine, label: string, max: number): Taking<A> {
+    return Effect.withFiber(({ context }) => {
+      let result: Deferred.Deferred<ReadonlyArray<TakenItem<A>>, StoreError> | undefined
+      const start = Effect.suspend(() => {
+        const ended = (result = Deferred.makeUnsafe())
+        const claim = Effect.onExit(this.#claim(label, max), (exit) =>
+          Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
+        )
+        // The caller's context has the store.
+        engine.fork(Effect.provideContext(Effect.ignore(claim), context) as Effect.Effect<void>, true)
+        return Deferred.await(ended)
+      })
+      return Effect.onInterrupt(start, () => {
+        if (result === undefined) return Effect.void
+        const requeue = Effect.matchEffect(Deferred.await(result), {
+          onFailure: () => Effect.void,
+          onSuccess: this.requeue
+        })
+        return eventually<any>(engine, requeue, context as Context.Context<any>)
+      })
+    })
+  }
+
+  #claim(label: string, max: number): Taking<A> {
+    const base = this.#base
+    const cells = this.#cells
+    return Effect.flatMap(Sessions.current(base.store), (session) => {
+      const slot = session.nextSlot()
+      const claim: MoveBack = { kind: "moveBack", from: cells.claimed + encodePart(session.id) + slot, to: cells.items }
+      // It needn't check the session. If that has ended, observers find the cleanup action as an orphan.
+      const move = base.operation(`${label}.claim`, (tx) => {
+        if (cells.isAnyDue(tx)) return false
+        Sessions.addCleanup(tx, session, slot, claim)
+        tx.take(claim.to, max, claim.from)
+        return true
+      })
+      const end = (tx: TxView): void => {
+        moveBack(tx, claim)
+        Sessions.dropCleanup(tx, session, slot)
+      }
+      const collect = base.operation(label, (tx) => {
+        Sessions.dropCleanup(tx, session, slot)
+        return this.#collect(tx, claim)
+      })
+      return Effect.onError(
+        Effect.flatMap(move, (isMoved) => (isMoved ? collect : Effect.succeed([]))),
+        (cause) => releaseInBackground(base.store, base.operation("requeue", end), Exit.failCause(cause))
+      )
+    })
+  }
+
+  /**
+   * Removes the claimed items and returns them with their old keys, except for the expired ones. Those that this process
+   * can't decode go back.
+   */
+  #collect(tx: TxView, { from, to }: MoveBack): ReadonlyArray<TakenItem<A>> {
+    return tx.range({ start: from, end: prefixEnd(from) }).flatMap((claimed) => {
+      const item = { key: to + claimed.key.slice(from.length), value: claimed.value }
+      const read = this.#base.isExpired(tx, item.value) ? undefined : this.#base.tryDecode(tx, item.value, item.key)
+      if (read?._tag === "Failure") {
+        tx.delete(claimed.key)
+        tx.set(item.key, item.value)
+        return []
+      }
+      this.#cells.remove(tx, claimed)
+      return read === undefined ? [] : [{ item, value: read.success }]
+    })
+  }
+}
+
+/** Whether the attempt follows a conflict, and another process has caused one. */
+const hasLostToOtherProcess = (tx: TxView): boolean =>
+  tx instanceof Attempt && tx.transaction.reason === "conflict" && tx.transaction.conflicts!.foreign > 0
