@@ -191,6 +191,7 @@ export class ReadCache implements Backend.ReadCache {
       if (write._tag === "Set") written.set(write.key, { value: write.value, version })
       else if (write._tag === "Delete") written.set(write.key, { value: absent, version })
       else if (write._tag === "Append") written.set(appendKey(write, version), { value: write.value, version })
+      else if (write._tag === "Count") written.set(write.key, outdated)
       else if (write._tag === "Add") {
         const { value } = written.get(write.key) ?? this.cells.get(write.key) ?? outdated
         const sum = value === absent ? 0 : toCounter(value)

@@ -342,13 +342,12 @@ export class Collection<A> {
     return live === undefined ? Option.none() : Result.getSuccess(this.tryDecode(tx, live, key))
   }
 
-  /** Sets an item of a map, and returns the value that it replaces, unless that has expired. */
-  replace(tx: TxView, key: Key, input: A, timeToLive: Duration.Input | undefined): Option.Option<A> {
-    const stored = tx.get(key)
-    const value = this.encode(tx, input, key)
-    const before = this.readable(tx, stored, key)
-    this.write(tx, key, stored, value, this.expiry(tx, timeToLive))
-    return before
+  /**
+   * Sets an item without an expiry time, in a map without indexes, and does not read it. If the old one had an expiry
+   * time, its cell in the expiry index stays until then.
+   */
+  overwrite(tx: TxView, key: Key, value: Value): void {
+    tx.setCounted(key, value, this.sizeKey)
   }
 
   /**

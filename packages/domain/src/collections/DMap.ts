@@ -3,9 +3,10 @@
  *
  * Conflicts: an operation on a key conflicts only with writers of that key. A read of a range conflicts with writers in
  * that range, up to the last key that it returned. `size` conflicts with added and removed keys, but not with updates.
- * Writers never conflict because of the size.
+ * Only a `set` of the same process may count as an added key. Writers never conflict because of the size.
  *
  * Cost: an operation on a key reads and writes one cell of the store. Adding or removing a key also updates the size.
+ * `set` and `setMany` read nothing, unless the map has an index or the entry a time to live.
  * An item with a time to live also has a cell in an index. A range costs as much as it returns.
  *
  * Time to live: the writer's wall clock sets the expiry time, and the reader's clock decides whether it has passed.
@@ -200,31 +201,50 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   }
 
   readonly set = (key: K, value: V, options?: SetOptions) => {
-    return this.base.operation("set", (tx) => this.base.replace(tx, this.cellKey(key), value, options?.timeToLive))
+    return this.base.operation("set", (tx) => {
+      const cellKey = this.cellKey(key)
+      this.#setAll(tx, [[cellKey, this.base.encode(tx, value, cellKey)]], options)
+    })
   }
 
   readonly setMany = (entries: Iterable<readonly [K, V]>, options?: SetOptions) => {
     const given = Array.from(entries)
     return this.base.operation("setMany", (tx) => {
-      const list = given.map(([key, value]) => [this.cellKey(key), value] as const)
-      tx.prefetch(
-        list.map(([cellKey]) => cellKey),
-        []
-      )
-      const writes = this.base.convertAll(
-        list,
-        ([cellKey, value]) => [cellKey, this.base.encode(tx, value, cellKey)] as const
-      )
-      const expiry = this.base.expiry(tx, options?.timeToLive)
-      this.#indexes.prefetchUnique(tx, writes)
-      for (const [cellKey, value] of writes) this.base.write(tx, cellKey, tx.get(cellKey), value, expiry)
+      const writes = this.base.convertAll(given, ([key, value]) => {
+        const cellKey = this.cellKey(key)
+        return [cellKey, this.base.encode(tx, value, cellKey)] as const
+      })
+      this.#setAll(tx, writes, options)
+    })
+  }
+
+  /** Reads the old values only if cells of an index follow from them. */
+  #setAll(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>, options: SetOptions | undefined): void {
+    const { base } = this
+    const expiry = base.expiry(tx, options?.timeToLive)
+    if (expiry === undefined && this.#indexes.areNone(tx)) {
+      for (const [cellKey, value] of writes) base.overwrite(tx, cellKey, value)
+      return
+    }
+    this.#indexes.prefetch(tx, writes)
+    for (const [cellKey, value] of writes) base.write(tx, cellKey, tx.get(cellKey), value, expiry)
+  }
+
+  readonly getAndSet = (key: K, value: V, options?: SetOptions) => {
+    return this.base.operation("getAndSet", (tx) => {
+      const cellKey = this.cellKey(key)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
+      const next = this.base.encode(tx, value, cellKey)
+      const before = this.base.readable(tx, stored, cellKey)
+      this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
+      return before
     })
   }
 
   readonly getOrSet = (key: K, value: () => V, options?: SetOptions) => {
     return this.base.operation("getOrSet", (tx) => {
       const cellKey = this.cellKey(key)
-      const stored = tx.get(cellKey)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
       if (current !== undefined) return this.base.decode(tx, current, cellKey)
       const given = this.base.callOnce(value, undefined)
@@ -237,7 +257,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly compareAndSet = (key: K, expected: Version | "empty", value: V, options?: SetOptions) => {
     return this.base.operation("compareAndSet", (tx) => {
       const cellKey = this.cellKey(key)
-      const stored = tx.get(cellKey)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
       const isExpected =
         expected === "empty" ? current === undefined : current !== undefined && tx.versionOf(cellKey) === expected
@@ -252,7 +272,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly remove = (key: K) => {
     return this.base.operation("remove", (tx) => {
       const cellKey = this.cellKey(key)
-      const stored = tx.get(cellKey)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
       const before = this.base.readable(tx, stored, cellKey)
       if (stored !== undefined) this.base.remove(tx, cellKey, stored)
       return before
@@ -262,7 +282,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly modify = (key: K, f: (value: V) => V, options?: SetOptions) => {
     return this.base.operation("modify", (tx): Option.Option<V> => {
       const cellKey = this.cellKey(key)
-      const stored = tx.get(cellKey)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
       if (current === undefined) return Option.none()
       const before = this.base.decode(tx, current, cellKey)
@@ -276,7 +296,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
   readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) => {
     return this.base.operation("modifyAt", (tx) => {
       const cellKey = this.cellKey(key)
-      const stored = tx.get(cellKey)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)
       const before = this.#decodeOption(tx, current, cellKey)
       const after = this.base.callOnce(f, before)

@@ -80,7 +80,7 @@ export const size = (base: Collection<any>, tx: TxView): number => {
   const later = nextExpiry(base, tx, expiredEnd(base, tx))
   if (later !== undefined) tx.wakeAt(later)
   tx.scheduleEviction(base.expiring!, next, "foreignWrite")
-  return all - expiredEntries(base, tx, undefined).length
+  return all - expiredItems(base, tx, undefined).filter(({ stored }) => stored !== undefined).length
 }
 
 /** The first expiry time in the expiry index after `from`. */
@@ -91,9 +91,17 @@ const nextExpiry = (base: Collection<any>, tx: TxView, from: Key): number | unde
 
 const expiredEnd = (base: Collection<any>, tx: TxView): Key => base.index + encodePart(tx.nowMillis()) + "\xff"
 
-/** The index cells of expired items. */
-const expiredEntries = (base: Collection<any>, tx: TxView, limit: number | undefined): ReadonlyArray<Item> =>
-  tx.range({ start: base.index, end: expiredEnd(base, tx), limit })
+/** The index cells whose time has passed. `stored` is the item, unless it was set again (`Collection.overwrite`). */
+const expiredItems = (base: Collection<any>, tx: TxView, limit: number | undefined) => {
+  const keys = tx.range({ start: base.index, end: expiredEnd(base, tx), limit }).map(({ key }) => key)
+  const cellKeys = keys.map((key) => base.items + key.slice(base.index.length + 9))
+  tx.prefetch(cellKeys, [])
+  return cellKeys.map((cellKey, i) => {
+    const found = tx.get(cellKey)
+    const isExpired = found !== undefined && base.expiryKey(expiryOf(found) ?? -1, cellKey) === keys[i]
+    return { key: keys[i]!, cellKey, stored: isExpired ? found : undefined }
+  })
+}
 
 /** Most items that one step of `clear` removes. A file store writes this many in a few milliseconds. */
 export const clearItems = 1024
@@ -155,7 +163,7 @@ export const clear = (
     clearAll: (tx) => {
       tx.deleteRange(base.items, prefixEnd(base.items))
       tx.deleteRange(base.index, prefixEnd(base.index))
-      tx.delete(base.sizeKey)
+      tx.deleteRange(base.sizeKey, successor(base.sizeKey))
       clearIndexes?.(tx)
     }
   })
@@ -179,17 +187,8 @@ export const expiringOf = (base: Collection<any>): ExpiringCollection => ({
 export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): number => {
   let count = 0
   const max = wholeNumber("The limit of evictExpired", limit)
-  const expired = expiredEntries(base, tx, max).map(({ key }) => ({
-    key,
-    cellKey: base.items + key.slice(base.index.length + 9)
-  }))
-  tx.prefetch(
-    expired.map(({ cellKey }) => cellKey),
-    []
-  )
-  for (const { cellKey, key } of expired) {
-    const stored = tx.get(cellKey)
-    if (stored === undefined || base.expiryKey(expiryOf(stored) ?? -1, cellKey) !== key) {
+  for (const { cellKey, key, stored } of expiredItems(base, tx, max)) {
+    if (stored === undefined) {
       tx.delete(key)
       continue
     }

@@ -73,7 +73,7 @@ const make = (store: Store.Shape, { name = "effect/key-values" }: Options): KeyV
   return KeyValueStore.make({
     get: (key) => get("get", key, textOf),
     getUint8Array: (key) => get("getUint8Array", key, bytesOf),
-    set: (key, value) => run("set", Effect.asVoid(entries.set(key, value)), key),
+    set: (key, value) => run("set", entries.set(key, value), key),
     remove: (key) => run("remove", Effect.asVoid(entries.removeMany([key])), key),
     clear: run("clear", entries.clear),
     clearPrefix: (prefix) => run("clearPrefix", removeRange(entries, { prefix }), prefix),

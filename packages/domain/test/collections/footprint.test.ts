@@ -67,7 +67,7 @@ const apart: ReadonlyArray<readonly [string, Op, Op]> = [
   ["map entries with a limit and set behind the last returned", map.entries({ limit: 2 }), map.set("bb", 9)],
   ["map first and set of a later key", map.first(), map.set("z", 9)],
   ["map isEmpty and set of a later key", map.isEmpty, map.set("z", 9)],
-  ["map size and update of a key", map.size, map.set("a", 9)],
+  ["map size and update of a key", map.size, map.getAndSet("a", 9)],
   ["set add and add of another", set.add("x"), set.add("y")],
   ["set add of what is there, by both", set.add("a"), set.add("a")],
   ["ref set and set", ref.set(1), ref.set(2)],
@@ -102,7 +102,7 @@ const apart: ReadonlyArray<readonly [string, Op, Op]> = [
 
 const meeting: ReadonlyArray<readonly [string, Op, Op]> = [
   ["map get and set of the key", map.get("a"), map.set("a", 9)],
-  ["map set and set of the key", map.set("a", 8), map.set("a", 9)],
+  ["map getAndSet and set of the key", map.getAndSet("a", 8), map.set("a", 9)],
   ["map has of an absent key and set of it", map.has("new"), map.set("new", 9)],
   ["map entries and set within", map.entries({ from: "a", until: "c" }), map.set("bb", 9)],
   ["map entries with a limit and set before the last returned", map.entries({ limit: 2 }), map.set("aa", 9)],

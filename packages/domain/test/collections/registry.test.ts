@@ -263,7 +263,7 @@ describe("schemas of a collection", () => {
   it("can be opened by many programs at once", async () => {
     const { cells, program, schemas } = world(withoutSyncMethods)
     const programs = Array.from({ length: 8 }, (_, i) =>
-      program(DMap.make("m", { key, value: i % 2 === 0 ? V1 : V2 }).set(`k${i}`, { name: "x" }))
+      program(DMap.make("m", { key, value: i % 2 === 0 ? V1 : V2 }).getAndSet(`k${i}`, { name: "x" }))
     )
     const results = await Promise.all(programs)
     expect(results).toEqual(programs.map(() => Option.none()))

@@ -64,8 +64,8 @@ for (const wrap of [false, true]) {
     it("are available in every operation", () =>
       run(
         Effect.gen(function* () {
-          expect(yield* secrets.set("a", "one")).toEqual(Option.none())
-          expect(yield* secrets.set("a", "two")).toEqual(Option.some("one"))
+          expect(yield* secrets.getAndSet("a", "one")).toEqual(Option.none())
+          expect(yield* secrets.getAndSet("a", "two")).toEqual(Option.some("one"))
           yield* secrets.setMany([
             ["b", "three"],
             ["c", "four"]

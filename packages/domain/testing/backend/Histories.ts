@@ -196,7 +196,8 @@ export class BatchMaker {
       const delta = prng.chance(this.weights.invalid)
         ? prng.pick([0.5, Number.MAX_SAFE_INTEGER, NaN])
         : prng.between(-3, 3)
-      return { _tag: "Add", key: prng.chance(0.8) ? prng.pick(["n", "n1"]) : this.drawKey(), delta }
+      const key = prng.chance(0.8) ? prng.pick(["n", "n1"]) : this.drawKey()
+      return prng.chance(0.6) ? { _tag: "Add", key, delta } : { _tag: "Count", key, delta, length: prng.below(4) }
     }
     if (kind < 0.9) {
       return {

@@ -69,6 +69,7 @@ export const set = (key: Key, value: string | Value): Write => ({
 export const deleteKey = (key: Key): Write => ({ _tag: "Delete", key })
 export const deleteRange = (start: Key, end: Key): Write => ({ _tag: "DeleteRange", start, end })
 export const add = (key: Key, delta: number): Write => ({ _tag: "Add", key, delta })
+export const count = (key: Key, delta: number, length: number): Write => ({ _tag: "Count", key, delta, length })
 export const take = (from: Key, limit: number, to?: Key, suffix: Key = ""): Write => ({
   _tag: "Take",
   from,

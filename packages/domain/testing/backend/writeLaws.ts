@@ -13,6 +13,7 @@ import {
   Client,
   expectCommitted,
   contents,
+  count,
   deleteKey,
   keysIn,
   law,
@@ -75,6 +76,39 @@ export const counterLaws: ReadonlyArray<Law> = [
       ])
       yield* client.write(add("n", -1))
       assert.deepEqual(yield* contents(store, "n"), [Number.MAX_SAFE_INTEGER - 1])
+    })
+  ),
+  law("a count adds its delta and the absent keys of its next sets and deletions", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      yield* client.write(set("a", "1"), set("d", "1"))
+      const counted = [set("a", "2"), set("b", "2"), deleteKey("c"), set("d", "2"), set("e", "2")]
+      yield* client.write(deleteKey("d"), set("e", "1"), count("n", 10, 5), ...counted, set("f", "2"))
+      yield* client.write(count("m", 0, 9), set("g", "1"), add("h", 1), set("i", "1"))
+      assert.deepEqual(yield* contents(store, "n", "m", "a", "b", "c"), [13, 1, "2", "2", undefined])
+    })
+  ),
+  law("a count of 0 leaves its counter as it is", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      const version = yield* client.write(count("n", 0, 1), set("a", "1"))
+      yield* client.write(count("n", 0, 1), set("a", "2"), count("m", -1, 1), set("b", "1"))
+      assert.deepEqual(yield* contents(store, "n", "m"), [1, undefined])
+      assert.equal((yield* store.read({ keys: ["n"], ranges: [] })).cells[0]?.version, version)
+    })
+  ),
+  law("concurrent counts of the same new key count it once, and don't conflict", ({ store }) =>
+    Effect.gen(function* () {
+      const write = (name: string) => new Client(store, name).write(count("n", 0, 1), set("a", name))
+      yield* Effect.forEach(["one", "two", "three"], write, { concurrency: "unbounded" })
+      assert.deepEqual(yield* contents(store, "n"), [1])
+    })
+  ),
+  law("a count whose length is no whole number is refused", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      for (const length of [0.5, -1, NaN])
+        expectRefused(yield* client.commitOne({ writes: [count("n", 1, length)] }), "InvalidInput")
     })
   ),
   law("a delta that is no safe integer is refused", ({ store }) =>

@@ -52,7 +52,7 @@ export const newFieldLaws: ReadonlyArray<Law> = [
         ["moved", ada],
         ["plain", rename()]
       ])
-      yield* gives(old.set("moved", rename()), Option.some(seen))
+      yield* gives(old.getAndSet("moved", rename()), Option.some(seen))
       yield* gives(next.get("moved"), Option.some(rename()))
     })
   },

@@ -115,7 +115,7 @@ export const timeLaws: ReadonlyArray<Law> = [
       yield* reservations.modifyAt("a", () => Option.some(2))
       yield* TestClock.setTime(end)
       ensure(!(yield* reservations.has("a")), "the update has changed the expiry time")
-      ensure(Option.isNone(yield* reservations.set("a", 3)), "the expired value was returned")
+      ensure(Option.isNone(yield* reservations.getAndSet("a", 3)), "the expired value was returned")
     })
   },
   {

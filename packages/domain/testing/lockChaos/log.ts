@@ -66,7 +66,7 @@ export const commitAndLog = (
       Effect.gen(function* () {
         let greaterToken: number | undefined
         for (const path of writtenPaths) {
-          const previousToken = yield* lastTokens.set(path, token)
+          const previousToken = yield* lastTokens.getAndSet(path, token)
           if (previousToken._tag === "Some" && previousToken.value > token) greaterToken = previousToken.value
         }
         const entry = { id, stamp, nodes, token, phase }

@@ -119,6 +119,7 @@ const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {
     case "Delete":
       return [keysBelow(write.key)]
     case "Add":
+    case "Count":
       // A counter is no action. It would stop the cleanup of its session.
       return [write.key.startsWith(prefixes.cleanup) ? allKeys : keysBelow(write.key)]
     case "DeleteRange":

@@ -70,7 +70,8 @@ interface MapCalls<K, V> extends TakingCalls {
   readonly get: Call<{ readonly key: K }, Option.Option<V>>
   readonly has: Call<{ readonly key: K }, boolean>
   readonly getVersioned: Call<{ readonly key: K }, Option.Option<Versioned<V>>>
-  readonly set: Call<{ readonly key: K; readonly value: V } & WithTimeToLive, Option.Option<V>>
+  readonly set: Call<{ readonly key: K; readonly value: V } & WithTimeToLive, void>
+  readonly getAndSet: Call<{ readonly key: K; readonly value: V } & WithTimeToLive, Option.Option<V>>
   readonly setMany: Call<{ readonly entries: ReadonlyArray<readonly [K, V]> } & WithTimeToLive, void>
   readonly getOrSet: Call<{ readonly key: K; readonly value: V } & WithTimeToLive, V>
   readonly compareAndSet: Call<

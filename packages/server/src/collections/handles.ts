@@ -68,6 +68,7 @@ const mapHandle = (
     has: (key) => send("has", { key }),
     getVersioned,
     set: (key, value, options) => send("set", { key, value }, options),
+    getAndSet: (key, value, options) => send("getAndSet", { key, value }, options),
     setMany: (given, options) => send("setMany", { entries: Array.from(given) }, options),
     getOrSet: (key, value, options) => Effect.suspend(() => send("getOrSet", { key, value: value() }, options)),
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value }, options),

@@ -58,7 +58,8 @@ const mapOperations = (
     getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Version })), (h, p) =>
       h.getVersioned(p.key)
     ),
-    set: rpc("write", at, Schema.Option(v), (h, p) => h.set(p.key, p.value, optionsOf(p))),
+    set: rpc("write", at, Schema.Void, (h, p) => h.set(p.key, p.value, optionsOf(p))),
+    getAndSet: rpc("write", at, Schema.Option(v), (h, p) => h.getAndSet(p.key, p.value, optionsOf(p))),
     setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (h, p) =>
       h.setMany(p.entries, optionsOf(p))
     ),

@@ -90,6 +90,7 @@ const AnyWrite = wire<Write>(
     Schema.TaggedStruct("Delete", { key: Key }),
     Schema.TaggedStruct("DeleteRange", Bounds),
     Schema.TaggedStruct("Add", { key: Key, delta: Schema.Number }),
+    Schema.TaggedStruct("Count", { key: Key, delta: Schema.Number, length: Schema.Number }),
     Schema.TaggedStruct("Append", { prefix: Key, index: Schema.Number, suffix: Key, value: StoredValue }),
     Schema.TaggedStruct("Take", { from: Key, limit: Schema.Number, to: Schema.UndefinedOr(Key), suffix: Key }),
     // A kind that this protocol does not know. The store refuses it, and says so.

@@ -23,6 +23,7 @@ const isWrite = (write: Write): boolean => {
     case "Set":
     case "Delete":
     case "Add":
+    case "Count":
       return isBytes(write.key)
     case "DeleteRange":
       return isRange(write)

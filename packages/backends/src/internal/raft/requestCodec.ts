@@ -73,7 +73,7 @@ const readRange = (from: Reader): RangeCheck => ({
 })
 
 /** The position in this list is the number in the log. Add new kinds at the end. */
-const kinds: ReadonlyArray<Write["_tag"]> = ["Set", "Delete", "DeleteRange", "Add", "Append", "Take"]
+const kinds: ReadonlyArray<Write["_tag"]> = ["Set", "Delete", "DeleteRange", "Add", "Append", "Take", "Count"]
 
 /** Whether a write can be encoded. Callers may have a newer kind. */
 export const isKnown = ({ _tag }: Write): boolean => kinds.includes(_tag)
@@ -89,6 +89,8 @@ const writeWrite = (to: Writer, write: Write): void => {
       return void to.text(write.start).text(write.end)
     case "Add":
       return void to.text(write.key).number(write.delta)
+    case "Count":
+      return void to.text(write.key).number(write.delta).number(write.length)
     case "Append":
       return void to.text(write.prefix).number(write.index).text(write.suffix).value(write.value)
     case "Take":
@@ -108,6 +110,8 @@ const readWrite = (from: Reader): Write => {
       return { _tag, start: from.text(), end: from.text() }
     case "Add":
       return { _tag, key: from.text(), delta: from.number() }
+    case "Count":
+      return { _tag, key: from.text(), delta: from.number(), length: from.number() }
     case "Append":
       return { _tag, prefix: from.text(), index: from.number(), suffix: from.text(), value: readValue(from) }
     case "Take":

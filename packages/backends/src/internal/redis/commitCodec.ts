@@ -92,7 +92,7 @@ const writeRequest = (to: Writer, batch: ReadonlyArray<CommitRequest>, request: 
 }
 
 /** Number of elements of each kind of write. */
-const elementCounts = { Set: 3, Delete: 2, DeleteRange: 4, Add: 3, Append: 5, Take: 7 } as const
+const elementCounts = { Set: 3, Delete: 2, DeleteRange: 4, Add: 3, Count: 4, Append: 5, Take: 7 } as const
 
 const writeRead = (to: Writer, batch: ReadonlyArray<CommitRequest>, { after, key, version }: ReadCheck): void => {
   to.text(key)
@@ -150,6 +150,9 @@ const writeWrite = (to: Writer, write: Write): void => {
     }
     case "Add":
       to.number(4).text(write.key).number(write.delta)
+      break
+    case "Count":
+      to.number(7).text(write.key).number(write.delta).number(write.length)
       break
     case "Append":
       to.number(5).text(write.prefix).number(write.index).text(write.suffix).value(write.value)

@@ -95,6 +95,19 @@ local function validate(from, to)
   if keys or changedRanges or dependsOn >= 0 then return { 1, version, keys or {}, changedRanges or {}, dependsOn } end
 end
 
+-- How many keys are absent among the sets and deletions from BATCH[j] on, at most "length" of them.
+local function countAbsent(newValues, j, last, length)
+  local absent = 0
+  while length > 0 and j <= last and BATCH[j] <= 2 do
+    local k = BATCH[j + 1]
+    local value = newValues[k]
+    if value == nil then value = currentCell(k) end
+    if not value then absent = absent + 1 end
+    j, length = j + (BATCH[j] == 1 and 3 or 2), length - 1
+  end
+  return absent
+end
+
 -- What each key would hold after the writes BATCH[j] to BATCH[last], the keys in order, and what takes have moved.
 -- Or nil and why they are refused.
 local function planWrites(j, last)
@@ -117,20 +130,23 @@ local function planWrites(j, last)
       local removed = rangeFunctions().delete(k, BATCH[j + 2], BATCH[j + 3], newValues, keys)
       if removed > MAX_DELETED then return nil, { 3, 3, k, removed } end
       j = j + 4
-    elseif op == 4 then
+    elseif op == 4 or op == 7 then
       local value, delta, number = newValues[k], BATCH[j + 2], 0
-      if value == nil then
-        local r = currentCell(k)
-        value = r and sub(r, 9)
+      if op == 7 then delta = delta + countAbsent(newValues, j + 4, last, BATCH[j + 3]) end
+      if op == 4 or delta ~= 0 then
+        if value == nil then
+          local r = currentCell(k)
+          value = r and sub(r, 9)
+        end
+        if value then
+          if #value ~= 11 or byte(value) ~= 1 then return nil, { 3, 1, k } end
+          number = sunpack('>d', value, 4)
+        end
+        local sum = number + delta
+        if math.abs(sum) > 9007199254740991 then return nil, { 3, 2, k, number, delta } end
+        put(k, '\1\0\0' .. spack('>d', sum))
       end
-      if value then
-        if #value ~= 11 or byte(value) ~= 1 then return nil, { 3, 1, k } end
-        number = sunpack('>d', value, 4)
-      end
-      local sum = number + delta
-      if math.abs(sum) > 9007199254740991 then return nil, { 3, 2, k, number, delta } end
-      put(k, '\1\0\0' .. spack('>d', sum))
-      j = j + 3
+      j = j + (op == 4 and 3 or 4)
     elseif op == 6 then
       takes = takes or { taken = {}, keys = 0, bytes = 0 }
       local refused = rangeFunctions().take(j, takes, newValues, keys, put)

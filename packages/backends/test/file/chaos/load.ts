@@ -67,7 +67,7 @@ export const work = Tx.fn("work")(function* (id: string, draw: (n: number) => nu
   } else {
     const item = yield* inbox.poll
     if (Option.isSome(item)) {
-      const before = yield* taken.set(item.value, id)
+      const before = yield* taken.getAndSet(item.value, id)
       if (Option.isSome(before)) return yield* Effect.die(new Error(`the item ${item.value} was taken twice`))
       did = "take"
     }

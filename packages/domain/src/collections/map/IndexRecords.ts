@@ -66,7 +66,15 @@ export class IndexRecords {
 
   /** Returns all generations, the oldest first. */
   list(tx: TxView): ReadonlyArray<Generation> {
-    const value = tx.get(this.listKey)
+    return this.#decode(tx.get(this.listKey))
+  }
+
+  /** The same for a writer that declares no index. Most maps have none, and then this costs no round trip. */
+  listToWrite(tx: TxView): ReadonlyArray<Generation> {
+    return this.#decode(tx.getUsuallyAbsent(this.listKey))
+  }
+
+  #decode(value: Value | undefined): ReadonlyArray<Generation> {
     if (value === undefined) return none
     if (this.#cached?.of !== value) this.#cached = { of: value, list: generationsOf(value) }
     return this.#cached.list

@@ -117,7 +117,7 @@ export class MapIndexes<K, V> {
    * export need not be unique. `migrate` changes no index key of this process, so it needs no valid ones.
    */
   #update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
-    const generations = this.records.list(tx)
+    const generations = this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
     if (after !== undefined && by === undefined) {
       for (const { definition } of this.declared) if (definition.isUnique) this.ready(tx, definition.name)
     }
@@ -140,8 +140,19 @@ export class MapIndexes<K, V> {
     }
   }
 
-  /** Fetches in one round trip what the unique indexes read for these new values. Otherwise each would need its own. */
-  prefetchUnique(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
+  /** Whether the map has no index, also none that only other processes declare. */
+  areNone(tx: TxView): boolean {
+    return this.declared.length === 0 && this.records.listToWrite(tx).length === 0
+  }
+
+  /** Reads an entry that is about to change. What its indexes read comes in the same round trip. */
+  readToWrite(tx: TxView, cellKey: Key): Value | undefined {
+    if (this.declared.length > 0) tx.prefetch([cellKey, this.records.listKey], [])
+    return tx.get(cellKey)
+  }
+
+  /** Fetches in one round trip all that writes of these new values read. */
+  prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
     const ranges = this.declared.flatMap(({ definition: { isUnique, name } }) => {
       const index = isUnique ? this.usedIn(tx, name) : undefined
       if (index === undefined) return []
@@ -149,7 +160,8 @@ export class MapIndexes<K, V> {
       const cells = found.flatMap((each) => (Result.isSuccess(each) ? [...each.success] : []))
       return [Entries.firstNotes(index), ...cells.map(holdersOf)]
     })
-    if (ranges.length > 0) tx.prefetch([this.records.listKey], ranges)
+    const keys = writes.map(([cellKey]) => cellKey)
+    tx.prefetch(this.declared.length === 0 ? keys : [...keys, this.records.listKey], ranges)
   }
 
   /** Indexes what others have changed. Throws if an entry that this process cannot read may have a unique key. */

@@ -56,11 +56,14 @@ export interface DMap<in out K, in out V, out R = Store> {
   /** Returns the value and the version of its commit, which `compareAndSet` expects. */
   readonly getVersioned: (key: K) => Effect.Effect<Option.Option<Versioned<V>>, StoreError, R>
   /**
-   * Sets a value and returns the previous one, or `None` if there was none or this process cannot read it. If the new
-   * value does not fit its Schema, fails with `InvalidInput` and writes nothing.
+   * Sets a value. If it does not fit its Schema, fails with `InvalidInput` and writes nothing. It reads nothing from a
+   * file or a server, so it costs no round trip before the commit, and conflicts with no other writer. With an index
+   * or a time to live it reads the entry.
    */
-  readonly set: (key: K, value: V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
-  /** Sets all entries or none. If a key occurs twice, its last entry counts. */
+  readonly set: (key: K, value: V, options?: SetOptions) => Effect.Effect<void, StoreError, R>
+  /** Like `set`, and returns the previous value, or `None` if there was none or this process cannot read it. One read. */
+  readonly getAndSet: (key: K, value: V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
+  /** Sets all entries or none, like `set`. If a key occurs twice, its last entry counts. */
   readonly setMany: (entries: Iterable<readonly [K, V]>, options?: SetOptions) => Effect.Effect<void, StoreError, R>
   /** Returns the value of a key. If there is none, sets the given one and returns it. */
   readonly getOrSet: (key: K, value: () => V, options?: SetOptions) => Effect.Effect<V, StoreError, R>

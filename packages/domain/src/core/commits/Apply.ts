@@ -13,8 +13,9 @@
  *    lost (a `seal` passes).
  * 4. The request is a `seal`: the id is rejected from now on.
  * 5. `Conflict`: lists every read and range that has changed, and the first request that it depends on and that failed.
- * 6. `Refused`: an `Add` to a cell that is not a counter, or with a result outside the safe integers; a `DeleteRange`
- *    of too many keys; two appends with the same key; a `Take` that would make a key too long. The id is rejected.
+ * 6. `Refused`: an `Add` or `Count` on a cell that is not a counter, or with a result outside the safe integers; a
+ *    `DeleteRange` of too many keys; two appends with the same key; a `Take` that would make a key too long. The id is
+ *    rejected.
  * 7. `Committed`: at the next version, or at the current one if no cell changes.
  *
  * Invariants: There is one reply per request, in order. The version rises by one for each request that changes a cell.

@@ -89,7 +89,7 @@ export interface RangeCheck {
 }
 
 /** The writes of a request, in order. The last write of a key wins, except that `Add`s accumulate. */
-export type Write = Set | Delete | DeleteRange | Add | Append | Take
+export type Write = Set | Delete | DeleteRange | Add | Count | Append | Take
 
 export interface Set {
   readonly _tag: "Set"
@@ -118,6 +118,18 @@ export interface Add {
   readonly _tag: "Add"
   readonly key: Key
   readonly delta: number
+}
+
+/**
+ * Like `Add`, with `delta` plus the number of absent keys among the next `length` writes. It stops before a write that
+ * is no `Set` or `Delete`. So a map keeps its size without reading the keys that it sets. If the total is 0, the
+ * counter is not written.
+ */
+export interface Count {
+  readonly _tag: "Count"
+  readonly key: Key
+  readonly delta: number
+  readonly length: number
 }
 
 /**

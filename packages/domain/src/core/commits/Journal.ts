@@ -11,7 +11,7 @@
 import type { Cell, Entry, Range, RangeCheck, ReadCheck, Take, Write } from "./Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import type { AppendedKey, FailedAddition } from "./JournalEntry.ts"
-import { JournalEntry, placeholderOf, WriteKind, writeOf } from "./JournalEntry.ts"
+import { isUncounted, JournalEntry, placeholderOf, WriteKind, writeOf } from "./JournalEntry.ts"
 import { JournalOrder } from "./JournalOrder.ts"
 import { KeyRanges } from "../keys/KeyRanges.ts"
 import { fromCounter, toCounter, type Value } from "../values/Value.ts"
@@ -171,7 +171,32 @@ export class Journal {
   set(key: Key, value: Value): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     // An item appended by this transaction remains an append when it is set again. Only its value changes.
-    this.write(entry, entry.appendedKey === undefined ? WriteKind.set : WriteKind.append, value, 0)
+    this.write(entry, entry.appendedKey === undefined ? WriteKind.set : WriteKind.append, value, +isUncounted(entry))
+  }
+
+  /**
+   * Sets a key, and adds 1 to a counter if the key was absent. If this journal does not know that, the store finds out.
+   * Returns `undefined`, or why it can't.
+   */
+  setCounted(key: Key, value: Value, counterKey: Key): FailedAddition | undefined {
+    const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
+    const isUnknown = entry.kind === WriteKind.none && !entry.read && !this.isInDeletedRange(key)
+    const isAbsent = !isUnknown && this.isAbsent(entry)
+    const delta = isAbsent ? 1 : 0
+    const reason = isUnknown || isAbsent ? this.add(counterKey, delta) : undefined
+    if (reason !== undefined) return { key: counterKey, delta, reason }
+    this.write(entry, WriteKind.set, value, +(isUnknown || isUncounted(entry)))
+    if (isUnknown && entry.counter === undefined) {
+      const counter = (entry.counter = this.find(counterKey)!)
+      if (counter.counted === undefined) counter.counted = [entry]
+      else counter.counted.push(entry)
+    }
+    return undefined
+  }
+
+  /** For a key that was read or written. */
+  private isAbsent({ base, key, kind }: JournalEntry): boolean {
+    return kind === WriteKind.none ? base === undefined || this.isInDeletedRange(key) : kind === WriteKind.delete
   }
 
   /** `held` is the old value of the cell, if the caller returns it to the user (`TakenItems.ts`). */
@@ -179,7 +204,7 @@ export class Journal {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
     // A value that this transaction has written itself was not taken from the store.
     const taken = entry.kind === WriteKind.none ? held : entry.kind === WriteKind.delete ? entry.value : undefined
-    this.write(entry, entry.appendedKey === undefined ? WriteKind.delete : WriteKind.none, taken, 0)
+    this.write(entry, entry.appendedKey === undefined ? WriteKind.delete : WriteKind.none, taken, +isUncounted(entry))
   }
 
   deleteRange(start: Key, end: Key): void {
@@ -309,7 +334,11 @@ export class Journal {
   /** Applies the journal of a nested transaction. If an addition fails, returns it. Then call `rollback`. */
   merge(branch: Journal): FailedAddition | undefined {
     for (const { end, start } of branch.deletedRanges ?? none) this.deleteRange(start, end)
-    for (const { appendedKey, delta, key, kind, value } of branch.entries) {
+    for (const entry of branch.entries) {
+      const { appendedKey, counter, delta, key, kind, value } = entry
+      // The value of a deleted key doesn't matter.
+      const failed = isUncounted(entry) ? this.setCounted(key, value ?? fromCounter(0), counter!.key) : undefined
+      if (failed !== undefined) return failed
       if (kind === WriteKind.set) this.set(key, value!)
       else if (kind === WriteKind.delete) this.delete(key, value)
       else if (kind === WriteKind.add) {
@@ -370,7 +399,15 @@ export class Journal {
     const writes: Array<Write> = new Array((deletedRanges?.length ?? 0) + this.writeCount)
     let count = 0
     for (const { start, end } of deletedRanges ?? none) writes[count++] = { _tag: "DeleteRange", start, end }
-    for (const entry of entries) if (entry.kind !== WriteKind.none) writes[count++] = writeOf(entry)
+    for (const entry of entries) {
+      if (entry.kind === WriteKind.none || isUncounted(entry)) continue
+      const uncounted = entry.counted?.filter(isUncounted) ?? none
+      if (uncounted.length === 0) writes[count++] = writeOf(entry)
+      else {
+        writes[count++] = { _tag: "Count", key: entry.key, delta: entry.delta, length: uncounted.length }
+        for (const each of uncounted) writes[count++] = writeOf(each)
+      }
+    }
     return takes === undefined ? writes : [...writes, ...combineTakes(takes)]
   }
 

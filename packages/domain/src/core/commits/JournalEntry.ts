@@ -49,7 +49,12 @@ export class JournalEntry {
   kind: WriteKind = WriteKind.none
   /** The value to write. For a deleted cell, its old value if the caller passed it. */
   value: Value | undefined = undefined
+  /** The amount of an addition. For a set or deletion: 1 if the transaction does not know whether the key was there. */
   delta = 0
+  /** The entry of the counter that has counted this key as present (`Journal.setCounted`). */
+  counter: JournalEntry | undefined = undefined
+  /** For such a counter: the entries of these keys. */
+  counted: Array<JournalEntry> | undefined = undefined
   appendedKey: AppendedKey | undefined = undefined
   /** The value of `Journal.changeCount` when the write last changed. 0 if there was none. */
   changed = 0
@@ -58,6 +63,10 @@ export class JournalEntry {
     this.key = key
   }
 }
+
+/** Whether the counter of an entry must rise by 1 if the store lacks its key. */
+export const isUncounted = ({ counter, delta, kind }: JournalEntry): boolean =>
+  delta === 1 && kind !== WriteKind.add && counter?.kind === WriteKind.add
 
 /** Returns the final write of a key. */
 export const writeOf = ({ appendedKey, delta, key, kind, value }: JournalEntry): Write => {

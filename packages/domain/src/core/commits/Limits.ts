@@ -147,6 +147,9 @@ const sizeOf = (limits: Limits, write: Write): number | Refused => {
     case "Set":
       return sizeOfCell(limits, write.key, write.key.length, write.value.size)
     case "Add":
+    case "Count":
+      if (write._tag === "Count" && !(Number.isSafeInteger(write.length) && write.length >= 0))
+        return invalid(`The length of a count must be a whole number, not ${write.length}`, write.key)
       if (!Number.isSafeInteger(write.delta))
         return invalid(`${write.delta} cannot be added to a counter, because it is not a safe integer`, write.key)
       return sizeOfCell(limits, write.key, write.key.length, 11)

@@ -29,7 +29,9 @@ export const plan = (
 ): Map<Key, Value | undefined> | Refused => {
   const planned = new Map<Key, Value | undefined>()
   let appended: Set<Key> | undefined
-  for (const write of writes) {
+  const valueOf = (key: Key) => (planned.has(key) ? planned.get(key) : state.cell(key)?.value)
+  for (let i = 0; i < writes.length; i++) {
+    const write = writes[i]!
     switch (write._tag) {
       case "Set":
         planned.set(write.key, write.value)
@@ -42,12 +44,11 @@ export const plan = (
         if (removed > limits.deleteRangeKeys) return Limits.exceeded("deleteRangeKeys", limits, removed, write.start)
         break
       }
-      case "Add": {
-        const sum = Writes.add(
-          planned.has(write.key) ? planned.get(write.key) : state.cell(write.key)?.value,
-          write.delta,
-          write.key
-        )
+      case "Add":
+      case "Count": {
+        const delta = write._tag === "Add" ? write.delta : Writes.totalOf(writes, i, (key) => !valueOf(key))
+        if (write._tag === "Count" && delta === 0) break
+        const sum = Writes.add(valueOf(write.key), delta, write.key)
         if (typeof sum !== "number") return sum
         planned.set(write.key, fromCounter(sum))
         break

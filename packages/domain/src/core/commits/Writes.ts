@@ -2,7 +2,7 @@
  * Answers questions about the writes of a commit request without looking at the store: which keys they leave present,
  * how large they are, whether they may write in a range.
  */
-import type { CommitRequest, Entry, KeyChange, RangeCheck, Refused, Take, Taken, Write } from "./Commit.ts"
+import type { CommitRequest, Count, Entry, KeyChange, RangeCheck, Refused, Take, Taken, Write } from "./Commit.ts"
 import { prefixEnd, type Key } from "../keys/Key.ts"
 import { stampBytes } from "../keys/KeyCodec.ts"
 import { toCounter, type Value } from "../values/Value.ts"
@@ -18,6 +18,7 @@ export const leavesPresent = (request: CommitRequest, version: Version, key: Key
     switch (write._tag) {
       case "Set":
       case "Add":
+      case "Count":
         if (write.key === key) return true
         break
       case "Delete":
@@ -117,6 +118,18 @@ export const hasSameEntries = (actual: ReadonlyArray<Entry>, expected: RangeChec
   expected !== undefined &&
   actual.length === expected.length &&
   actual.every((entry, i) => entry.key === expected[i]!.key && entry.cell.version === expected[i]!.version)
+
+/** Returns what the `Count` at `writes[index]` adds to its counter. */
+export const totalOf = (writes: ReadonlyArray<Write>, index: number, isAbsent: (key: Key) => boolean): number => {
+  const { delta, length } = writes[index] as Count
+  let absent = 0
+  for (let i = index + 1; i <= index + length; i++) {
+    const write = writes[i]
+    if (write?._tag !== "Set" && write?._tag !== "Delete") break
+    if (isAbsent(write.key)) absent++
+  }
+  return delta + absent
+}
 
 /** Returns the sum, or why `delta` can't be added. */
 export const add = (value: Value | undefined, delta: number, key: Key): number | Refused => {

@@ -6,7 +6,7 @@
  * A request qualifies if each of its writes has a different key, it deletes no range, takes nothing, and none of its range checks
  * depends on another request of the batch.
  */
-import type { Append, CommitRequest, Conflict, RangeCheck, Refused, Reply, Write } from "../commits/Commit.ts"
+import type { Append, CommitRequest, Conflict, Count, RangeCheck, Refused, Reply, Write } from "../commits/Commit.ts"
 import * as Apply from "../commits/Apply.ts"
 import type { Cells } from "./Cells.ts"
 import type { Slot } from "./History.ts"
@@ -153,14 +153,15 @@ const isUnchanged = (machine: Machine, { end, entries, start, version }: RangeCh
 /** Applies the writes of a request whose checks hold. */
 const write = (machine: Machine, request: CommitRequest): Reply => {
   const { writes } = request
-  if (writes.length === 1) return writeOne(machine, request, writes[0]!)
+  if (writes.length === 1 && writes[0]!._tag !== "Count") return writeOne(machine, request, writes[0]!)
   const version = Version.next(machine.version)
   // Allocated at their final lengths. An array that grows by itself would allocate room for 17.
   const changes: Array<Changes[number]> = new Array(writes.length * changeWidth)
   const slots: Array<Slot | undefined> = new Array(writes.length)
   let count = 0
   for (let i = 0; i < writes.length; i++) {
-    const write = writes[i]!
+    const write = writes[i]!._tag === "Count" ? additionOf(machine, writes, i) : writes[i]!
+    if (write === undefined) continue
     const target = keyOf(write, version)
     const slot = machine.cells.slot(target)
     // The recorded commit uses the same key string as the cell, to save memory.
@@ -185,6 +186,12 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
   }
   machine.recent.pushChanges(request.id!, request.atMillis, sorted(changes))
   return committed(machine, request, version)
+}
+
+/** Returns the addition that a `Count` makes, if any. */
+const additionOf = (machine: Machine, writes: ReadonlyArray<Write>, index: number): Write | undefined => {
+  const delta = Writes.totalOf(writes, index, (key) => machine.cells.slot(key)?.value === undefined)
+  return delta === 0 ? undefined : { _tag: "Add", key: (writes[index] as Count).key, delta }
 }
 
 /** Sorts changes of different keys. Usually they are few, or in order already. */

@@ -19,6 +19,7 @@ import { GroupCommit } from "./GroupCommit.ts"
 import { SyncReader } from "./SyncReader.ts"
 import { defaultOptions, type EngineOptions, StoreClient } from "./StoreClient.ts"
 import { SharedPriority } from "./SharedPriority.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { KeyQueues } from "./KeyQueues.ts"
 import { Waiters } from "./Waiters.ts"
 import { WaitQueues } from "./WaitQueues.ts"
@@ -37,6 +38,8 @@ export class Engine extends StoreClient {
   /** Only for stores that answer asynchronously. */
   readonly groupCommit: GroupCommit | undefined = undefined
   readonly changeFeed: ChangeFeed | undefined = undefined
+  /** Keys that `TxView.getUsuallyAbsent` has found absent. */
+  readonly absentKeys: Set<Key> | undefined = undefined
   private isWatching = false
 
   constructor(...store: ConstructorParameters<typeof StoreClient>) {
@@ -46,6 +49,7 @@ export class Engine extends StoreClient {
     this.sharedPriority = new SharedPriority(this, this.localPriority, (journal) => this.commitJournal(journal))
     if (this.sync !== undefined) this.reader = new SyncReader(this, this.keyQueues, this.sync)
     else {
+      this.absentKeys = new Set()
       this.groupCommit = new GroupCommit(this)
       this.reader = new AsyncReader(this, this.keyQueues, this.groupCommit)
       this.changeFeed = new ChangeFeed(this, this.waiters, this.reader)

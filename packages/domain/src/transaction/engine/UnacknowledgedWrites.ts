@@ -74,6 +74,10 @@ export class UnacknowledgedWrites {
         case "Add":
           this.addWrite(write.key, pending, write.delta, false, undefined)
           break
+        case "Count":
+          // Only the store knows the amount, so readers of the counter wait for the outcome.
+          this.addWrite(write.key, pending, Number.NaN, false, undefined)
+          break
         case "Append":
           this.addAppend(write.prefix, pending)
           break

@@ -19,7 +19,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
-import { JournalEntry, placeholderOf, WriteKind } from "../../core/commits/JournalEntry.ts"
+import { isUncounted, JournalEntry, placeholderOf, WriteKind } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -36,6 +36,9 @@ import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, value
 import { hasEndedBySignal, isRetry, restart, restartExit, retryExit, suspend } from "../engine/signals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { type Item, retry, type TxView } from "./TxView.ts"
+
+/** Most keys that an engine remembers as absent. */
+const maxAbsentKeys = 65_536
 
 /** Reads for a branch. It reads from the attempt around it instead of the store. */
 const branchReader = (parent: Attempt): Reader => ({
@@ -229,6 +232,18 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     }
   }
 
+  getUsuallyAbsent(key: Key): Value | undefined {
+    const { absentKeys } = this.engine
+    if (absentKeys === undefined) return this.get(key)
+    const { journal } = this.root
+    if (this.transaction.number === 1 && absentKeys.has(key) && journal.find(key)?.read !== true)
+      journal.addRead(key, undefined)
+    const value = this.get(key)
+    if (value !== undefined || absentKeys.size >= maxAbsentKeys) absentKeys.delete(key)
+    else absentKeys.add(key)
+    return value
+  }
+
   versionOf(key: Key): Version {
     this.check()
     const known = this.journal.find(key)
@@ -252,8 +267,12 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   private sum(entry: JournalEntry): number {
     if (this.journal.isInDeletedRange(entry.key)) return entry.delta
+    const uncounted = entry.counted?.filter(isUncounted) ?? []
+    const unread = uncounted.filter(({ read }) => !read).map(({ key }) => key)
+    if (unread.length > 0) this.prefetch([entry.key, ...unread], [])
     this.readCell(entry.key, entry)
-    const sum = (entry.base === undefined ? 0 : this.numberOf(entry.key, entry.base.value)) + entry.delta
+    let sum = (entry.base === undefined ? 0 : this.numberOf(entry.key, entry.base.value)) + entry.delta
+    for (const each of uncounted) if (this.readCell(each.key, each).base === undefined) sum++
     if (Number.isSafeInteger(sum)) return sum
     throw overflow(entry.key, sum)
   }
@@ -331,6 +350,15 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     this.checkKey(key)
     this.checkValue(key, value)
     this.journal.set(key, value)
+  }
+
+  setCounted(key: Key, value: Value, counter: Key): void {
+    this.checkKey(key)
+    this.checkValue(key, value)
+    // After a read of the counter, each further read would look at all keys again.
+    if (this.engine.sync !== undefined || this.root.journal.find(counter)?.read === true) this.get(key)
+    const failed = this.journal.setCounted(key, value, counter)
+    if (failed !== undefined) throw failedAddition(failed)
   }
 
   delete(key: Key, held?: Value): void {

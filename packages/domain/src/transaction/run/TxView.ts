@@ -24,6 +24,11 @@ export interface TxView {
   /** Returns the value of a key, including own writes, appends and additions. Adds the key to the read set. */
   readonly get: (key: Key) => Value | undefined
   /**
+   * Like `get`, for a key that is absent for good in most stores. If it was absent the last time, that costs no round
+   * trip: the commit checks it. So only writes may follow from the result, nothing that the caller sees.
+   */
+  readonly getUsuallyAbsent: (key: Key) => Value | undefined
+  /**
    * Returns the version of a key's cell without own writes, or 0 if absent. Adds the key to the read set. If the newest
    * write is not acknowledged yet, the engine waits for its version.
    */
@@ -45,6 +50,14 @@ export interface TxView {
   /** Fetches keys and ranges in one round trip, if the store is on a network. Adds nothing to the read set. */
   readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
   readonly set: (key: Key, value: Value) => void
+  /**
+   * Sets a key, and adds 1 to `counter` if the key was absent. On a store in memory it reads the key. On other stores
+   * it reads nothing, until the transaction reads the counter.
+   *
+   * Use it only for a counter of keys. Change that counter by `add` alone, and delete it only by `deleteRange`, together
+   * with all its keys. Don't add to these keys.
+   */
+  readonly setCounted: (key: Key, value: Value, counter: Key) => void
   /**
    * `held` is the cell's value, for operations that return it to the caller. If a commit did nothing but take, and its
    * caller is interrupted before the outcome arrives, the engine requeues the cell.

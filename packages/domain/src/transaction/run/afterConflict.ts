@@ -45,6 +45,11 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
   Effect.suspend(() => {
     const stale: Stale = attempt.stale ?? { keys: [], ranges: [], local: true }
     const { engine } = transaction
+    if (stale.keys.some(({ key }) => engine.absentKeys?.delete(key))) {
+      // The engine's own guess was wrong, which is no conflict for the caller's policy.
+      transaction.number++
+      return Effect.void
+    }
     const conflicts = (transaction.conflicts ??= makeConflicts(transaction))
     if (stale.local) {
       conflicts.local++

@@ -12,10 +12,9 @@ import { SyncReader } from "../engine/SyncReader.ts"
 import { sleepUntil } from "../engine/timers.ts"
 
 /** Whether nothing can ever end a wait of this attempt: it read nothing, and nothing becomes visible by time. */
-export const waitsForNothing = ({ journal, wakeMillis }: Attempt): boolean =>
+export const waitsForNothing = ({ journal, version, wakeMillis }: Attempt): boolean =>
   wakeMillis === Number.POSITIVE_INFINITY &&
-  journal.ranges === undefined &&
-  !journal.entries.some((entry) => entry.read)
+  (version < 0 || (journal.ranges === undefined && !journal.entries.some((entry) => entry.read)))
 
 /** Waits until something read has changed. All commits that the attempt has read from must have an outcome. */
 export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {

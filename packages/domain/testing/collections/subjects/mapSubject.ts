@@ -78,13 +78,14 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
   (map, random, makeValue) => {
     const [key, newValue] = [randomKey(random), makeValue(random.below(100))]
     const timeToLive = drawTimeToLive(random)
+    const name = random.chance(0.5) ? "set" : "getAndSet"
     return {
-      text: `set(${show(key)}, ${show(newValue)}, ${timeToLive})`,
-      effect: map.set(key, newValue, timeToLiveOptions(timeToLive)),
+      text: `${name}(${show(key)}, ${show(newValue)}, ${timeToLive})`,
+      effect: map[name](key, newValue, timeToLiveOptions(timeToLive)),
       model: (m, now) => {
         const before = toOption(liveValue(m, key, now))
         m.set(key, { value: newValue, expiry: expiryOf(now, timeToLive) })
-        return before
+        return name === "set" ? undefined : before
       }
     }
   },
