@@ -192,6 +192,15 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return this.base.operation("get", (tx) => this.base.read(tx, this.cellKey(key)))
   }
 
+  readonly getMany = (keys: Iterable<K>) => {
+    const given = Array.from(keys)
+    return this.base.operation("getMany", (tx) => {
+      const cellKeys = given.map((key) => this.cellKey(key))
+      tx.prefetch(cellKeys, [])
+      return this.base.convertAll(cellKeys, (cellKey) => this.base.read(tx, cellKey))
+    })
+  }
+
   readonly getVersioned = (key: K) => {
     return this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
       const cellKey = this.cellKey(key)

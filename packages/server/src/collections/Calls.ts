@@ -68,6 +68,7 @@ interface PagePayload<K> {
 
 interface MapCalls<K, V> extends TakingCalls {
   readonly get: Call<{ readonly key: K }, Option.Option<V>>
+  readonly getMany: Call<{ readonly keys: ReadonlyArray<K> }, ReadonlyArray<Option.Option<V>>>
   readonly has: Call<{ readonly key: K }, boolean>
   readonly getVersioned: Call<{ readonly key: K }, Option.Option<Versioned<V>>>
   readonly set: Call<{ readonly key: K; readonly value: V } & WithTimeToLive, void>

@@ -65,6 +65,7 @@ const mapHandle = (
   return {
     name,
     get: (key) => send("get", { key }),
+    getMany: (keys) => send("getMany", { keys: Array.from(keys) }),
     has: (key) => send("has", { key }),
     getVersioned,
     set: (key, value, options) => send("set", { key, value }, options),

@@ -27,6 +27,9 @@ import { jobsTable } from "./jobs.ts"
 import { queueOperations } from "./queueOperations.ts"
 import { topicTable } from "./topic.ts"
 
+const cursor = Schema.UndefinedOr(Schema.String)
+const atCursor = { cursor: omittable(Schema.String) }
+
 const mapOperations = (
   key: Schema.Constraint,
   value: Schema.Constraint,
@@ -37,9 +40,7 @@ const mapOperations = (
   const range = { range: Schema.optionalKey(rangeOf<any>(key)) }
   const at = { key: k, value: v, ...timeToLive }
   const results = Schema.Array(Schema.Tuple([k, Schema.Result(v, StoreError)]))
-  const cursor = Schema.UndefinedOr(Schema.String)
   const page = Schema.Struct({ entries: Schema.Array(entry), next: cursor, previous: cursor })
-  const atCursor = { cursor: omittable(Schema.String) }
   const byIndex = Object.entries(indexes).flatMap(([name, index]) => {
     const payload = { range: Schema.optionalKey(rangeOf<any>(index)) }
     return [
@@ -54,6 +55,7 @@ const mapOperations = (
   return {
     ...Object.fromEntries(byIndex),
     get: rpc("read", { key: k }, Schema.Option(v), (h, p) => h.get(p.key)),
+    getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (h, p) => h.getMany(p.keys)),
     has: rpc("read", { key: k }, Schema.Boolean, (h, p) => h.has(p.key)),
     getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Version })), (h, p) =>
       h.getVersioned(p.key)

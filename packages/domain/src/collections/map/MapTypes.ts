@@ -51,6 +51,8 @@ export interface DMap<in out K, in out V, out R = Store> {
   readonly name: string
   /** Returns the value, or `None` if it is absent or expired. One read. */
   readonly get: (key: K) => Effect.Effect<Option.Option<V>, StoreError, R>
+  /** Like `get` for each of the keys, in their order, at one version and in one round trip. */
+  readonly getMany: (keys: Iterable<K>) => Effect.Effect<ReadonlyArray<Option.Option<V>>, StoreError, R>
   /** Whether the key is there. Does not decode the value. One read. */
   readonly has: (key: K) => Effect.Effect<boolean, StoreError, R>
   /** Returns the value and the version of its commit, which `compareAndSet` expects. */

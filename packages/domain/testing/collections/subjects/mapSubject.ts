@@ -89,6 +89,14 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
       }
     }
   },
+  (map, random) => {
+    const keys = Array.from({ length: random.below(5) }, () => randomKey(random))
+    return {
+      text: `getMany(${show(keys)})`,
+      effect: map.getMany(keys),
+      model: (m, now) => keys.map((key) => toOption(liveValue(m, key, now)))
+    }
+  },
   (map, random, makeValue) => {
     const entries = Array.from(
       { length: random.below(5) },
