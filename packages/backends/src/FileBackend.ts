@@ -20,7 +20,6 @@ import { checkFormat } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
-import { select } from "@weft/domain/core/machine/MachineReads"
 import * as Version from "@weft/domain/core/commits/Version"
 import type * as StoreError from "@weft/domain/StoreError"
 import { Database, walPagesDefault } from "./internal/file/Database.ts"
@@ -323,12 +322,8 @@ const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Ve
       return [{ _tag: "Gap", from, to: version, reason: "epoch" }]
     }
     if (from < store.lowWatermark) return [{ _tag: "Gap", from, to: version, reason: "trimmed" }]
-    const { records, to } = store.commitsAfter(from)
-    const elements: Array<Change> = []
-    for (const record of records) {
-      const selected = select(record, request)
-      if (selected !== undefined) elements.push(selected)
-    }
+    const { records, to } = store.commitsAfter(from, request)
+    const elements: Array<Change> = [...records]
     const last = elements.at(-1)
     if (last === undefined || (last._tag === "Commit" && last.version !== to))
       elements.push({ _tag: "Progress", version: to })

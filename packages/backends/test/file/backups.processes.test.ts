@@ -40,7 +40,7 @@ describe("replacing a file", () => {
       yield* fill(file, 3)
       yield* using(file, (backend) => backend.raiseEpoch!(Version.make(4, 0)))
       const corrupt = new DatabaseSync(file)
-      corrupt.exec("UPDATE cells SET sum = 0")
+      corrupt.exec("UPDATE blocks SET sum = 0")
       corrupt.close()
       yield* restore(file, backup)
       assert.deepStrictEqual(yield* keysIn(file), ["k0", "k1"])
@@ -154,25 +154,27 @@ describe("maintenance", () => {
 
   inDirectory("without a backup, a copy saves all that can still be read of a corrupt store", (file) =>
     Effect.gen(function* () {
-      yield* fill(file, 300)
+      yield* fill(file, 1000)
       const lost = new DatabaseSync(file)
-      lost.exec("UPDATE cells SET sum = 0 WHERE key = CAST('k7' AS BLOB); UPDATE batches SET body = x''; VACUUM")
+      lost.exec(
+        "UPDATE blocks SET sum = 0 WHERE instr(body, CAST('v70v70' AS BLOB)) > 0; UPDATE batches SET body = x''; VACUUM"
+      )
       lost.close()
       // The page of this value loses its header.
       const bytes = fs.readFileSync(file)
-      const page = bytes.lastIndexOf("v150v150") & ~4095
+      const page = bytes.lastIndexOf("v350v350") & ~4095
       fs.writeFileSync(file, bytes.fill(0, page, page + 12))
       assert.strictEqual((yield* Effect.flip(backupOf(file))).reason._tag, "Corrupt")
       const before = fs.readFileSync(file)
       const { cells, corruptions } = yield* FileBackend.salvage({ path: file, to: `${file}.saved` })
-      assert.include(corruptions.join(), "0x6b37")
+      assert.include(corruptions.join(), "block of cells at 0x6b3")
       assert.isAbove(corruptions.length, 1)
       assert.isTrue(fs.readFileSync(file).equals(before), "the corrupt store was changed")
       const saved = yield* keysIn(`${file}.saved`)
       assert.lengthOf(saved, cells)
-      assert.isAbove(cells, 200)
+      assert.isAbove(cells, 850)
       assert.includeMembers(saved, ["k0", "k99"])
-      assert.notIncludeMembers(saved, ["k7", "k150"])
+      assert.notIncludeMembers(saved, ["k70", "k350"])
       assert.notMatch(filesBeside(file).join(), /part/)
     })
   )

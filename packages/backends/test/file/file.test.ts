@@ -301,26 +301,27 @@ describe("corruption", () => {
     })
   )
 
-  inDirectory("a corrupted cell is reported and not returned, and does not stop the store", (file) =>
+  inDirectory("a corrupted block is reported and not returned, and does not stop the store", (file) =>
     Effect.gen(function* () {
-      yield* fill(file, 10)
+      yield* fill(file, 200)
       fs.rmSync(`${file}-sums`)
       const db = new DatabaseSync(file)
-      db.exec("UPDATE cells SET value = x'00000041' WHERE key = CAST('k3' AS BLOB)")
+      db.exec("UPDATE blocks SET body = unhex(replace(hex(body), hex('v0v0'), hex('v0v1'))) WHERE start = x''")
       db.close()
-      assert.match(yield* refusal(file), /^Corrupt.*0x6b33/)
+      assert.match(yield* refusal(file), /^Corrupt.*block of cells/)
       yield* using(file, (backend) =>
         Effect.gen(function* () {
           const { set } = client(backend)
           // Both are in one transaction at first.
-          const both = [Effect.flip(set("k3", "new")), set("k4", "new")] as const
+          const both = [Effect.flip(set("k0", "new")), set("k99", "new")] as const
           const [error, other] = yield* Effect.all(both, { concurrency: 2 })
-          assert.match(String(error), /Corrupt.*0x6b33/)
+          assert.match(String(error), /Corrupt.*0x6b30/)
           assert.strictEqual(other._tag, "Committed", "other keys can still be written")
         })
       )
       const found = yield* FileBackend.integrity({ path: file })
-      assert.deepStrictEqual([found.cells, found.corruptions.length], [10, 1])
+      assert.lengthOf(found.corruptions, 1)
+      assert.closeTo(found.cells, 175, 15)
     })
   )
 })

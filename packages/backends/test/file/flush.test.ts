@@ -6,6 +6,7 @@ import { Effect } from "effect"
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as FileBackend from "../../src/FileBackend.ts"
+import { Block } from "../../src/internal/file/Block.ts"
 import { Database } from "../../src/internal/file/Database.ts"
 import { maxRowBytes, severityOf } from "../../src/internal/file/sqliteError.ts"
 import { UnflushedCells } from "../../src/internal/file/UnflushedCells.ts"
@@ -69,11 +70,16 @@ describe("unflushed cells", () => {
     }
   }
 
+  const keysInTable = (file: string) =>
+    rows(file, "SELECT body FROM blocks ORDER BY start")
+      .flatMap((body) => new Block(body as Uint8Array).entries())
+      .map(({ key }) => key)
+
   inDirectory("a set stays in the log until the flush, a deletion deletes its row at once", (file) =>
     Effect.scoped(
       Effect.gen(function* () {
         const { commit, set } = client(yield* FileBackend.make({ path: file, flushCells: 3 }))
-        const table = () => rows(file, "SELECT CAST(key AS TEXT) FROM cells ORDER BY key")
+        const table = () => keysInTable(file)
         for (const key of ["a", "b", "c"]) yield* set(key, "1")
         assert.deepStrictEqual(table(), [])
         yield* set("d", "1")
@@ -95,7 +101,7 @@ describe("unflushed cells", () => {
         // The fourth cell makes the other process flush.
         for (const key of ["b", "c", "d"]) yield* there.set(key, "1")
         yield* here.commit([{ _tag: "Delete", key: "a" }])
-        assert.deepStrictEqual(rows(file, "SELECT CAST(key AS TEXT) FROM cells ORDER BY key"), ["b", "c", "d"])
+        assert.deepStrictEqual(keysInTable(file), ["b", "c", "d"])
       })
     )
   )
@@ -103,7 +109,7 @@ describe("unflushed cells", () => {
   inDirectory("closing the store flushes all cells", (file) =>
     Effect.gen(function* () {
       yield* Effect.scoped(Effect.flatMap(FileBackend.make({ path: file }), (backend) => client(backend).set("a", "1")))
-      assert.deepStrictEqual(rows(file, "SELECT CAST(key AS TEXT) FROM cells"), ["a"])
+      assert.deepStrictEqual(keysInTable(file), ["a"])
     })
   )
 

@@ -61,9 +61,12 @@ withBackup("a backup that was cut off replaces nothing, and creates nothing", (f
 
 withBackup("a corrupt file is replaced by its backup, or by what can be read of it", (file, backup) =>
   Effect.gen(function* () {
+    // A large value has a block of its own.
+    const texts = DMap.make("texts", { key: Schema.String, value: Schema.String })
+    yield* Effect.provide(texts.set("large", "x".repeat(5000)), Store.layer(FileBackend.layer({ path: file })))
     fs.rmSync(`${file}-sums`)
     const database = new DatabaseSync(file)
-    database.exec("UPDATE cells SET sum = 0 WHERE instr(key, CAST('bob' AS BLOB)) > 0; UPDATE batches SET body = x''")
+    database.exec("UPDATE blocks SET sum = 0 WHERE length(body) > 5000; UPDATE batches SET body = x''")
     database.close()
     const store = `file:${file}`
     expect(yield* weft(store, "backup", `${file}.saved`, "--corrupted")).toMatchObject({
@@ -71,7 +74,7 @@ withBackup("a corrupt file is replaced by its backup, or by what can be read of 
       errors: expect.stringContaining("Not copied")
     })
     expect(yield* weft(store, "restore", `${file}.saved`, "--replace")).toMatchObject({ exitCode: 0 })
-    expect((yield* weft(store, "range", "users")).printed).toMatch(/ada +1$/)
+    expect((yield* weft(store, "range", "users")).printed).toMatch(/ada +1\nbob +2$/)
     fs.writeFileSync(file, "x".repeat(10_000))
     expect(yield* weft(store, "restore", backup, "--replace")).toMatchObject({ exitCode: 0 })
     expect(yield* weft(store, "get", "users", "bob")).toMatchObject({ printed: "2" })

@@ -114,9 +114,13 @@ it("a store from which much was removed gives back the space", async () => {
 
 it("copies of a corrupted store say what is corrupted, and that they are not complete", async () => {
   const { file, weft } = await filled("corrupted.weft")
+  // A large value has a block of its own.
+  const texts = DMap.make("texts", { key: Schema.String, value: Schema.String })
+  const write = texts.set("bob", "x".repeat(5000))
+  await Effect.runPromise(Effect.provide(write, Store.layer(FileBackend.layer({ path: file }))))
   fs.rmSync(`${file}-sums`)
   const database = new DatabaseSync(file)
-  const corrupted = database.prepare("UPDATE cells SET sum = 0 WHERE instr(key, CAST('bob' AS BLOB)) > 0").run()
+  const corrupted = database.prepare("UPDATE blocks SET sum = 0 WHERE length(body) > 5000").run()
   database.close()
   expect(corrupted.changes).toBe(1)
   const exported = await weft("export")

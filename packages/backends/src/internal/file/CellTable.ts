@@ -1,81 +1,123 @@
 /**
- * Reads the SQLite table that has the cells (keys with their values) of a store, and caches its rows and ranges.
+ * Reads and writes the cells (keys with their values) in a store's table of blocks, with two caches. Cached blocks
+ * answer ranges, and know which keys are absent. Cells that were read by their key are also cached on their own, with
+ * their decoded value.
  *
- * Newer cells may still be only in the log. Until a flush, nothing adds rows to the table. So a cached range stays
- * complete until the next flush, apart from deleted rows.
+ * Newer cells may still be only in the log (`UnflushedCells.ts`).
  */
 import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
-import { KnownRows } from "@weft/domain/core/machine/KnownRows"
 import { CellCache } from "@weft/domain/core/machine/CellCache"
+import type { Block } from "./Block.ts"
+import { BlockCache } from "./BlockCache.ts"
+import { type CellWrite, writeCells } from "./blockWrites.ts"
 import type { Database } from "./Database.ts"
 
-/** Memory for cached ranges, in bytes. */
-const maxRangeBytes = 4 * 1024 * 1024
+/** The part of `cacheBytes` that is for blocks. */
+const blockShare = 1 / 4
 
 export class CellTable {
   private readonly database: Database
   private readonly cells: CellCache
-  private readonly ranges = new KnownRows(maxRangeBytes)
+  private readonly blocks: BlockCache
 
   constructor(database: Database, cacheBytes: number) {
     this.database = database
-    this.cells = new CellCache(cacheBytes)
+    this.cells = new CellCache((1 - blockShare) * cacheBytes)
+    this.blocks = new BlockCache(blockShare * cacheBytes)
   }
 
   /** The cell of a key, if it is in memory whether there is one. */
   cachedCell(key: Key): Cell | "unknown" | undefined {
-    if (this.cells.has(key)) return this.cells.get(key)
-    return this.ranges.has(key) ? this.ranges.get(key)?.cell : "unknown"
+    return this.cells.get(key) ?? this.cellIn(this.blocks.at(key), key)
   }
 
+  /** Call it within a transaction. */
   cell(key: Key): Cell | undefined {
-    const cachedRange = this.cachedCell(key)
-    if (cachedRange !== "unknown") return cachedRange
-    const cell = this.database.cell(key)
-    this.cells.set(key, cell)
+    const cached = this.cachedCell(key)
+    return cached === "unknown" ? this.cellIn(this.blocks.add(this.database.blockAt(key)), key) : cached
+  }
+
+  /** Reads an uncached cell with one statement, if `seq` is the last batch. Needs no transaction. */
+  cellIfLast(seq: number, key: Key): Cell | "unknown" | undefined {
+    const block = this.database.blockIfLast(seq, key)
+    return this.cellIn(block && this.blocks.add(block), key)
+  }
+
+  private cellIn(block: Block, key: Key): Cell | undefined
+  private cellIn(block: Block | undefined, key: Key): Cell | "unknown" | undefined
+  private cellIn(block: Block | undefined, key: Key): Cell | "unknown" | undefined {
+    if (block === undefined) return "unknown"
+    const cell = block.find(key)
+    if (cell !== undefined) this.cells.set(key, cell)
     return cell
   }
 
-  /** The rows of a range, or `undefined` if they are not all in memory. */
-  known(range: Range): ReadonlyArray<Entry> | undefined {
-    return this.ranges.range(range)
+  /** The cells of a range, or `undefined` if they are not all in memory. */
+  cachedRange(range: Range): ReadonlyArray<Entry> | undefined {
+    return this.collect(range, false)
   }
 
-  /**
-   * Returns the rows of a range. If it has a limit, this also reads the next few rows: a queue that takes its first
-   * item will soon want the second.
-   */
-  range(range: Range, since: number = this.ranges.overflows): ReadonlyArray<Entry> {
-    const known = this.ranges.range(range)
-    if (known !== undefined) return known
-    const missing = { ...range, ...this.ranges.firstUnknownPart(range) }
-    const { isEnd, rows } =
-      range.limit === undefined
-        ? { isEnd: true, rows: this.database.entries(range) }
-        : this.database.entriesAhead(missing, range.limit)
-    if (rows.length === 0) {
-      const [start, end] = this.database.gapAround(missing.start, missing.end)
-      this.ranges.addRead({ start, end }, rows, since)
-    } else if (range.limit === undefined) return rows
-    else this.ranges.addRead({ ...missing, limit: isEnd ? undefined : rows.length }, rows, since)
-    return this.range(range, since)
+  /** Call it within a transaction. */
+  range(range: Range): ReadonlyArray<Entry> {
+    return this.collect(range, true)!
   }
 
-  /** Call it when the row of a key was deleted. */
-  delete(key: Key): void {
-    this.cells.set(key, undefined)
-    this.ranges.delete(key)
+  private collect(
+    { end, limit = Infinity, reverse = false, start }: Range,
+    mayQuery: boolean
+  ): Array<Entry> | undefined {
+    const { blocks, database } = this
+    const found: Array<Entry> = []
+    while (start < end && found.length < limit) {
+      let block = reverse ? blocks.before(end) : blocks.at(start)
+      if (block === undefined && !mayQuery) return undefined
+      block ??= blocks.add(reverse ? database.blockBefore(end) : database.blockAt(start))
+      const entries = blocks.entries(block)
+      const from = start <= block.start ? 0 : countBelow(entries, start)
+      const to = end >= block.end ? entries.length : countBelow(entries, end)
+      const count = Math.min(to - from, limit - found.length)
+      for (let i = 0; i < count; i++) found.push(entries[reverse ? to - 1 - i : from + i]!)
+      if (reverse) end = block.start
+      else start = block.end
+    }
+    return found
+  }
+
+  /** Writes cells that are in key order. If the transaction fails, call `clear`. */
+  write(writes: ReadonlyArray<CellWrite>): void {
+    writeCells(this.database, writes)
+    this.noticeWrites(writes)
   }
 
   /** Call it when these cells were written to the table. */
-  addFlushed(entries: ReadonlyArray<Entry>): void {
-    for (const { cell, key } of entries) this.cells.set(key, cell)
-    this.ranges.clear()
+  noticeWrites(writes: ReadonlyArray<CellWrite>): void {
+    for (const { cell, key } of writes) {
+      this.blocks.forget(key)
+      // Cells that were never read stay out of the cache, so a bulk load does not fill it.
+      if (this.cells.has(key)) this.cells.set(key, cell)
+    }
+  }
+
+  /** Call it when another process has deleted a key from the table, or has written a value that is not known here. */
+  forget(key: Key): void {
+    this.noticeWrites([{ key, cell: undefined }])
   }
 
   clear(): void {
     this.cells.clear()
-    this.ranges.clear()
+    this.blocks.clear()
   }
+}
+
+/** How many of the sorted entries are below `key`. */
+const countBelow = (entries: ReadonlyArray<Entry>, key: Key): number => {
+  let low = 0
+  let high = entries.length
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (entries[middle]!.key < key) low = middle + 1
+    else high = middle
+  }
+  return low
 }

@@ -3,18 +3,19 @@
  * throws the error of `node:sqlite`, or a `StoreError` if a row is corrupted.
  *
  * The file has two tables. `batches` is the log, with one row per batch of commits. Its last row has the current
- * version. `cells` has one row per key, but may be behind the log: the column `flushedTo` of the last log row names the
- * batch that `cells` reflects. Later changes are only in the log until they are flushed to `cells`. The column `sum` is
- * a CRC-32 of the row.
+ * version. `blocks` has the cells, a range of keys in each row (`Block.ts`). It may be behind the log: the column
+ * `flushedTo` of the last log row names the batch that `blocks` reflects. Later changes are only in the log until they
+ * are flushed. The column `sum` is a CRC-32 of the row.
  */
 import type { DatabaseSync, StatementSync } from "node:sqlite"
-import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
+import { crc32 } from "node:zlib"
 import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
-import { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as StoreError from "@weft/domain/StoreError"
-import { cellSum, rowSum } from "./rowChecksums.ts"
+import { asBuffer } from "../shared/bytes.ts"
+import { Block, encodeBlock, type Span } from "./Block.ts"
+import { rowSum } from "./rowChecksums.ts"
 import { LogCheckpoint } from "./LogCheckpoint.ts"
 import { open, type OpenOptions, locate, pragma } from "./openFile.ts"
 import { OpenedFiles } from "./OpenedFiles.ts"
@@ -29,26 +30,29 @@ import * as SyncFailure from "./syncFailure.ts"
 export interface LogRow {
   readonly seq: number
   readonly version: Version
-  /** The batch that `cells` reflects once this row is written: this one, or an earlier one. */
+  /** The batch that `blocks` reflects once this row is written: this one, or an earlier one. */
   readonly flushedTo: number
   readonly body: Uint8Array
 }
-
-/** Sorts after every key, since keys are latin1. */
-const afterAllKeys: Key = "\u0100"
-
-/** How far to read ahead, in bytes. Each row counts `rowOverheadBytes` more than its value. */
-const readAheadBytes = 16 * 1024
-const rowOverheadBytes = 200
 
 /** Default of `walPages`. */
 export const walPagesDefault = 1000
 
 type Row = ReadonlyArray<unknown>
 
-export const keyBytes = (key: Key): Buffer => Buffer.from(key, "latin1")
-const keyOf = (bytes: Uint8Array): Key =>
-  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1")
+/** An empty Buffer may have no memory, and SQLite would take it for NULL. */
+const noBytes = Buffer.alloc(1).subarray(0, 0)
+const keyBytes = (key: Key): Buffer => (key === "" ? noBytes : Buffer.from(key, "latin1"))
+
+const fromBlockAt = "FROM blocks WHERE start <= ? ORDER BY start DESC LIMIT 1"
+const fromBlockBefore = "FROM blocks WHERE start < ? ORDER BY start DESC LIMIT 1"
+const selectBlockAt = `SELECT sum, body ${fromBlockAt}`
+const selectBlockAndSeq = `SELECT sum, body, (SELECT max(seq) FROM batches) ${fromBlockAt}`
+const selectBlockBefore = `SELECT sum, body ${fromBlockBefore}`
+
+/** The block of a row that begins with `sum` and `body`, if the checksum is right. */
+const soundBlock = (row: Row | undefined): Block | undefined =>
+  row?.[1] instanceof Uint8Array && crc32(row[1]) === row[0] ? new Block(row[1]) : undefined
 
 export class Database {
   readonly path: string
@@ -56,7 +60,7 @@ export class Database {
   readonly db: DatabaseSync
   readonly presence: Presence
   readonly files: OpenedFiles
-  private readonly pageBytes: number
+  readonly pageBytes: number
   private readonly walPages: number
   private readonly logCheckpoint: LogCheckpoint
   /** Estimated pages written to the write-ahead log since this process last ran a checkpoint. */
@@ -159,7 +163,7 @@ export class Database {
     return (this.firstRow("SELECT max(seq) FROM batches")?.[0] as number | null) ?? 0
   }
 
-  /** The batch that `cells` reflects. */
+  /** The batch that `blocks` reflects. */
   flushedTo(): number {
     const [flushedTo = 0] = this.firstRow("SELECT flushedTo FROM batches ORDER BY seq DESC LIMIT 1") ?? []
     return Number(flushedTo)
@@ -248,76 +252,62 @@ export class Database {
     }
   }
 
-  cell(key: Key): Cell | undefined {
-    const bytes = keyBytes(key)
-    const row = this.firstRow("SELECT version, value, sum FROM cells WHERE key = ?", bytes)
-    return row === undefined ? undefined : this.verifiedCell(key, bytes, row[0], row[1], row[2])
-  }
-
-  /** Writes cells to their table, in key order, so that neighbours share pages. */
-  flush(entries: ReadonlyArray<Entry>): void {
-    this.loggedPages += entries.length
-    const put = this.prepare(
-      "INSERT INTO cells (key, version, value, sum) VALUES (?, ?, ?, ?) ON CONFLICT (key) DO UPDATE SET version = excluded.version, value = excluded.value, sum = excluded.sum"
-    )
-    for (const { cell, key } of entries) {
-      const bytes = keyBytes(key)
-      put.run(bytes, cell.version, cell.value.bytes, cellSum(bytes, cell.version, cell.value.bytes))
-    }
-  }
-
-  deleteCell(key: Key): void {
-    this.loggedPages++
-    this.prepare("DELETE FROM cells WHERE key = ?").run(keyBytes(key))
-  }
-
-  /** All rows of a range, whatever its limit. */
-  entries({ end, reverse, start }: Range): ReadonlyArray<Entry> {
-    const order = reverse === true ? "DESC" : "ASC"
-    const sql = `SELECT key, version, value, sum FROM cells WHERE key >= ? AND key < ? ORDER BY key ${order}`
-    return this.rows(sql, keyBytes(start), keyBytes(end)).map((row) => this.entryOf(row))
+  /** The block whose range has `key`. */
+  blockAt(key: Key): Block {
+    return this.blockWith(key, this.firstRow(selectBlockAt, keyBytes(key)))
   }
 
   /**
-   * Reads at least `least` rows of a range, and more while they are small. `isEnd` says whether the range has no more.
+   * The same with one statement that needs no transaction. `undefined` if `seq` is not the last batch, or if the file
+   * cannot be read now.
    */
-  entriesAhead(
-    { end, reverse, start }: Range,
-    least: number
-  ): { readonly isEnd: boolean; readonly rows: Array<Entry> } {
-    const order = reverse === true ? "DESC" : "ASC"
-    const sql = `SELECT key, version, value, sum FROM cells WHERE key >= ? AND key < ? ORDER BY key ${order}`
-    const rows: Array<Entry> = []
-    let bytes = 0
-    // As in `rows`.
-    for (const row of this.prepare(sql).iterate(keyBytes(start), keyBytes(end)) as Iterable<unknown>) {
-      if (rows.length >= least && bytes > readAheadBytes) return { isEnd: false, rows }
-      try {
-        const entry = this.entryOf(row as Row)
-        rows.push(entry)
-        bytes += rowOverheadBytes + entry.cell.value.size
-      } catch (error) {
-        // A corrupted row that was only read ahead is not an error yet.
-        if (rows.length < least) throw error
-        return { isEnd: false, rows }
-      }
+  blockIfLast(seq: number, key: Key): Block | undefined {
+    try {
+      const row = this.firstRow(selectBlockAndSeq, keyBytes(key))
+      return row?.[2] === seq ? this.blockWith(key, row) : undefined
+    } catch {
+      // The next read of the store reports the error.
+      return undefined
     }
-    return { isEnd: true, rows }
   }
 
-  private entryOf([bytes, version, value, sum]: Row): Entry {
-    const key = keyOf(bytes as Uint8Array)
-    return { key, cell: this.verifiedCell(key, Buffer.from(bytes as Uint8Array), version, value, sum) }
+  /** The block whose range has the keys just before `end`. */
+  blockBefore(end: Key): Block {
+    return this.blockUpTo(end, this.firstRow(selectBlockBefore, keyBytes(end)))
   }
 
-  /** Returns the largest range without rows around an empty range: from just after the previous row to the next one. */
-  gapAround(start: Key, end: Key): readonly [Key, Key] {
-    const before = this.firstRow("SELECT max(key) FROM cells WHERE key < ?", keyBytes(start))?.[0]
-    const after = this.firstRow("SELECT min(key) FROM cells WHERE key >= ?", keyBytes(end))?.[0]
-    return [
-      before instanceof Uint8Array ? `${keyOf(before)}\0` : "",
-      after instanceof Uint8Array ? keyOf(after) : afterAllKeys
-    ]
+  /** The same, unless its body is larger than a page, or is corrupted. */
+  smallBlockBefore(end: Key): Block | undefined {
+    const sql = `SELECT sum, CASE WHEN length(body) <= ${this.pageBytes} THEN body END ${fromBlockBefore}`
+    const block = soundBlock(this.firstRow(sql, keyBytes(end)))
+    return block !== undefined && block.start < end && end <= block.end ? block : undefined
+  }
+
+  /** The block in a row of the table. For checks of the whole file. */
+  blockInRow(rowid: number): Block {
+    const row = this.firstRow("SELECT sum, body, start FROM blocks WHERE rowid = ?", rowid)
+    const start = row?.[2] instanceof Uint8Array ? asBuffer(row[2]).toString("latin1") : ""
+    return soundBlock(row) ?? this.refuseBlock(start)
+  }
+
+  /** The start of the first block that starts after `key`. */
+  startAfter(key: Key): Key | undefined {
+    const start = this.firstRow("SELECT min(start) FROM blocks WHERE start > ?", keyBytes(key))?.[0]
+    return start instanceof Uint8Array ? asBuffer(start).toString("latin1") : undefined
+  }
+
+  /** Adds a block, or replaces the one with the same start. */
+  putBlock(span: Span): void {
+    const body = encodeBlock(span)
+    this.loggedPages += Math.max(1, body.length / this.pageBytes)
+    this.prepare(
+      "INSERT INTO blocks (start, sum, body) VALUES (?, ?, ?) ON CONFLICT (start) DO UPDATE SET sum = excluded.sum, body = excluded.body"
+    ).run(keyBytes(span.start), crc32(body), body)
+  }
+
+  deleteBlock(start: Key): void {
+    this.loggedPages++
+    this.prepare("DELETE FROM blocks WHERE start = ?").run(keyBytes(start))
   }
 
   /** The first row of a query, as an array of its columns. */
@@ -370,15 +360,21 @@ export class Database {
     }
   }
 
-  private verifiedCell(key: Key, bytes: Buffer, version: unknown, value: unknown, sum: unknown): Cell {
-    const isWhole = typeof version === "number" && value instanceof Uint8Array && typeof sum === "number"
-    if (isWhole && cellSum(bytes, version, value) === sum) return { value: new Value(value), version }
-    throw StoreError.make(
-      new StoreError.Corrupt({
-        message: `The cell ${KeyDecode.format(key)} in ${this.path} is corrupted: its checksum is wrong. Its value was not returned. Run an integrity check to see what else is corrupted, or restore a backup.`,
-        key: KeyDecode.format(key)
-      })
-    )
+  /** A block has its range in its body. So a corrupted index cannot hide a key by leading to another block. */
+  private blockWith(key: Key, row: Row | undefined): Block {
+    const block = soundBlock(row)
+    return block !== undefined && block.start <= key && key < block.end ? block : this.refuseBlock(key)
+  }
+
+  private blockUpTo(end: Key, row: Row | undefined): Block {
+    const block = soundBlock(row)
+    return block !== undefined && block.start < end && end <= block.end ? block : this.refuseBlock(end)
+  }
+
+  private refuseBlock(near: Key): never {
+    const key = KeyDecode.format(near)
+    const message = `The block of cells at ${key} in ${this.path} is corrupted: it is missing, or its checksum is wrong. None of its values was returned. Run an integrity check to see what else is corrupted, or restore a backup.`
+    throw StoreError.make(new StoreError.Corrupt({ message, key }))
   }
 
   private verifiedLogRow([seq, version, flushedTo, body, sum]: Row): LogRow {

@@ -11,6 +11,7 @@ import type { ReadCache } from "@weft/domain/Backend"
 import * as Apply from "@weft/domain/core/commits/Apply"
 import type {
   Cell,
+  ChangesRequest,
   CommitRecord,
   CommitRequest,
   Entry,
@@ -29,6 +30,7 @@ import { decodeBatch, LogWriter, type DecodeDetail } from "../shared/logCodec.ts
 import { LogIndex } from "../shared/LogIndex.ts"
 import { needsNoSync, versionAfterLoss } from "./unsyncedCommits.ts"
 import { CellTable } from "./CellTable.ts"
+import { commitsAfter, type Step } from "./loggedCommits.ts"
 import { ReadCacheUndo } from "./ReadCacheUndo.ts"
 import { UnflushedCells } from "./UnflushedCells.ts"
 
@@ -39,10 +41,13 @@ const rowsPerQuery = 256
 const rowsPerQueryWhenOpening = 32
 
 /** Memory for the keys of recent commits, in bytes of key. They take about five times as much. */
-const maxRecentKeyBytes = 4 * 1024 * 1024
+const maxRecentKeyBytes = 1024 * 1024
 
 /** How much of the log to read changed keys from when the store is opened, in bytes. */
-const recentLogBytes = 32 * 1024 * 1024
+const recentLogBytes = 512 * 1024
+
+/** A commit that inserts values of so many bytes is a bulk load. */
+const bulkLoadBytes = 4096
 
 /** Default of `maxLogBytes`, in bytes. It applies even if `recentCommits` would keep more. */
 export const defaultMaxLogBytes = 256 * 1024 * 1024
@@ -108,9 +113,7 @@ export class FileStore implements Apply.View {
       version: () => (this.isStale || !writer.isCurrent ? -1 : this.version),
       cell: (key) => {
         const known = this.cachedCell(key)
-        return known === "unknown"
-          ? (this.database.readIfLast(this.seq, () => this.cell(key)) ?? this.cachedCell(key))
-          : known
+        return known === "unknown" ? this.table.cellIfLast(this.seq, key) : known
       },
       range: (range) => this.cachedRange(range) ?? this.database.readIfLast(this.seq, () => this.range(range))
     }
@@ -126,7 +129,7 @@ export class FileStore implements Apply.View {
 
   /** A range, if all of its cells are in memory. */
   private cachedRange(range: Range): ReadonlyArray<Entry> | undefined {
-    return this.unflushed.range(range, (rows) => this.table.known(rows))
+    return this.unflushed.range(range, (rows) => this.table.cachedRange(rows))
   }
 
   private range(range: Range): ReadonlyArray<Entry> {
@@ -188,7 +191,9 @@ export class FileStore implements Apply.View {
       // Rejections are kept in memory only. If a request is sent again, it comes through this process.
       if (!hasSeal && deltas.every(({ commits }) => commits.length === 0)) database.rollback()
       else {
-        const updateReadCache = this.appendLogRow(this.writer.encode(deltas))
+        // A bulk load is flushed at once, so that the log needs no second copy of it.
+        const isBulk = deltas.some(({ commits }) => commits.some(isBulkLoad))
+        const updateReadCache = this.appendLogRow(this.writer.encode(deltas, isBulk), isBulk)
         const onCommitted = isUnsynced ? database.allowUnsynced() : undefined
         database.commit()
         onCommitted?.()
@@ -210,7 +215,7 @@ export class FileStore implements Apply.View {
     const first = this.index.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes)
     // Cells must be in the table before their log rows are deleted.
     const isFlushed = flush || this.unflushed.isFullWith(body.length) || (first !== undefined && first > this.flushedTo)
-    if (isFlushed) this.database.flush(this.unflushed.entries())
+    if (isFlushed) this.table.write(this.unflushed.entries())
     const row = { seq, version: this.version, flushedTo: isFlushed ? seq : this.flushedTo, body }
     this.database.appendLog(row)
     if (first !== undefined) this.database.trimLog(first)
@@ -222,9 +227,8 @@ export class FileStore implements Apply.View {
     }
   }
 
-  /** The cells table now reflects batch `seq`. The flushed cells stay in the cache. */
+  /** The table now reflects batch `seq`. */
   private markFlushed(seq: number): void {
-    this.table.addFlushed(this.unflushed.entries())
     this.unflushed.clear()
     this.flushedTo = seq
   }
@@ -310,8 +314,8 @@ export class FileStore implements Apply.View {
   }
 
   /** Returns the next commits after `from`, and the version they reach. Call it within a transaction. */
-  commitsAfter(from: Version.Version): ReturnType<typeof commitsAfter> {
-    return commitsAfter(from, this.database.logFrom(this.index.lastUpTo(from)))
+  commitsAfter(from: Version.Version, request: ChangesRequest): Step {
+    return commitsAfter(this, this.index.lastUpTo(from), from, request)
   }
 
   /**
@@ -350,14 +354,17 @@ export class FileStore implements Apply.View {
 
   /** Applies a log row to the read cache. */
   private applyLogRow(row: LogRow, detail: DecodeDetail = "cells"): void {
+    const isFlush = row.flushedTo === row.seq && row.seq > this.flushedTo
     // Throws if the format is unknown. The read cache must not pass over such a row.
-    const { commits, outcomes } = decodeBatch(row.body, detail)
+    const { commits, outcomes } = decodeBatch(row.body, isFlush ? "keys" : detail)
+    if (isFlush) this.table.noticeWrites(this.unflushed.entries())
     this.indexRow(row)
     if (Version.epochOf(row.version) !== Version.epochOf(this.version)) this.restartAt(row.version)
     for (const { atMillis, changes, id, resolvedBelow, version } of commits) {
       this.version = version
       if (detail === "cells") {
-        for (const change of changes) if (this.unflushed.apply(change)) this.table.delete(change.key)
+        // The table has the new cells of a flush. Its row may not.
+        for (const change of changes) if (isFlush || this.unflushed.apply(change)) this.table.forget(change.key)
       }
       if (detail !== "ids") this.recent.pushKeys(id, atMillis, changes)
       this.outcomes.record(id.session, id.sequence, resolvedBelow, true, version, true)
@@ -368,7 +375,7 @@ export class FileStore implements Apply.View {
     this.recent.trim()
     this.outcomes.trim(this.version)
     if (detail === "cells") this.unflushed.addLogBytes(row.body.length)
-    if (row.flushedTo === row.seq && row.seq > this.flushedTo) this.markFlushed(row.seq)
+    if (isFlush) this.markFlushed(row.seq)
   }
 
   private recentAfter(version: Version.Version): RecentCommits {
@@ -384,14 +391,12 @@ export class FileStore implements Apply.View {
 
   private applyOwnCommits(delta: Apply.Delta, undo: ReadCacheUndo): void {
     undo.save(delta)
+    const deleted: Array<Key> = []
     for (const { atMillis, changes, id } of delta.commits) {
       this.recent.pushKeys(id, atMillis, changes)
-      for (const change of changes) {
-        if (!this.unflushed.apply(change)) continue
-        this.database.deleteCell(change.key)
-        this.table.delete(change.key)
-      }
+      for (const change of changes) if (this.unflushed.apply(change)) deleted.push(change.key)
     }
+    if (deleted.length > 0) this.table.write(deleted.sort().map((key) => ({ key, cell: undefined })))
     this.version = delta.version
     for (const { committed, id, resolvedBelow, tookNumber, version } of delta.outcomes) {
       this.outcomes.record(id.session, id.sequence, resolvedBelow, committed, version, tookNumber)
@@ -406,34 +411,8 @@ export class FileStore implements Apply.View {
   }
 }
 
-/**
- * A step of a stream ends after so many log rows, or after the commit with which its values exceed so many bytes. Each
- * subscriber has a whole step in memory.
- */
-const maxStepRows = 64
-const maxStepBytes = 8 * 1024 * 1024
-
-const bytesOf = ({ changes }: CommitRecord): number =>
-  changes.reduce((sum, { after, before }) => sum + (before?.value.size ?? 0) + (after?.value.size ?? 0), 0)
-
-/** Returns the next commits after `from` in these log rows, and the version they reach. */
-const commitsAfter = (
-  from: Version.Version,
-  rows: Iterable<LogRow>
-): { readonly records: ReadonlyArray<CommitRecord>; readonly to: Version.Version } => {
-  const records: Array<CommitRecord> = []
-  let to = from
+const isBulkLoad = ({ changes }: CommitRecord): boolean => {
   let bytes = 0
-  let left = maxStepRows
-  for (const row of rows) {
-    for (const { resolvedBelow: _, ...record } of decodeBatch(row.body).commits) {
-      if (record.version <= from) continue
-      records.push(record)
-      bytes += bytesOf(record)
-      if (bytes > maxStepBytes) return { records, to: record.version }
-    }
-    to = Math.max(to, row.version)
-    if (--left === 0) break
-  }
-  return { records, to }
+  for (const { after, before } of changes) if (before === undefined) bytes += after!.value.size
+  return bytes >= bulkLoadBytes
 }

@@ -7,8 +7,10 @@
 import * as fs from "node:fs"
 import * as path from "node:path"
 import type { DatabaseSync } from "node:sqlite"
+import { crc32 } from "node:zlib"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as StoreError from "@weft/domain/StoreError"
+import { afterAllKeys, encodeBlock } from "./Block.ts"
 import { rowSum } from "./rowChecksums.ts"
 import { isInUse, type Journal, Presence } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
@@ -20,8 +22,8 @@ import * as SyncFailure from "./syncFailure.ts"
 /** "Weft" in the header of the file, where `file(1)` and SQLite find it. */
 export const applicationId = 0x57656674
 
-/** The file format of this version of Weft. A file with a higher one is rejected. */
-export const fileFormat = 2
+/** The file format of this version of Weft. A file with another one is rejected. */
+export const fileFormat = 3
 
 export interface OpenOptions {
   readonly path: string
@@ -247,7 +249,7 @@ const rewrite = (file: string): void => {
   }
 }
 
-/** Throws if the file belongs to another program or has a later format. Changes nothing. */
+/** Throws if the file belongs to another program or has another format. Changes nothing. */
 const checkFormat = (db: DatabaseSync, file: string): void => {
   const id = Number(pragma(db, "application_id"))
   const tables = Number(Object.values(db.prepare("SELECT count(*) FROM sqlite_schema").get()!)[0])
@@ -256,19 +258,21 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
     throw StoreError.make(new StoreError.InvalidInput({ message }))
   }
   const found = Number(pragma(db, "user_version"))
-  if (found > fileFormat) {
-    const message = `The store in ${file} has format ${found}, but this version of Weft knows only formats up to ${fileFormat}. It was not changed. Use a newer Weft.`
+  if (id === applicationId && found !== fileFormat) {
+    const message = `The store in ${file} has format ${found}, but this version of Weft knows only format ${fileFormat}. It was not changed. Use ${found > fileFormat ? "a newer Weft" : "the Weft that wrote it"}.`
     throw StoreError.make(new StoreError.InvalidInput({ message }))
   }
 }
 
 const create = (db: DatabaseSync, version: Version): void => {
   db.exec(`
-    CREATE TABLE cells (key BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL, sum INTEGER NOT NULL) WITHOUT ROWID;
+    CREATE TABLE blocks (start BLOB NOT NULL UNIQUE, sum INTEGER NOT NULL, body BLOB NOT NULL);
     CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, flushedTo INTEGER NOT NULL);
     PRAGMA application_id = ${applicationId};
     PRAGMA user_version = ${fileFormat};
   `)
+  const block = encodeBlock({ start: "", end: afterAllKeys, entries: [] })
+  db.prepare("INSERT INTO blocks (start, sum, body) VALUES (x'', ?, ?)").run(crc32(block), block)
   const empty = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0, 0])
   db.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (1, ?, 1, ?, ?)").run(
     version,

@@ -110,6 +110,22 @@ export class OrderedKeys<A> {
     return found !== undefined && found.keys[index]! < end ? found.values[index] : undefined
   }
 
+  /** The value of the last key below `key`. */
+  before(key: Key): A | undefined {
+    const { block, index } = this.positionOf(key)
+    if (index > 0) return this.blocks[block]!.values[index - 1]
+    return block > 0 ? this.blocks[block - 1]!.values.at(-1) : undefined
+  }
+
+  /** The value of the last key that is `key` or below. */
+  atOrBefore(key: Key): A | undefined {
+    const at = this.blockOf(key)
+    if (at < 0) return undefined
+    const { keys, values } = this.blocks[at]!
+    const index = lowerBound(keys, key)
+    return values[keys[index] === key ? index : index - 1]
+  }
+
   /** Like `forEach`, in reverse order. */
   forEachReverse(start: Key, end: Key, visit: (value: A) => boolean): void {
     if (!(start < end)) return

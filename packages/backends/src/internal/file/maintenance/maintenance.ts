@@ -3,7 +3,10 @@
  */
 import * as fs from "node:fs"
 import * as Version from "@weft/domain/core/commits/Version"
+import type { Key } from "@weft/domain/core/keys/Key"
+import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import * as StoreError from "@weft/domain/StoreError"
+import { afterAllKeys } from "../Block.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch } from "../../shared/logCodec.ts"
 import { isInUse } from "../Presence.ts"
@@ -11,6 +14,7 @@ import { flushCellsDefault, UnflushedCells } from "../UnflushedCells.ts"
 
 /** The result of an integrity check. */
 export interface Integrity {
+  /** The cells that can be read. */
   readonly cells: number
   readonly logRows: number
   readonly version: Version.Version
@@ -21,7 +25,7 @@ export interface Integrity {
 /** Maximum number of corruptions that one check reports. */
 export const maxCorruptions = 100
 
-/** Checks SQLite's structure, every cell and every row of the log. */
+/** Checks SQLite's structure, every block of cells and every row of the log. */
 export const integrity = (database: Database): Integrity => {
   const corruptions: Array<string> = []
   let cells = 0
@@ -42,15 +46,14 @@ export const integrity = (database: Database): Integrity => {
   }
   database.begin()
   try {
-    let after: Uint8Array = Buffer.alloc(0)
-    for (;;) {
-      const key = tryOrAddCorruption(
-        () => database.firstRow("SELECT key FROM cells WHERE key > ? ORDER BY key LIMIT 1", after)?.[0]
-      )
-      if (!(key instanceof Uint8Array) || corruptions.length >= maxCorruptions) break
-      tryOrAddCorruption(() => database.cell(Buffer.from(key).toString("latin1")))
-      after = key
-      cells++
+    // The blocks must cover all keys. After a corrupted one, the index says where the next one starts.
+    for (let start: Key | undefined = ""; start !== undefined && start !== afterAllKeys;) {
+      const at: Key = start
+      const block = tryOrAddCorruption(() => database.blockAt(at))
+      if (corruptions.length >= maxCorruptions) break
+      if (block !== undefined && block.start !== at) addCorruption(`Two blocks have the key ${KeyDecode.format(at)}.`)
+      cells += block?.entries().length ?? 0
+      start = block?.end ?? tryOrAddCorruption(() => database.startAfter(at))
     }
     const unflushed = new UnflushedCells(flushCellsDefault)
     const flushedTo = database.flushedTo()

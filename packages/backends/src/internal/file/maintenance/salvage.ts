@@ -1,9 +1,10 @@
 /**
- * Saves what can still be read of a corrupted store, for those who have no backup. Copies each cell and each change of
- * the log whose checksum is right to a new file. Synchronous.
+ * Saves what can still be read of a corrupted store, for those who have no backup. Copies each block of cells and each
+ * row of the log whose checksum is right to a new file. Synchronous.
  */
-import type { Entry } from "@weft/domain/core/commits/Commit"
+import type { KeyChange } from "@weft/domain/core/commits/Commit"
 import * as Version from "@weft/domain/core/commits/Version"
+import { type CellWrite, writeCells } from "../blockWrites.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch, LogWriter } from "../../shared/logCodec.ts"
 import * as Maintenance from "./maintenance.ts"
@@ -55,38 +56,21 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   }
   const first = (sql: string, ...params: Array<number | Uint8Array>) =>
     read(() => corrupted.firstRow(sql, ...params))?.[0]
-  const put = (entry: Entry): void => {
-    version = Math.max(version, entry.cell.version)
-    copy.flush([entry])
-  }
-  const copyCell = (bytes: Uint8Array): void => {
-    const key = Buffer.from(bytes).toString("latin1")
-    const cell = read(() => corrupted.cell(key))
-    if (cell !== undefined) put({ key, cell })
+  const put = (writes: ReadonlyArray<CellWrite>): void => {
+    for (const { cell } of writes) version = Math.max(version, cell?.version ?? 0)
+    writeCells(copy, writes)
   }
   copy.beginImmediate()
-  let last: Uint8Array = Buffer.alloc(0)
-  const next = () => first("SELECT key FROM cells WHERE key > ? ORDER BY key LIMIT 1", last)
-  for (let key = next(); key instanceof Uint8Array; key = next()) {
-    last = key
-    copyCell(key)
-  }
-  // A corrupted page has ended this early. So go on from the other end.
-  const before = (key: Uint8Array) => first("SELECT key FROM cells WHERE key < ? ORDER BY key DESC LIMIT 1", key)
-  for (let key = first("SELECT max(key) FROM cells"); key instanceof Uint8Array; key = before(key)) {
-    if (Buffer.compare(key, last) <= 0) break
-    copyCell(key)
-  }
+  // This needs no index, because each block has its keys.
+  for (const rowid of readableRows(first, "blocks", 0)) put(read(() => corrupted.blockInRow(rowid).entries()) ?? [])
   // Later changes are only in the log. Without `flushedTo`, some of its changes are older than the cells.
   const flushedTo = read(() => corrupted.flushedTo()) ?? 0
-  for (const seq of readableRows(first, flushedTo)) {
+  for (const seq of readableRows(first, "batches", flushedTo)) {
     const commits = read(() => decodeBatch(corrupted.logAfter(seq - 1, 1)[0]!.body).commits) ?? []
     for (const { changes, version: at } of commits) {
-      for (const { after, key } of changes) {
-        if ((copy.cell(key)?.version ?? 0) > at) continue
-        if (after === undefined) copy.deleteCell(key)
-        else put({ key, cell: after })
-      }
+      // If the row omits the new value, an older one is deleted. A cell with the version of the row stays.
+      const isNewer = ({ key }: KeyChange): boolean => (copy.blockAt(key).find(key)?.version ?? 0) < at
+      put(changes.filter(isNewer).map(({ after, key }) => ({ key, cell: after })))
     }
   }
   version = Math.max(version, Number(first("SELECT max(version) FROM batches") ?? 0))
@@ -98,10 +82,14 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   return corruptions
 }
 
-/** The log rows after `seq` from both ends to the first corrupted page, in order. */
-const readableRows = (first: (sql: string, seq: number) => unknown, seq: number): ReadonlyArray<number> => {
-  const next = (at: number) => first("SELECT min(seq) FROM batches WHERE seq > ?", at)
-  const before = (at: number) => first("SELECT max(seq) FROM batches WHERE seq < ?", at)
+/** The ids of a table's rows after `seq`, from both ends to the first corrupted page, in order. */
+const readableRows = (
+  first: (sql: string, seq: number) => unknown,
+  table: "blocks" | "batches",
+  seq: number
+): ReadonlyArray<number> => {
+  const next = (at: number) => first(`SELECT rowid FROM ${table} WHERE rowid > ? ORDER BY rowid LIMIT 1`, at)
+  const before = (at: number) => first(`SELECT rowid FROM ${table} WHERE rowid < ? ORDER BY rowid DESC LIMIT 1`, at)
   const rows: Array<number> = []
   for (let at = next(seq); typeof at === "number"; at = next(at)) rows.push(at)
   const [last, later] = [rows.at(-1) ?? seq, [] as Array<number>]

@@ -1,0 +1,128 @@
+/**
+ * Caches blocks in a limited amount of memory, and finds them by any key in their range. No I/O.
+ *
+ * A cached block says which cells its range has. That stays true until a key in the range changes, even if the table
+ * splits or joins its blocks. Like `CellCache`, this has two generations.
+ */
+import type { Entry } from "@weft/domain/core/commits/Commit"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { OrderedKeys } from "@weft/domain/core/keys/OrderedKeys"
+import type { Block } from "./Block.ts"
+
+/** Estimated memory of a block besides its body, and of a decoded cell besides its key and value. In bytes. */
+const blockBytes = 400
+const entryBytes = 300
+
+interface Cached {
+  readonly block: Block
+  /** Kept from the second use in a range on. So a scan leaves no objects behind, and a hot range is decoded once. */
+  entries: ReadonlyArray<Entry> | undefined
+  isScanned: boolean
+  bytes: number
+}
+
+/** Blocks by their start. Their ranges don't overlap. */
+type Generation = OrderedKeys<Cached>
+
+export class BlockCache {
+  private young: Generation = new OrderedKeys()
+  private old: Generation = new OrderedKeys()
+  private youngBytes = 0
+  private readonly generationBytes: number
+  /** The block that was used last. Keys often come in order. */
+  private last: Cached | undefined = undefined
+
+  constructor(maxBytes: number) {
+    this.generationBytes = maxBytes / 2
+  }
+
+  /** The block whose range has `key`. */
+  at(key: Key): Block | undefined {
+    const { last } = this
+    if (last !== undefined && last.block.start <= key && key < last.block.end) return last.block
+    return this.use(containing(this.young, key), () => containing(this.old, key))
+  }
+
+  /** The block whose range has the keys just before `end`. */
+  before(end: Key): Block | undefined {
+    return this.use(preceding(this.young, end), () => preceding(this.old, end))
+  }
+
+  /** The cells of the block that was just found or added. */
+  entries(block: Block): ReadonlyArray<Entry> {
+    const cached = this.last
+    if (cached?.block !== block) return block.entries()
+    if (cached.entries !== undefined) return cached.entries
+    const entries = block.entries()
+    if (cached.isScanned) {
+      cached.entries = entries
+      const bytes = entries.reduce((sum, { key }) => sum + entryBytes + key.length, block.body.length)
+      cached.bytes += bytes
+      this.youngBytes += bytes
+      this.ageIfFull()
+    }
+    cached.isScanned = true
+    return entries
+  }
+
+  add(block: Block): Block {
+    const bytes = blockBytes + block.body.length
+    if (bytes <= this.generationBytes) this.insert({ block, entries: undefined, isScanned: false, bytes })
+    return block
+  }
+
+  /** Forgets the blocks of keys that have changed. */
+  forget(key: Key): void {
+    this.last = undefined
+    const young = containing(this.young, key)
+    if (young !== undefined) this.removeYoung(young)
+    const old = containing(this.old, key)
+    if (old !== undefined) this.old.remove(old.block.start)
+  }
+
+  clear(): void {
+    this.young = new OrderedKeys()
+    this.old = new OrderedKeys()
+    this.youngBytes = 0
+    this.last = undefined
+  }
+
+  private use(young: Cached | undefined, findOld: () => Cached | undefined): Block | undefined {
+    if (young !== undefined) return (this.last = young).block
+    const old = findOld()
+    if (old !== undefined) this.insert(old)
+    return old?.block
+  }
+
+  private insert(cached: Cached): void {
+    const { end, start } = cached.block
+    this.ageIfFull()
+    for (let other; (other = this.young.before(end)) !== undefined && other.block.end > start;) this.removeYoung(other)
+    this.young.insert(start, cached)
+    this.youngBytes += cached.bytes
+    this.last = cached
+  }
+
+  private removeYoung({ block, bytes }: Cached): void {
+    this.young.remove(block.start)
+    this.youngBytes -= bytes
+  }
+
+  private ageIfFull(): void {
+    if (this.youngBytes <= this.generationBytes) return
+    this.old = this.young
+    this.young = new OrderedKeys()
+    this.youngBytes = 0
+    this.last = undefined
+  }
+}
+
+const containing = (blocks: Generation, key: Key): Cached | undefined => {
+  const found = blocks.atOrBefore(key)
+  return found !== undefined && key < found.block.end ? found : undefined
+}
+
+const preceding = (blocks: Generation, end: Key): Cached | undefined => {
+  const found = blocks.before(end)
+  return found !== undefined && end <= found.block.end ? found : undefined
+}

@@ -1,0 +1,134 @@
+/**
+ * Writes cells (keys with their values) to the table of blocks. Splits blocks that grow too large, and joins those that
+ * shrink. Synchronous. Call it within a write transaction.
+ *
+ * Invariant: each key is in the range of exactly one block. So a block may be empty, such as one between large cells.
+ */
+import type { Cell, Entry } from "@weft/domain/core/commits/Commit"
+import { type Key, successor } from "@weft/domain/core/keys/Key"
+import { sharedLength } from "../shared/bytes.ts"
+import { afterAllKeys, type Block, cellSizes, type Span } from "./Block.ts"
+import type { Database } from "./Database.ts"
+
+/** The new cell of a key. `undefined` deletes it. */
+export interface CellWrite {
+  readonly key: Key
+  readonly cell: Cell | undefined
+}
+
+/** Bytes of a page, and of a row, that are not for cells. A row also has about three copies of a key. */
+const pageOverheadBytes = 48
+const rowOverheadBytes = 32
+
+/** Typical size of a cell in a block without its value, in bytes. */
+const cellOverheadBytes = 8
+
+/** Writes cells that are in key order. Reads and writes each block that they touch once. */
+export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>): void => {
+  for (let from = 0; from < writes.length;) {
+    const block = database.blockAt(writes[from]!.key)
+    let to = from + 1
+    while (to < writes.length && writes[to]!.key < block.end) to++
+    rewrite(database, block, writes.slice(from, to))
+    from = to
+  }
+}
+
+const rewrite = (database: Database, block: Block, writes: ReadonlyArray<CellWrite>): void => {
+  const { pageBytes } = database
+  const old = block.entries()
+  let span: Span = { start: block.start, end: block.end, entries: withWrites(old, writes) }
+  // Only when it becomes small, not while it is. Otherwise a queue would read the neighbours for each item.
+  const hasShrunk = isSmall(span.entries, pageBytes) && !isSmall(old, pageBytes)
+  if (span.entries.length === 0 || hasShrunk) span = joinNeighbours(database, span)
+  const isAppend = old.length === 0 || writes[0]!.key > old.at(-1)!.key
+  for (const part of split(span, pageBytes, isAppend)) database.putBlock(part)
+}
+
+const isSmall = (entries: ReadonlyArray<Entry>, pageBytes: number): boolean => {
+  let left = pageBytes / 8
+  return entries.every(({ cell }) => (left -= cellOverheadBytes + cell.value.size) >= 0)
+}
+
+const withWrites = (old: ReadonlyArray<Entry>, writes: ReadonlyArray<CellWrite>): Array<Entry> => {
+  const entries: Array<Entry> = []
+  let i = 0
+  for (const { cell, key } of writes) {
+    while (i < old.length && old[i]!.key < key) entries.push(old[i++]!)
+    if (i < old.length && old[i]!.key === key) i++
+    if (cell !== undefined) entries.push({ key, cell })
+  }
+  while (i < old.length) entries.push(old[i++]!)
+  return entries
+}
+
+/** Adds the blocks on both sides to a span, unless they are large. Deletes the rows that begin within the result. */
+const joinNeighbours = (database: Database, span: Span): Span => {
+  let { end, entries, start } = span
+  const next = end === afterAllKeys ? undefined : database.smallBlockBefore(successor(end))
+  if (next !== undefined) {
+    database.deleteBlock(next.start)
+    entries = [...entries, ...next.entries()]
+    end = next.end
+  }
+  const previous = start === "" ? undefined : database.smallBlockBefore(start)
+  if (previous !== undefined) {
+    database.deleteBlock(start)
+    entries = [...previous.entries(), ...entries]
+    start = previous.start
+  }
+  return { start, end, entries }
+}
+
+/**
+ * Splits a span into blocks. Appends leave full blocks behind, because nothing more may be added to them. Otherwise the
+ * blocks have about the same size.
+ *
+ * A cell that is larger than a page gets a block whose range has no other key. So only its own readers and writers pay
+ * for its size.
+ */
+const split = (span: Span, pageBytes: number, isAppend: boolean): Array<Span> => {
+  const { entries } = span
+  const sizes = cellSizes(span)
+  const parts: Array<Span> = []
+  let { start } = span
+  let from = 0
+  const cut = (to: number, end: Key): void => {
+    if (start < end) parts.push({ start, end, entries: entries.slice(from, to) })
+    start = end
+    from = to
+  }
+  while (from < entries.length) {
+    const { cell, key } = entries[from]!
+    if (cell.value.size > pageBytes) {
+      cut(from, key)
+      cut(from + 1, successor(key))
+      continue
+    }
+    let [to, left] = [from, 0]
+    while (to < entries.length && entries[to]!.cell.value.size <= pageBytes) left += sizes[to++]!
+    const capacity = capacityOf(pageBytes, left / (to - from), key.length)
+    for (let i = from, bytes = 0; i < to; bytes += sizes[i++]!) {
+      const share = isAppend ? capacity : left / Math.ceil(left / capacity)
+      if (bytes === 0 || (bytes + sizes[i]! <= capacity && bytes + sizes[i]! / 2 <= share)) continue
+      cut(i, separator(entries[i - 1]!.key, entries[i]!.key))
+      left -= bytes
+      bytes = 0
+    }
+    cut(to, entries[to]?.key ?? span.end)
+  }
+  cut(entries.length, span.end)
+  return parts
+}
+
+/**
+ * Most bytes of cells in a block. Two blocks of small cells share a page. They are cheaper to rewrite than one, and
+ * SQLite packs them better after splits. Larger cells get a whole page, so that a scan still reads several at once.
+ */
+const capacityOf = (pageBytes: number, cellBytes: number, keyBytes: number): number => {
+  const room = (pageBytes - pageOverheadBytes) / (cellBytes > pageBytes / 16 ? 1 : 2)
+  return Math.max(room / 2, room - rowOverheadBytes - 3 * keyBytes)
+}
+
+/** The shortest key that is above `before`, and at most `after`. */
+const separator = (before: Key, after: Key): Key => after.slice(0, sharedLength(before, after) + 1)

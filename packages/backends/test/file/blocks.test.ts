@@ -1,0 +1,107 @@
+/** The table of blocks, and the log rows of bulk loads. Replay with `WEFT_SEED=<seed>`. */
+import * as fs from "node:fs"
+import * as path from "node:path"
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import type { Entry, Write } from "@weft/domain/core/commits/Commit"
+import * as Limits from "@weft/domain/core/commits/Limits"
+import * as Prng from "@weft/domain/testing/Prng"
+import { Database } from "../../src/internal/file/Database.ts"
+import { FileStore } from "../../src/internal/file/FileStore.ts"
+import { integrity } from "../../src/internal/file/maintenance/maintenance.ts"
+import { client, memoryDirectory, textOf, value } from "./support.ts"
+
+const steps = process.env["WEFT_SCALE"] === "full" ? 5000 : 300
+
+const open = (file: string, pageBytes = 4096, cacheBytes = 1e6): FileStore =>
+  new FileStore(new Database({ path: file, journal: "wal", pageBytes, version: 0 }), {
+    limits: Limits.defaults,
+    cacheBytes,
+    maxLogBytes: 1e9,
+    flushCells: 20
+  })
+
+const withFile = (name: string, body: (file: string) => void) =>
+  it.live(name, () => Effect.scoped(Effect.map(memoryDirectory, (dir) => body(path.join(dir, "desk.weft")))))
+
+const { request } = client({ commit: () => Effect.succeed([]) })
+const commit = (store: FileStore, writes: ReadonlyArray<Write>) => store.commit([[request(writes)]])
+const set = (key: string, text: string): Write => ({ _tag: "Set", key, value: value(text) })
+const textsOf = (entries: ReadonlyArray<Entry>) => entries.map(({ cell, key }) => [key, textOf(cell.value)])
+
+withFile("two processes read what a map has, and stream each value that was written", (file) => {
+  const seed = Prng.chooseSeed()
+  const random = Prng.make(seed)
+  const stores = [open(file, 512, 20_000), open(file, 512)]
+  const model = new Map<string, string>()
+  const history = new Map<number, ReadonlyMap<string, string>>()
+  const key = () => Array.from({ length: random.between(1, 4) }, () => random.pick(["\0", "a", "b", "\xfe"])).join("")
+  for (let step = 0; step < steps; step++) {
+    const where = `step ${step} (WEFT_SEED=${seed})`
+    const [start, end] = [key(), key()].sort() as [string, string]
+    const sets = new Map<string, string>()
+    if (random.chance(0.2)) for (const each of model.keys()) if (each >= start && each < end) model.delete(each)
+    const writes: Array<Write> = [...(history.get(stores[0]!.version)?.keys() ?? [])]
+      .filter((each) => !model.has(each))
+      .map((each) => ({ _tag: "Delete", key: each }))
+    for (let n = random.pick([1, 3, 40]); n > 0; n--) sets.set(key(), `${step}`.padEnd(random.pick([0, 9, 9, 90, 900])))
+    for (const [each, text] of sets) model.set(each, text)
+    const writer = random.pick(stores)
+    commit(writer, [...writes, ...[...sets].map(([each, text]) => set(each, text))])
+    history.set(writer.version, new Map(model))
+    const range = { start, end, limit: random.pick([undefined, 1, 7]), reverse: random.chance(0.5) }
+    const expected = [...model].filter(([each]) => each >= start && each < end).sort(([a], [b]) => (a < b ? -1 : 1))
+    if (range.reverse) expected.reverse()
+    for (const store of stores) {
+      const keys = Array.from({ length: 10 }, key)
+      const { cells, ranges } = store.read({ keys, ranges: [range] })
+      assert.deepStrictEqual(textsOf(ranges[0]!), expected.slice(0, range.limit), where)
+      assert.deepStrictEqual(
+        cells.map((cell) => textOf(cell?.value)),
+        keys.map((each) => model.get(each)),
+        where
+      )
+    }
+  }
+  const store = stores[0]!
+  for (let from = 0; from < store.version;) {
+    const { records, to } = store.commitsAfter(from, { from, values: true })
+    for (const { changes, version } of records) {
+      const expected = changes.map(({ key }) => history.get(version)!.get(key))
+      assert.deepStrictEqual(
+        changes.map(({ after }) => textOf(after?.value)),
+        expected,
+        `WEFT_SEED=${seed}`
+      )
+    }
+    from = to
+  }
+  assert.deepInclude(integrity(store.database), { cells: model.size, corruptions: [] })
+  commit(store, [{ _tag: "DeleteRange", start: "", end: "\xff" }])
+  assert.deepStrictEqual(store.database.firstRow("SELECT count(*) FROM blocks"), [1])
+  for (const each of stores) each.close()
+})
+
+for (const [valueBytes, count, maxBytes, maxStatements] of [
+  [50, 20_000, 75, 0.05],
+  [1000, 3000, 1450, 0.4]
+] as const) {
+  withFile(`a loaded value of ${valueBytes} bytes takes ${maxBytes} bytes and ${maxStatements} statements`, (file) => {
+    const store = open(file)
+    const prepare = store.database.prepare.bind(store.database)
+    let statements = 0
+    store.database.prepare = (sql) => {
+      statements++
+      return prepare(sql)
+    }
+    for (let from = 0; from < count; from += 1000) {
+      commit(
+        store,
+        Array.from({ length: 1000 }, (_, i) => set(`user${1e6 + from + i}`, "x".repeat(valueBytes)))
+      )
+    }
+    assert.isBelow(statements / count, maxStatements)
+    store.close()
+    assert.isBelow(fs.statSync(file).size / count, maxBytes)
+  })
+}
