@@ -59,6 +59,12 @@ const shortOf = (schema: Schema.Constraint) => {
   if (encoder === undefined) return undefined
   return (input: unknown, number: number) => {
     const value = encoder.encode(input, number, encoder)
+    const read = value && encoder.decode(value.bytes)
+    if (read !== undefined) {
+      expect(read, replay).toStrictEqual(value!.decoded)
+      expect(Object.keys(read as object), replay).toEqual(Object.keys(value!.decoded as object))
+      expect(encoder.decode(value!.bytes.subarray(0, -1)), replay).toBeUndefined()
+    }
     return value && { copy: value.decoded, size: value.size, bytes: value.bytes }
   }
 }
@@ -216,3 +222,13 @@ describe("the fast codec of plain values", () => {
 
 const isDeeplyFrozen = (value: unknown): boolean =>
   typeof value !== "object" || value === null || (Object.isFrozen(value) && Object.values(value).every(isDeeplyFrozen))
+
+it("the fast decoder reads a struct, and declines one that the Schema does not describe exactly", () => {
+  const fields = { name: Schema.String, age: Schema.Int }
+  const { bytes } = shortOf(Schema.Struct(fields))!({ name: "Ada", age: -1 }, 1)!
+  const read = (schema: Schema.Constraint) => encoderOf(schema.ast)!.decode(bytes)
+  expect(read(Schema.Struct(fields))).toEqual({ name: "Ada", age: -1 })
+  expect(read(Schema.Struct({ name: fields.name }))).toBeUndefined()
+  expect(read(Schema.Struct({ ...fields, more: Schema.Int }))).toBeUndefined()
+  expect(read(Schema.Struct({ ...fields, age: Schema.Int.check(Schema.isGreaterThan(0)) }))).toBeUndefined()
+})

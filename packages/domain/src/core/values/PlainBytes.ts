@@ -6,13 +6,13 @@ import { Kind, type Node } from "./PlainNode.ts"
 import { codecBytes, headerBytes } from "./ValueCodec.ts"
 
 /** Most bytes of a value that is encoded here. Beyond it, copying costs more than this encoder saves. */
-const maxFrameBytes = 4096
+export const maxFrameBytes = 4096
 const utf8 = new TextEncoder()
 const buffer = new Uint8Array(maxFrameBytes)
 const bufferView = new DataView(buffer.buffer)
 const maxInteger = 2 ** 48 - 1
 /** `SchemaBinary` begins each value with its size and this byte. */
-const envelopeByte = 0x20
+export const envelopeByte = 0x20
 /** Most bytes of a tag and a number, or of a tag and a size. */
 const maxScalarBytes = 24
 
@@ -72,7 +72,7 @@ const putStruct = ({ byId }: Node, value: Record<string, unknown>, at: number): 
 }
 
 /** The kind of a payload, stored in the lowest bits of its tag. */
-const PayloadKind = { sized: 0, varint: 1, fixed64: 2, false: 3, true: 4, decimal: 5 } as const
+export const PayloadKind = { sized: 0, varint: 1, fixed64: 2, false: 3, true: 4, decimal: 5 } as const
 
 /** `tag` is the offset of the tag's first byte. */
 const putField = (node: Node, value: unknown, tag: number, at: number): number => {
@@ -118,7 +118,7 @@ const putAnyNumber = (n: number, tag: number, at: number): number => {
   return at + 8
 }
 
-const powers = [1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8] as const
+export const powers = [1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8] as const
 const maxMantissa = 2 ** 41 - 1
 
 /** Number of decimal digits with which a number is short and exact, or 0. */

@@ -15,6 +15,7 @@
 import type * as SchemaAST from "effect/SchemaAST"
 import { bytesOf, sizeOf } from "./PlainBytes.ts"
 import { Kind, type Node, nodeOf } from "./PlainNode.ts"
+import { readStruct } from "./PlainRead.ts"
 import { type LateEncoder, Value } from "./Value.ts"
 
 export interface Encoder extends LateEncoder {
@@ -23,6 +24,8 @@ export interface Encoder extends LateEncoder {
    * it declines. Then use `SchemaBinary`.
    */
   readonly encode: (input: unknown, schema: number, codec: LateEncoder) => Value | undefined
+  /** Returns the valid, deeply frozen value of stored bytes, or `undefined` if it declines. */
+  readonly decode: (bytes: Uint8Array) => unknown
 }
 
 /** Returns the fast encoder of a Schema, or `undefined` if it is not supported. */
@@ -31,6 +34,7 @@ export const encoderOf = (ast: SchemaAST.AST): Encoder | undefined => {
   if (node?.kind !== Kind.struct && node?.kind !== Kind.tuple) return undefined
   return {
     encode: (input, schema, codec) => encode(node, input, schema, codec),
+    decode: (bytes) => decode(node, bytes),
     bytesOf: (copy, schema) => bytesOf(node, copy, schema)
   }
 }
@@ -61,6 +65,16 @@ const encode = (node: Node, input: unknown, schema: number, codec: LateEncoder):
   if (copy === notPlain) return undefined
   const size = sizeOf(node, copy)
   return size < 0 ? undefined : new Value(undefined, codec, copy as object, schema, size)
+}
+
+const decode = (node: Node, bytes: Uint8Array): unknown => {
+  if (node.kind !== Kind.struct) return undefined
+  try {
+    const copy = copyStruct(node, readStruct(node, bytes))
+    return copy === notPlain ? undefined : copy
+  } catch {
+    return undefined
+  }
 }
 
 /** Marks a value that this encoder declines. */

@@ -1,0 +1,98 @@
+/**
+ * Reads the structs that `PlainBytes.ts` writes. It declines all other bytes, such as those with a field that the
+ * Schema does not have. The caller validates the result.
+ */
+import { maxFrameBytes, envelopeByte, PayloadKind, powers } from "./PlainBytes.ts"
+import { Kind, type Node } from "./PlainNode.ts"
+import { codecBytes, headerBytes } from "./ValueCodec.ts"
+
+const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true })
+
+/** Returns the fields of a struct, or `undefined` if it declines. Throws if a string is not UTF-8. */
+export const readStruct = (node: Node, bytes: Uint8Array): unknown => {
+  if (bytes[0] !== codecBytes.binary || bytes.length > maxFrameBytes) return undefined
+  const reader = new Reader(bytes)
+  if (reader.endOfPart() !== bytes.length || bytes[reader.at++] !== envelopeByte) return undefined
+  return reader.struct(node, bytes.length)
+}
+
+/** Each method returns `undefined` or NaN if it declines. */
+class Reader {
+  readonly #bytes: Uint8Array
+  at = headerBytes
+
+  constructor(bytes: Uint8Array) {
+    this.#bytes = bytes
+  }
+
+  /** Reads a size, and returns where the part of that size ends. */
+  endOfPart(): number {
+    const size = this.#uvarint()
+    return this.at + size
+  }
+
+  struct({ byId, template }: Node, end: number): unknown {
+    const bytes = this.#bytes
+    const fields: Record<string, unknown> = { ...template }
+    for (const { isOptional, name, node, tag } of byId) {
+      const { at } = this
+      let isThere = at < end && (bytes[at]! & ~7) === tag[0]
+      for (let i = 1; isThere && i < tag.length; i++) isThere = bytes[at + i] === tag[i]
+      if (!isThere && isOptional) continue
+      if (!isThere) return undefined
+      this.at += tag.length
+      const value = this.#field(node, bytes[at]! & 7)
+      if (value === undefined || Number.isNaN(value)) return undefined
+      fields[name] = value
+    }
+    return this.at === end ? fields : undefined
+  }
+
+  #field(node: Node, payload: number): unknown {
+    switch (node.byteKind) {
+      case Kind.int:
+        return payload === PayloadKind.varint ? this.#integer() : undefined
+      case Kind.number:
+        if (payload === PayloadKind.varint) return this.#integer()
+        return payload === PayloadKind.decimal ? this.#decimal() : undefined
+      case Kind.boolean:
+        return payload === PayloadKind.true ? true : payload === PayloadKind.false ? false : undefined
+      case Kind.string:
+        return payload === PayloadKind.sized ? this.#string() : undefined
+      case Kind.struct:
+        return payload === PayloadKind.sized ? this.struct(node, this.endOfPart()) : undefined
+      default:
+        return undefined
+    }
+  }
+
+  #string(): string | undefined {
+    const end = this.endOfPart()
+    if (!(end <= this.#bytes.length)) return undefined
+    const part = this.#bytes.subarray(this.at, end)
+    this.at = end
+    return utf8.decode(part)
+  }
+
+  #decimal(): number {
+    const mantissa = this.#integer()
+    const scale = this.#uvarint()
+    return scale > 0 && scale < powers.length ? mantissa / powers[scale]! : Number.NaN
+  }
+
+  #integer(): number {
+    const n = this.#uvarint()
+    return n % 2 === 0 ? n / 2 : -((n - 1) / 2)
+  }
+
+  /** Takes up to seven bytes, which is always exact. */
+  #uvarint(): number {
+    let n = 0
+    for (let scale = 1; scale < 2 ** 49 && this.at < this.#bytes.length; scale *= 0x80) {
+      const byte = this.#bytes[this.at++]!
+      n += (byte & 0x7f) * scale
+      if (byte < 0x80) return n
+    }
+    return Number.NaN
+  }
+}
