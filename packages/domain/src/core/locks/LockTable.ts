@@ -239,8 +239,11 @@ export class LockTable {
       else after.before = before
       this.adjustCounts(entry, mode, -1)
       if (ticket.waiters !== undefined) {
-        for (const waiter of ticket.waiters) waiter.waitsFor = undefined
-        woken = woken === undefined ? ticket.waiters : woken.concat(ticket.waiters)
+        woken ??= []
+        for (const waiter of ticket.waiters) {
+          waiter.waitsFor = undefined
+          woken.push(waiter)
+        }
         ticket.waiters = undefined
       }
     }
@@ -329,13 +332,12 @@ export class LockTable {
 
   private waitFor(request: Request, ticket: Ticket): void {
     request.waitsFor = ticket
-    if (ticket.waiters === undefined) ticket.waiters = [request]
-    else ticket.waiters.push(request)
+    if (ticket.waiters === undefined) ticket.waiters = new Set([request])
+    else ticket.waiters.add(request)
   }
 
   private stopWaiting(request: Request): void {
-    const waiters = request.waitsFor!.waiters!
-    waiters.splice(waiters.indexOf(request), 1)
+    request.waitsFor!.waiters!.delete(request)
     request.waitsFor = undefined
   }
 

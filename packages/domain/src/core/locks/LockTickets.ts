@@ -20,7 +20,7 @@ export class Ticket {
   /** The request's ticket at its next node. */
   next: Ticket | undefined
   /** Requests that wait for this ticket to be removed. */
-  waiters: Array<Request> | undefined
+  waiters: Set<Request> | undefined
 
   constructor(entry: NodeEntry, request: Request, mode: Mode, before: Ticket | undefined, after: Ticket | undefined) {
     this.entry = entry
