@@ -77,7 +77,10 @@ export class MapIndexes<K, V> {
       }
     }))
     base.beforeChange = (tx, cellKey, before, after, by) => this.#update(tx, cellKey, before, after, by)
-    if (this.declared.length === 0) return
+    if (this.declared.length === 0) {
+      registration.usuallyAbsent = this.records.listKey
+      return
+    }
     base.opening = { name: base.name, open: Effect.andThen(registration.open, this.#open), openedIn: undefined }
     base.catchUpIndexes = Effect.withFiber((fiber) => {
       const complete = outsideTransaction(this.complete)

@@ -92,6 +92,10 @@ const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas
 export const readStored = (tx: TxView, name: string): StoredSchemas =>
   storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
 
+/** Fetches what `readStored` reads, together with another key. */
+export const prefetchStored = (tx: TxView, name: string, other: Key): void =>
+  tx.prefetch([SystemKeys.restoreMarker, other], [keysBelow(schemasPrefix + encodePart(name))])
+
 /** Like `readStored`, for cells that were read already. */
 export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
   byNameOf(cells).get(name) ?? { records: [], history: noHistory }

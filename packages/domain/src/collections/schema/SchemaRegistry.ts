@@ -78,6 +78,8 @@ export class Registration {
   readonly #historyKey: Key
   /** Whether the collection was made from a stored schema, without its application. */
   isAdopted = false
+  /** A key that writers read by `getUsuallyAbsent`. Opening reads it too, which saves the first write a round trip. */
+  usuallyAbsent: Key | undefined = undefined
   #readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
   readonly #schemasByStore = new WeakMap<object, KnownSchemas>()
   #lastStore: object | undefined = undefined
@@ -155,6 +157,10 @@ export class Registration {
   inspect(isToMigrate = false): Effect.Effect<Findings, StoreError, any> {
     const { mustMigrateFirst = false, store } = this.#options
     const compared = Operation.make(store, `${this.name}.open`, (tx) => {
+      if (this.usuallyAbsent !== undefined) {
+        Records.prefetchStored(tx, this.name, this.usuallyAbsent)
+        tx.getUsuallyAbsent(this.usuallyAbsent)
+      }
       const comparison = this.#compare(tx)
       const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
       return { engine: tx.store, comparison, verdicts }

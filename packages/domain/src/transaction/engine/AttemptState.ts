@@ -31,6 +31,8 @@ export interface TransactionState extends QueuedTransaction {
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version
   taken: Taken | undefined
+  /** Lets the next transactions in `KeyQueues` run. */
+  readonly releaseKeys: () => void
 }
 
 export abstract class AttemptState {

@@ -74,6 +74,8 @@ export class SharedPriority {
   /** For other stores: called when another process has committed. Watches the cells, unless it already does. */
   startWatching(): void {
     if (this.watching) return
+    // The cache has learned from the same reply what has changed.
+    if (this.seen.size === 0 && this.engine.backend.readCache?.range(priorityCells)?.length === 0) return
     this.watching = true
     this.engine.fork(this.watch)
   }

@@ -44,6 +44,8 @@ export interface Conflicts {
   local: number
   foreign: number
   readonly startMillis: number
+  /** The time of the first conflict with another process since the last wait. */
+  foreignSinceMillis: number
   /** The state of the caller's retry policy. */
   policyStep: ((now: number, input: never) => Effect.Effect<unknown, unknown, unknown>) | undefined
 }
@@ -160,6 +162,14 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
       this.engine.sharedPriority.release(this.sharedKey)
       this.sharedKey = undefined
     }
+  }
+
+  /** Called before a wait. It has seen a valid state, so its earlier conflicts say nothing about starvation. */
+  forgetLosses(): void {
+    const { conflicts } = this
+    if (conflicts === undefined) return
+    conflicts.local = conflicts.foreign = 0
+    this.footprint = undefined
   }
 
   /** Lets the next transaction look for what this one has waited for. */

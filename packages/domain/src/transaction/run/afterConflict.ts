@@ -18,27 +18,35 @@ import type { Stale } from "../engine/PendingCommit.ts"
 import type { Conflicts, RunningTransaction } from "./RunningTransaction.ts"
 
 /**
- * Back-off after foreign conflicts, in milliseconds. Doubles from the first value to the second, with random jitter.
+ * Conflicts with other processes after which a transaction on a remote store runs again at once. The round trips of a
+ * retry are delay enough, and most retries succeed.
  */
+const freeRetries = 3
+
+/** Backoff after further ones, in milliseconds. Doubles from the first value to the second, with random jitter. */
 const backOffFirstMillis = 1
-const backOffMaxMillis = 64
+const backOffMaxMillis = 32
 
 /** A transaction queues for this many keys at most. With more, queues no longer help. */
 const maxQueuedKeys = 64
 
-/** Conflicts after which it gets local priority. The second value applies if there are too many keys to queue for. */
+/**
+ * Conflicts within the process after which it gets local priority. The second value applies if there are too many keys
+ * to queue for.
+ */
 const priorityAfter = 3
 const priorityAfterManyKeys = 2
 
-/** Conflicts with other processes after which it gets priority over them. */
-const sharedPriorityAfter = 2
-
 /**
- * If processes take turns to write to the store, this also requires that the first conflict was this long ago, in
- * milliseconds. A short transaction commits in its process's next turn. One that still has conflicts after this time
- * doesn't fit into a turn.
+ * Priority over other processes holds them up for several round trips, so it is only for transactions that starve. One
+ * gets it after so many conflicts with them, if the first one was so long ago, in milliseconds.
  */
+const sharedPriorityAfter = 2
 const sharedPriorityMillis = 100
+
+/** It needn't wait that long if it has read more keys than this, or has lost this often. */
+const manyKeys = 64
+const manyConflicts = 12
 
 /** Prepares the next attempt: records the conflict, then waits as the policy and the queues require. */
 export const afterConflict = (transaction: RunningTransaction, attempt: Attempt): Effect.Effect<void, any> =>
@@ -55,7 +63,7 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
       conflicts.local++
       engine.stats.localConflicts++
     } else {
-      conflicts.foreign++
+      if (conflicts.foreign++ === 0) conflicts.foreignSinceMillis = transaction.clock().currentTimeMillisUnsafe()
       engine.stats.foreignConflicts++
     }
     engine.metrics.conflict(stale.keys, stale.local)
@@ -77,11 +85,10 @@ const prepareNextAttempt = (
 ): Effect.Effect<void, StoreError> => {
   const { engine, options } = transaction
   const footprint = transaction.addToFootprint(attempt.journal)
-  const lostCount = conflicts.local + conflicts.foreign
   const hasManyKeys = conflicts.keys.size > maxQueuedKeys
   const needsSharedPriority =
-    conflicts.foreign >= sharedPriorityAfter && options.escalate !== false && hasLastedLong(transaction, conflicts)
-  if (!needsSharedPriority && lostCount < (hasManyKeys ? priorityAfterManyKeys : priorityAfter))
+    conflicts.foreign >= sharedPriorityAfter && options.escalate !== false && starves(transaction, conflicts, footprint)
+  if (!needsSharedPriority && conflicts.local < (hasManyKeys ? priorityAfterManyKeys : priorityAfter))
     return queueForKeys(transaction, conflicts, stale)
   transaction.releaseKeys()
   transaction.isPrioritized = true
@@ -96,9 +103,13 @@ const prepareNextAttempt = (
   return Effect.andThen(acquired, acquireSharedPriority(transaction, footprint))
 }
 
-const hasLastedLong = (transaction: RunningTransaction, { startMillis }: Conflicts): boolean =>
-  transaction.engine.backend.hasTurn === undefined ||
-  transaction.clock().currentTimeMillisUnsafe() - startMillis >= sharedPriorityMillis
+const starves = (transaction: RunningTransaction, { foreign, foreignSinceMillis }: Conflicts, read: Footprint): boolean => {
+  if (transaction.clock().currentTimeMillisUnsafe() - foreignSinceMillis >= sharedPriorityMillis) return true
+  // If processes take turns, a short transaction commits in the next turn of its own.
+  const { backend, sync } = transaction.engine
+  if (backend.hasTurn !== undefined) return false
+  return sync !== undefined || foreign >= manyConflicts || read.coversAll || read.keys.size > manyKeys
+}
 
 const acquireSharedPriority = (
   transaction: RunningTransaction,
@@ -125,6 +136,7 @@ const makeConflicts = (transaction: RunningTransaction): Conflicts => ({
   local: 0,
   foreign: 0,
   startMillis: transaction.clock().currentTimeMillisUnsafe(),
+  foreignSinceMillis: 0,
   policyStep: undefined
 })
 
@@ -134,8 +146,11 @@ const backOff = (
   stale: Stale,
   conflicts: Conflicts
 ): Effect.Effect<void> | undefined => {
-  if (stale.local || transaction.engine.backend.hasTurn?.() === true) return undefined
-  const millis = Math.min(backOffFirstMillis * 2 ** (conflicts.foreign - 1), backOffMaxMillis)
+  const { backend, sync } = transaction.engine
+  if (stale.local || backend.hasTurn?.() === true) return undefined
+  const lost = conflicts.foreign - (sync === undefined && backend.hasTurn === undefined ? freeRetries : 0)
+  if (lost <= 0) return undefined
+  const millis = Math.min(backOffFirstMillis * 2 ** (lost - 1), backOffMaxMillis)
   return Effect.flatMap(Random.next, (random) => Effect.sleep(millis * (0.5 + random)))
 }
 

@@ -291,6 +291,7 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
   if (waitsForNothing(attempt)) return Exit.die(new NothingToWaitFor(attempt.label))
   transaction.engine.stats.waits++
   transaction.releaseAll()
+  transaction.forgetLosses()
   const { engine, operationOrLabel } = transaction
   // A body of several operations may wait for something else, too. One under a lock also waits for the end of the lock.
   const turn = operationOrLabel === self ? engine.waitQueues.join(transaction) : undefined

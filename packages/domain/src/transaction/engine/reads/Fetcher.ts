@@ -107,11 +107,17 @@ export class Fetcher {
   // Reading ----------------------------------------------------------------------------------------------------------
 
   private read(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
-    const { snapshot } = attempt
+    const { snapshot, transaction } = attempt
+    const isFar = this.engine.backend.capabilities.reach !== "host"
+    // The queue of a key would move at the pace of this body's round trips. A retry needs only one.
+    if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.releaseKeys()
     const wanted = fetch.operations > 1 ? distinct(fetch) : { keys: fetch.keys, ranges: fetch.ranges }
     // Moves forward if possible, so that it doesn't read overwritten data.
     const reached = snapshot.state === "empty" ? "moved" : this.speculativeReads.moveToNewest(attempt)
     if (typeof reached === "object") {
+      // It can't commit. But it goes on at its old version, so that the retry can fetch all its reads at once.
+      if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
+        return this.readAtSnapshot(attempt, wanted)
       snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
       attempt.stale ??= overwrittenBy(reached)
       return Effect.void
