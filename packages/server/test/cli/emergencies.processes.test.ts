@@ -103,6 +103,8 @@ it("a store from which much was removed gives back the space", async () => {
   const fill = texts.setMany(Array.from({ length: 500 }, (_, i) => [i, "x".repeat(4_000)] as const))
   await Effect.runPromise(Effect.provide(fill, layer()))
   await Effect.runPromise(Effect.provide(texts.clear, layer()))
+  // The log has the removed values until later commits push them out.
+  for (const key of [1, 2]) await Effect.runPromise(Effect.provide(texts.set(key, "x"), layer()))
   const before = fs.statSync(file).size
   const { printed } = await weft("compact", "--json")
   const { size } = fs.statSync(file)
