@@ -1,8 +1,8 @@
-/** Streams of changes of a Redis store that are far behind. */
+/** Streams of changes of a Redis store that are far behind, and those to which the server pushes. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Stream } from "effect"
+import { Effect, Queue, Stream } from "effect"
 import { onRedis } from "../services/onRedis.ts"
-import { open } from "./support.ts"
+import { ask, open, serverOf } from "./support.ts"
 
 /** Commits in one batch, and batches. A change reader keeps fewer commits in memory than these are together. */
 const size = 1000
@@ -37,3 +37,39 @@ onRedis("a stream of changes", ({ fresh }) => {
     )
   )
 })
+
+for (const [name, channels] of [
+  ["a user with the channel follows without calls", "allchannels"],
+  ["a user without the channel follows by reads", "resetchannels"]
+] as const)
+  it.live(
+    `${name}, and misses no large commit, nor one while its connection is lost`,
+    () =>
+      Effect.scoped(
+        Effect.gen(function* () {
+          const server = yield* serverOf()
+          yield* ask(server, "ACL", "SETUSER", "default", channels)
+          const options = { url: `redis://127.0.0.1:${server.port}` }
+          const [writer, reader] = [yield* open(options), yield* open(options)]
+          const changes = reader.store.changes({ from: yield* reader.version, values: false })
+          const seen = yield* Stream.toQueue(changes, { capacity: "unbounded" })
+          const write = Effect.fnUntraced(function* (key: string, text = "") {
+            yield* writer.set(key, text)
+            const change = yield* Queue.take(seen)
+            assert.deepStrictEqual(change._tag === "Commit" && change.changes, [{ key }])
+          })
+          for (let i = 0; i < 50; i++) yield* write(`small ${i}`)
+          const stats = yield* ask(server, "INFO", "commandstats")
+          const reads = [...stats.matchAll(/cmdstat_x(?:read|range):calls=(\d+)/g)].reduce(
+            (sum, [, n]) => sum + Number(n),
+            0
+          )
+          assert.strictEqual(reads < 25, channels === "allchannels", `${reads} reads`)
+          yield* write("large", "x".repeat(100_000))
+          yield* ask(server, "CLIENT", "KILL", "TYPE", "pubsub")
+          yield* write("missed")
+          yield* write("after")
+        })
+      ),
+    60_000
+  )

@@ -21,6 +21,13 @@ const rawClient = (url: string) =>
     (client) => Effect.sync(() => client.destroy())
   )
 
+const subscribed = (server: RedisServer) =>
+  Effect.promise(() =>
+    until("a subscriber", async () =>
+      (await server.ask("INFO", "stats")).includes("pubsub_channels:1") ? true : undefined
+    )
+  )
+
 /** Waits until so many connections wait for something. */
 const blocked = (server: RedisServer, count: number) =>
   Effect.promise(() =>
@@ -41,6 +48,8 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
           .then(() => order.push("reader"))
         yield* Effect.promise(() => Promise.all([reader, raw.get("a").then(() => order.push("get"))]))
         assert.deepStrictEqual(order, ["reader", "get"])
+        // Without the channel, the change reader blocks.
+        yield* ask(one, "ACL", "SETUSER", "default", "resetchannels")
         const client = yield* open({ url: one.url })
         yield* client.set("a", "1")
         const next = yield* Effect.forkChild(nextChange(client, yield* client.version))
@@ -67,8 +76,10 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
           await client.blPop("none", 0)`
           const process = promisify(execFile)(globalThis.process.execPath, ["--input-type=module", "-e", script])
           const ended = process.then(() => "ended", String)
-          yield* blocked(one, 2)
+          yield* blocked(one, 1)
+          yield* subscribed(one)
           yield* ask(one, "CLIENT", "KILL", "TYPE", "normal")
+          yield* ask(one, "CLIENT", "KILL", "TYPE", "pubsub")
           assert.include(yield* Effect.promise(() => ended), "Socket closed unexpectedly")
           yield* client.set("a", "2")
           assert.strictEqual((yield* Fiber.join(next))._tag, "Commit")
@@ -161,7 +172,7 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
         for (let i = 0; i < 3; i++) yield* client.set("a", `${i}`)
         const from = yield* client.version
         const next = yield* Effect.forkChild(nextChange(client, from))
-        yield* blocked(one, 1)
+        yield* subscribed(one)
         yield* ask(one, "FLUSHALL")
         const newcomer = yield* open({ url: one.url })
         yield* newcomer.set("a", "new")

@@ -11,6 +11,7 @@ const silent: Connection = {
   load: never,
   readStream: never,
   awaitEntries: never,
+  listen: never,
   askPrimary: never,
   reconnect: () => {},
   close: () => {}

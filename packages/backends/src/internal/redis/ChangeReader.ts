@@ -1,8 +1,10 @@
 /**
  * Sends the changes of a store in Redis to all subscribers in this process.
  *
- * The store keeps its commits in a Redis stream. One blocking call follows this stream, and the latest commits stay in
- * memory. A subscriber that starts at an older version reads the stream by itself until it has caught up.
+ * The store keeps its commits in a Redis stream. The server pushes each new entry, so following it costs no call. After
+ * a missed push this reads the stream, and where there are no pushes, one blocking call follows it. The latest commits
+ * stay in memory.
+ * A subscriber that starts at an older version reads the stream by itself until it has caught up.
  */
 import type { Change, ChangesRequest, CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
 import { feed } from "@weft/domain/core/machine/MachineReads"
@@ -49,6 +51,9 @@ export class ChangeReader {
   private readonly waiting = new WaitingStreams()
   private isClosed = false
   private statusReadMillis = 0
+  /** Whether the stream may have entries whose pushes were missed. */
+  private isBehind = false
+  private wakeFollower = (): void => {}
   /** Number of batches to read in the next call. The first call reads one, because its size is unknown. */
   private batchesPerRead = 1
 
@@ -59,6 +64,7 @@ export class ChangeReader {
 
   close(): void {
     this.isClosed = true
+    this.wakeFollower()
     this.waiting.wakeAll()
   }
 
@@ -142,35 +148,79 @@ export class ChangeReader {
     this.setStart(history, version)
     this.statusReadMillis = performance.now()
     this.waiting.wakeAll()
+    this.fallBehind()
     if (isFirst) void this.follow()
   }
 
   private async follow(): Promise<void> {
+    let isPushed: boolean | undefined
     while (!this.isClosed) {
-      const { history, version } = this
       try {
-        const entries = this.adaptCount(await this.connection.awaitEntries(`${version}-1`, this.batchesPerRead))
-        if (history !== this.history || version !== this.version) continue
+        isPushed ??= await this.connection.listen(this.onPush)
+        if (isPushed && !this.isBehind) await this.untilBehind()
+        if (this.isClosed) return
+        const { history, version } = this
+        const entries = this.adaptCount(
+          await (isPushed ? this.readMissed() : this.connection.awaitEntries(`${version}-1`, this.batchesPerRead))
+        )
+        if (history !== this.history || (!isPushed && version !== this.version)) continue
         const isWhole = entries.every((entry) => this.addBatch(entry))
         this.recent.trim()
         if (entries.length > 0) this.waiting.notify(this.recent)
         if (!isWhole || performance.now() - this.statusReadMillis > statusMillis) await this.checkHistory(isWhole)
       } catch {
+        this.isBehind = true
         // After a failover, or if a slot has moved, the next call finds the new position and misses nothing.
         if (!this.isClosed) await new Promise((resolve) => setTimeout(resolve, retryMillis))
       }
     }
   }
 
+  private readonly onPush = (value: Buffer): void => {
+    if (value.length > 0 && this.addBatch({ value })) {
+      this.recent.trim()
+      this.waiting.notify(this.recent)
+    } else this.fallBehind()
+  }
+
+  private fallBehind(): void {
+    this.isBehind = true
+    this.wakeFollower()
+  }
+
+  /** Waits until a push was missed, or until the store's version must be read. */
+  private untilBehind(): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, this.statusReadMillis + statusMillis + 1 - performance.now())
+      this.wakeFollower = () => {
+        clearTimeout(timer)
+        resolve()
+      }
+    })
+  }
+
+  /** Reads the entries whose pushes were missed, if there may be any. */
+  private async readMissed(): Promise<ReadonlyArray<StreamEntry>> {
+    if (!this.isBehind) return []
+    this.isBehind = false
+    const count = this.batchesPerRead
+    const entries = await this.connection.readStream(`${this.version}-1`, count)
+    if (entries.length === count) this.isBehind = true
+    return entries
+  }
+
   /** Starts again if the stream does not continue after the last commit, or if the store has a new history. */
   private async checkHistory(isWhole: boolean): Promise<void> {
+    // Pushes may arrive before the response.
+    const known = this.version
     const { history, version } = await this.readStatus()
     this.statusReadMillis = performance.now()
-    if (!isWhole || history !== this.history || version < this.version) this.restart(history, version)
+    if (!isWhole || history !== this.history || version < known) this.restart(history, version)
+    else if (version > this.version) this.isBehind = true
   }
 
   /** Adds a batch that continues after the last commit. Returns false for any other. */
-  private addBatch(entry: StreamEntry): boolean {
+  private addBatch(entry: Pick<StreamEntry, "value">): boolean {
     const { history, records } = readBatch(entry)
     if (history !== this.history) return false
     for (const record of records) {
@@ -183,7 +233,7 @@ export class ChangeReader {
   }
 }
 
-const readBatch = ({ value }: StreamEntry): Batch => {
+const readBatch = ({ value }: Pick<StreamEntry, "value">): Batch => {
   const from = new Reader(value)
   from.array()
   const history = from.text()

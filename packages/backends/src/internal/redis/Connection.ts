@@ -35,6 +35,12 @@ export interface Connection {
    * connection delays all its calls.
    */
   readonly awaitEntries: (after: string, count: number) => Promise<ReadonlyArray<StreamEntry>>
+  /**
+   * Lets the server push each new entry of the stream. `listener` gets an empty buffer if it must read the stream
+   * instead: the entry is large, or the connection was lost. Returns `false` in a cluster, which would send each push to
+   * all nodes, and for a user without the channel. After `true`, `awaitEntries` can't be used.
+   */
+  readonly listen: (listener: (value: Buffer) => void) => Promise<boolean>
   /** Sends a command to the primary that has the keys of the store. */
   readonly askPrimary: (command: ReadonlyArray<string>) => Promise<string>
   /** Connects again. The address may lead to another server now. */
@@ -73,6 +79,7 @@ type Send = (args: Args, raw: boolean) => Promise<unknown>
 interface Client {
   readonly send: Send
   readonly ask: (args: Args) => Promise<unknown>
+  readonly subscribe?: (channel: string, listener: (value: Buffer) => void) => Promise<void>
   readonly reconnect: () => void
   readonly destroy: () => void
 }
@@ -93,15 +100,30 @@ export const connect = async (options: Options): Promise<Connection> => {
   const changes = keys[1]!
   const blockMillis = String(Math.min(maxBlockMillis, Math.ceil(options.replyMillis / 2)))
   const keyArguments: Args = [String(keys.length), ...keys]
+  const channel: Args = isCluster ? [] : [changes]
   return {
-    run: async ({ sha }, argument) => (await send(["EVALSHA", sha, ...keyArguments, argument], true)) as Buffer,
-    load: async ({ text }, argument) => (await send(["EVAL", text, ...keyArguments, argument], true)) as Buffer,
+    run: async ({ sha }, argument) =>
+      (await send(["EVALSHA", sha, ...keyArguments, argument, ...channel], true)) as Buffer,
+    load: async ({ text }, argument) =>
+      (await send(["EVAL", text, ...keyArguments, argument, ...channel], true)) as Buffer,
     readStream: async (after, count) =>
       entries(await send(["XRANGE", changes, `(${after}`, "+", "COUNT", String(count)], true)),
     awaitEntries: async (after, count) => {
       const block = ["XREAD", "COUNT", String(count), "BLOCK", blockMillis, "STREAMS", changes, after]
       const found = (await changeReader.send(block, true)) as ReadonlyArray<readonly [Buffer, unknown]> | null
       return found === null ? [] : entries(found[0]![1])
+    },
+    listen: async (listener) => {
+      if (changeReader.subscribe === undefined) return false
+      try {
+        // If this user may not publish, the other processes probably may not either.
+        await send(["PUBLISH", changes, ""], false)
+        await changeReader.subscribe(changes, listener)
+        return true
+      } catch (error) {
+        if (error instanceof redis.ErrorReply && /^(NOPERM|ERR)/.test(error.message)) return false
+        throw error
+      }
     },
     askPrimary: async (command) => String(await main.ask(command)),
     reconnect: () => {
@@ -207,6 +229,11 @@ const singleClient = async (redis: typeof Redis, options: Options): Promise<Clie
     send: (args, raw) =>
       withTimeLimit(client.sendCommand(args as Array<string>, raw ? bytesAsBuffers : undefined), options.replyMillis),
     ask: (args) => withTimeLimit(client.sendCommand(args as Array<string>), options.replyMillis),
+    subscribe: async (channel, listener) => {
+      await client.subscribe(channel, listener, true)
+      // The client subscribes again before it is ready.
+      client.on("ready", () => listener(Buffer.alloc(0)))
+    },
     // The server ends the connection, and the client makes a new one. Without a connection it makes one anyway.
     reconnect: () => void client.sendCommand(["QUIT"]).catch(ignoreEvent),
     destroy: () => client.destroy()

@@ -90,12 +90,16 @@ export class Health {
   private async checkServer(): Promise<void> {
     let again = checkMillis
     try {
-      const isSynced =
-        (await readSetting(this.connection, "appendfsync")) === "always" &&
-        // Else nothing is synced while the server saves a snapshot.
-        (await readSetting(this.connection, "no-appendfsync-on-rewrite")) === "no"
-      const info = await this.connection.askPrimary(["INFO", "persistence"])
-      const replicas = infoField(await this.connection.askPrimary(["INFO", "replication"]), "connected_slaves")
+      // Sent together, as one message.
+      const [fsync, skipsSyncs, info, replication] = await Promise.all([
+        readSetting(this.connection, "appendfsync"),
+        readSetting(this.connection, "no-appendfsync-on-rewrite"),
+        this.connection.askPrimary(["INFO", "persistence"]),
+        this.connection.askPrimary(["INFO", "replication"])
+      ])
+      // With the second setting, nothing is synced while the server saves a snapshot.
+      const isSynced = fsync === "always" && skipsSyncs === "no"
+      const replicas = infoField(replication, "connected_slaves")
       const isRewriting = /aof_rewrite_(in_progress|scheduled):1/.test(info)
       const hasRewritten =
         Number(infoField(info, "aof_last_rewrite_time_sec")) >= 0 &&

@@ -5,6 +5,9 @@
 import { missedLua } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
 
+/** Largest batch that the server pushes to change readers, in bytes. They read a larger one from the stream. */
+const maxPushedBytes = 64 * 1024
+
 export const writeLua = String.raw`
 -- An entry of a stream has at most 1 GiB. An error after the first write would leave half a commit.
 local entry = version > versionBefore and mpack({ history, records }) or ''
@@ -73,6 +76,10 @@ if version > versionBefore then
     call('XTRIM', CHANGES, 'MINID', '~', oldest)
     call('XTRIM', TOUCHED, 'MINID', '~', oldest)
   end
+end
+-- ARGV[2] is the channel of change readers. If this user may not publish, they find the commit in the stream.
+if ARGV[2] and (isNewHistory or version > versionBefore) then
+  redis.pcall('PUBLISH', ARGV[2], #entry <= ${maxPushedBytes} and entry or '')
 end
 if uses > 0 then
   for name, client in pairs(clients) do
