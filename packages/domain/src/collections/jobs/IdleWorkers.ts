@@ -14,10 +14,10 @@ const marker = fromCounter(0)
 
 export class IdleWorkers {
   /** `(name, null, "idle", since, session)`: the worker that has waited longest comes first. */
-  readonly #idle: Key
+  readonly list: Key
 
   constructor(name: string) {
-    this.#idle = encode([name, null, "idle"])
+    this.list = encode([name, null, "idle"])
   }
 
   /** Adds a worker to the list. `since` must be unique within the session. */
@@ -27,7 +27,7 @@ export class IdleWorkers {
 
   /** The key that a worker watches. */
   keyOf(since: number, session: string): Key {
-    return this.#idle + encodePart(since) + encodePart(session)
+    return this.list + encodePart(since) + encodePart(session)
   }
 
   /** Removes the cell of a worker, whether it was woken or not. */
@@ -36,18 +36,13 @@ export class IdleWorkers {
   }
 
   wakeOne(tx: TxView): void {
-    tx.take(this.#idle, 1)
-  }
-
-  /** Whether a worker is idle. Adds nothing to the read set. */
-  isAny(tx: TxView): boolean {
-    return tx.peek({ start: this.#idle, end: prefixEnd(this.#idle), limit: 1 }).length > 0
+    tx.take(this.list, 1)
   }
 
   /** Removes the workers of a session that has ended. One of them may have got a wake-up, so this passes one on. */
   removeSession(tx: TxView, session: string): void {
     const suffix = encodePart(session)
-    for (const { key } of tx.peek({ start: this.#idle, end: prefixEnd(this.#idle) })) {
+    for (const { key } of tx.peek({ start: this.list, end: prefixEnd(this.list) })) {
       if (key.endsWith(suffix)) this.leave(tx, key)
     }
     this.wakeOne(tx)

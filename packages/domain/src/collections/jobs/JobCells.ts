@@ -120,10 +120,10 @@ export const isCopy = (entry: Value): boolean => entry.size > marker.size
 /** A take changes no counter. So waiting and active jobs share one. Active jobs are few, and counted when asked. */
 const counterOf = (state: JobRecord["state"]) => (state === "active" ? "waiting" : state)
 
-/** Names a worker among those of all processes. `number` is unique within the session. */
+/** Names a worker among those of all processes. `slot` is unique within the session. */
 export interface WorkerName {
   readonly session: string
-  readonly number: number
+  readonly slot: string
 }
 
 const states = ["waiting", "delayed", "active", "completed", "dead", "used"] as const
@@ -328,14 +328,12 @@ export class JobCells {
   nextTimeAfter(tx: TxView, state: TimedState, millis: number): number | undefined {
     const list = this.lists[state]
     const next = tx.range({ start: this.#endAfter(state, millis), end: prefixEnd(list), limit: 1 })[0]
-    return next === undefined ? undefined : Math.floor(decodePart(next.key, list.length).part as number)
+    return next === undefined ? undefined : this.timeAt(state, next.key)
   }
 
-  /** Returns when the first delayed job is due, or infinity. Adds nothing to the read set. */
-  peekFirstDelayed(tx: TxView): number {
-    const { delayed } = this.lists
-    const first = tx.peek({ start: delayed, end: prefixEnd(delayed), limit: 1 })[0]
-    return first === undefined ? Infinity : Math.floor(decodePart(first.key, delayed.length).part as number)
+  /** The time in the key of an entry, in whole milliseconds. */
+  timeAt(state: TimedState, key: Key): number {
+    return Math.floor(decodePart(key, this.lists[state].length).part as number)
   }
 
   /** The end of a list's part until `millis`. Times within that millisecond have fractions. */

@@ -9,13 +9,13 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
-import { jsonValue } from "../../core/values/JsonValue.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
 import type { JobCells, TimedState, WorkerName } from "./JobCells.ts"
-import { startMillis } from "./newJob.ts"
 import type { WorkerPart } from "./runWorker.ts"
 
 /** Least time between two removals of old jobs, in milliseconds. */
@@ -40,6 +40,9 @@ interface NextRound {
 
 /** Least time between two rounds of `process`, in milliseconds. */
 const processIntervalMillis = 60_000
+
+const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boolean =>
+  one !== undefined && one.session === other?.session && one.slot === other.slot
 
 export class Maintenance {
   readonly #base: Collection<any>
@@ -87,36 +90,59 @@ export class Maintenance {
   }
 
   #isScheduler(tx: TxView, name: WorkerName | undefined): boolean {
-    const scheduler = this.#cells.schedulerOf(tx)
-    return scheduler !== undefined && scheduler.session === name?.session && scheduler.number === name.number
+    return isSame(this.#cells.schedulerOf(tx), name)
+  }
+
+  /** Reads the heads of the lists. Workers change them all the time, so a transaction would have to keep up with them. */
+  #look() {
+    return Effect.gen({ self: this }, function* () {
+      const cells = this.#cells
+      const { engine }: StoreShape = yield* this.#base.store
+      const timed = [["delayed", 0] as const, ...this.#kept]
+      const lists = [cells.lists.waiting, cells.idleWorkers.list, ...timed.map(([state]) => cells.lists[state])]
+      const ranges = lists.map((start) => ({ start, end: prefixEnd(start), limit: 1 }))
+      const reply = yield* engine.backend.read({ keys: [cells.scheduler], ranges })
+      const [waiting, idle, ...heads] = reply.ranges.map(([first]) => first?.key)
+      const times = timed.map(([state, keepMillis], i) =>
+        heads[i] === undefined ? Number.POSITIVE_INFINITY : cells.timeAt(state, heads[i]) + keepMillis
+      )
+      return {
+        scheduler: reply.cells[0] && (jsonOf(reply.cells[0].value) as WorkerName),
+        isBusy: waiting !== undefined,
+        hasIdle: idle !== undefined,
+        delayedMillis: times[0]!,
+        dueMillis: Math.min(...times)
+      }
+    })
   }
 
   /** One round of a worker. `isNew`: it is the first under this name. */
-  #round(tx: TxView, session: Sessions.Session, name: WorkerName, isNew: boolean): NextRound {
-    const cells = this.#cells
-    const nowMillis = tx.nowMillis()
-    const first = (start: string) => ({ start, end: prefixEnd(start), limit: 1 })
-    const [waiting, delayed] = [first(cells.lists.waiting), first(cells.lists.delayed)]
-    tx.prefetch([cells.scheduler], [waiting, delayed])
-    const isBusy = tx.peek(waiting).length > 0
-    if (!this.#isScheduler(tx, name)) {
-      const lateMillis = cells.peekFirstDelayed(tx) + maxLateMillis
-      if (!isNew && cells.schedulerOf(tx) !== undefined && lateMillis > nowMillis) {
-        // The scheduler may have died with a wake-up.
-        if (isBusy && cells.idleWorkers.isAny(tx)) cells.idleWorkers.wakeOne(tx)
-        const untilMillis = Math.min(lateMillis, nowMillis + (isBusy ? maxLateMillis : session.leaseMillis / 2))
-        return { isScheduler: false, isBusy, nowMillis, untilMillis }
-      }
-      if (Sessions.exists(tx, session)) {
-        Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
-        tx.set(cells.scheduler, jsonValue(name))
-      }
-    }
-    // The worker that was woken for these jobs may be dead or blocked.
-    if (isBusy && cells.idleWorkers.isAny(tx)) cells.idleWorkers.wakeOne(tx)
-    const dueMillis = isBusy ? cells.peekFirstDelayed(tx) : Number.POSITIVE_INFINITY
-    const waitMillis = this.#doDue(tx) ? 0 : isBusy ? busyIntervalMillis : session.leaseMillis / 4
-    return { isScheduler: true, isBusy, nowMillis, untilMillis: Math.min(nowMillis + waitMillis, dueMillis) }
+  #round(session: Sessions.Session, name: WorkerName, isNew: boolean): Effect.Effect<NextRound, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const cells = this.#cells
+      const { delayedMillis, dueMillis, hasIdle, isBusy, scheduler } = yield* this.#look()
+      const nowMillis = yield* Clock.currentTimeMillis
+      const lateMillis = delayedMillis + maxLateMillis
+      const claims = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
+      const isScheduler = claims || isSame(scheduler, name)
+      const isDue = isScheduler && dueMillis <= nowMillis
+      // The worker that was woken for these jobs may be dead or blocked.
+      const wakes = isBusy && hasIdle
+      const work = this.#base.operation("keep", (tx) => {
+        if (claims && Sessions.exists(tx, session)) {
+          Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
+          tx.set(cells.scheduler, jsonValue(name))
+        }
+        if (wakes) cells.idleWorkers.wakeOne(tx)
+        return isDue && this.#doDue(tx)
+      })
+      const isMore = (claims || isDue || wakes) && (yield* work)
+      const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
+      let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
+      if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
+      else if (isScheduler) untilMillis = nowMillis + session.leaseMillis / 4
+      return { isScheduler, isBusy, nowMillis, untilMillis }
+    })
   }
 
   /** Waits until the next round. */
@@ -138,11 +164,8 @@ export class Maintenance {
     let next: NextRound | undefined
     const round = Effect.flatMap(Sessions.current(base.store), (session) => {
       const isNew = name?.session !== session.id
-      const ran = base.operation("keep", (tx) => {
-        if (name?.session !== session.id) name = { session: session.id, number: startMillis(tx) }
-        return this.#round(tx, session, name, isNew)
-      })
-      return Effect.map(ran, (result) => void (next = result))
+      if (isNew) name = { session: session.id, slot: session.nextSlot() }
+      return Effect.map(this.#round(session, name!, isNew), (result) => void (next = result))
     })
     const waitAndRun = Effect.suspend(() => {
       const last = next
