@@ -31,7 +31,8 @@ const [, , name = "", url = "", seed = "1"] = process.argv
 
 /** Average time between two orders of a process, in milliseconds. */
 const paceMillis = 100
-const accounts = 8
+/** Few enough for some conflicts, but their backoff must not hide the time of a failover. */
+const accounts = 64
 
 const prng = new Prng(Number(seed))
 let orders = 0
