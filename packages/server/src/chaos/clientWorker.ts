@@ -83,9 +83,11 @@ const main = Effect.gen(function* () {
     yield* tell({ _tag: "Done", counts: yield* allCounts })
     return yield* Effect.never
   })
-  yield* onStore(url)(Effect.tapCause(Effect.raceFirst(run, work), report))
+  yield* onStore(url)(Effect.catchCause(Effect.raceFirst(run, work), report))
 })
 
-const report = (cause: Cause.Cause<unknown>) => tell({ _tag: "Failed", message: Cause.pretty(cause).split("\n")[0]! })
+/** The run ends then, and kills this process. */
+const report = (cause: Cause.Cause<unknown>) =>
+  Effect.andThen(tell({ _tag: "Failed", message: Cause.pretty(cause).split("\n")[0]! }), Effect.never)
 
 await Effect.runPromise(main)
