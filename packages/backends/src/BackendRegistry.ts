@@ -16,7 +16,8 @@ import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as InprocBackend from "./InprocBackend.ts"
-import { ownAddress, resolveSeeds } from "./internal/raft/discovery.ts"
+import { ownAddress, parseSeeds } from "./internal/raft/discovery.ts"
+import type * as RaftBackend from "./RaftBackend.ts"
 
 /** A store that can be opened by name. */
 export interface Plugin<in out Settings> {
@@ -213,6 +214,8 @@ export const RaftSettings = Schema.Struct({
   replaces: Schema.optionalKey(Schema.NonEmptyString),
   /** Address of this node, if it is not in `members`. Default: the first one of this machine, port 7000. */
   listen: Schema.optionalKey(Schema.NonEmptyString),
+  /** Finds the other nodes by multicast: `on`, or a group such as `239.11.11.11:55300`. Needs a password. */
+  multicast: Schema.optionalKey(Schema.NonEmptyString),
   /** File of this node's log. */
   path: Schema.optionalKey(Schema.NonEmptyString),
   password: Schema.optionalKey(Schema.NonEmptyString)
@@ -241,15 +244,31 @@ const raft: Plugin<typeof RaftSettings.Type> = {
       ...(password !== undefined && { password: decodeText(password) })
     }
   },
-  open: async ({ join, listen, password, ...settings }) => {
-    const own = join === undefined && listen === undefined ? undefined : ownAddress(listen)
-    return (await import("./RaftBackend.ts")).layer({
-      ...settings,
-      ...(join !== undefined && { join: await resolveSeeds(join, own) }),
-      tcp: { ...own, ...(password !== undefined && { password: Redacted.make(password) }) }
-    })
+  open: async (settings) => (await import("./RaftBackend.ts")).layer(raftOptions(settings))
+}
+
+const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Options => {
+  const { join, listen, multicast, password, ...settings } = given
+  const joins = join !== undefined || (multicast !== undefined && settings.members === undefined)
+  return {
+    ...settings,
+    ...(join !== undefined && { join: parseSeeds(join) }),
+    tcp: {
+      ...((joins || listen !== undefined) && ownAddress(listen)),
+      ...(multicast !== undefined && { multicast: multicast === "on" ? {} : { group: multicast } }),
+      ...(password !== undefined && { password: Redacted.make(password) })
+    }
   }
 }
+
+/** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
+export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError.StoreError> =>
+  address.startsWith("raft:")
+    ? Schema.decodeUnknownEffect(RaftSettings, { onExcessProperty: "error" })(raft.fromText?.(address.slice(5))).pipe(
+        Effect.mapError((error) => invalid(`The settings of the store "raft" are invalid: ${error.message}`)),
+        Effect.map(raftOptions)
+      )
+    : Effect.fail(invalid("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))
 
 /** The stores of this package. `inproc` is another name for `memory`. */
 export const builtIn: BackendRegistry = new BackendRegistry([

@@ -11,6 +11,7 @@
  * the leader to a majority. docs/internals/RAFT.md has the details.
  */
 import { randomUUID } from "node:crypto"
+import { existsSync } from "node:fs"
 import { setImmediate } from "node:timers/promises"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -35,6 +36,7 @@ import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
 import { RaftError, Refused, Stopped } from "@weft/raft/RaftError"
 import * as RaftNode from "@weft/raft/RaftNode"
+import * as Recovery from "@weft/raft/Recovery"
 import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
 import * as TcpTransport from "@weft/raft/TcpTransport"
 import type { Transport } from "@weft/raft/Transport"
@@ -59,7 +61,10 @@ export type Consistency = "linearizable" | "quorum" | "all"
 export interface Options extends Omit<RaftNode.Options, "machine" | "storage" | "transport" | "limits" | "supports"> {
   /** File of this node's log. Its directory must exist. If left out, the log is in memory. */
   readonly path?: string | undefined
-  /** Options of the connections. By default, a node listens at its address in `members`. */
+  /**
+   * Options of the connections. By default, a node listens at its address in `members`. With `multicast` and without
+   * `members`, it joins the cluster that it finds in the local network.
+   */
   readonly tcp?: Partial<TcpTransport.Options> | undefined
   /** Replaces TCP. A `LocalNetwork` connects nodes of one process. */
   readonly transport?: Transport | undefined
@@ -94,33 +99,13 @@ export const make = Effect.fnUntraced(function* (
   options: Options
 ): Effect.fn.Return<Context.Context<Backend | Replica>, StoreError.StoreError, Scope.Scope> {
   yield* checkFormat
-  const times = yield* timesOf(options)
-  const { path, raftLimits = {}, ...rest } = options
-  const members = rest.members ?? (rest.join === undefined ? { [rest.id]: rest.id } : undefined)
-  const transport = rest.transport ?? (yield* openTransport(options))
   const machine = new StoreMachine()
-  const storage =
-    path === undefined
-      ? MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk(rest.id))
-      : SqliteLogStorage.layer({ path })
-  const node = yield* Effect.mapError(
-    RaftNode.make({
-      // Processes on other nodes wait for changes, for example of a lock or a queue.
-      announceCommits: true,
-      ...rest,
-      ...times,
-      ...(members && { members }),
-      transport,
-      machine,
-      storage,
-      limits: raftLimits,
-      supports: codeVersion
-    }),
-    unavailable
-  )
+  const nodeOptions = yield* nodeOptionsOf(options, machine)
+  const { transport } = nodeOptions
+  const node = yield* Effect.mapError(RaftNode.make(nodeOptions), unavailable)
   // The only voter need not wait for others.
   if (votersOf(node).length === 1) node.driver.hint({ _tag: "Campaign" })
-  yield* whileOpening(options, node.read())
+  yield* whileOpening(node, options, node.read())
   // For a short time, the leader also sends the log to a node that was removed.
   if (!isMember(node)) return yield* unavailable(removedError(node))
   yield* Effect.ignore(Effect.retry(useLatestRules(node), { times: 3 }))
@@ -144,22 +129,91 @@ const timesOf = ({ failoverMillis, raftLimits, ...given }: Options) => {
     : Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
 }
 
+const nodeOptionsOf = Effect.fnUntraced(function* (
+  options: Options,
+  machine: StoreMachine
+): Effect.fn.Return<RaftNode.Options, StoreError.StoreError, Scope.Scope> {
+  const times = yield* timesOf(options)
+  const { path, raftLimits = {}, ...rest } = options
+  const join = rest.join ?? (rest.members === undefined && rest.tcp?.multicast !== undefined ? [] : undefined)
+  const members = rest.members ?? (join === undefined ? { [rest.id]: rest.id } : undefined)
+  const transport = rest.transport ?? (yield* openTransport(options))
+  const storage =
+    path === undefined
+      ? MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk(rest.id))
+      : SqliteLogStorage.layer({ path })
+  return {
+    // Processes on other nodes wait for changes, for example of a lock or a queue.
+    announceCommits: true,
+    ...rest,
+    ...times,
+    ...(members && { members }),
+    ...(join && { join }),
+    transport,
+    machine,
+    storage,
+    limits: raftLimits,
+    supports: codeVersion
+  }
+})
+
+export interface RecoveryReport extends Recovery.Report {
+  /** The epoch of the store after the recovery. */
+  readonly epoch: number
+}
+
+/**
+ * Recovers a cluster that has lost the logs of a majority, from the log of one node. Pass the options with which you start
+ * that node; it must not be running. Commits that only the lost nodes had are gone. So the store begins a new epoch, in the
+ * same atomic step. Afterwards start the node as before. When it runs, start the others with empty logs: they join it.
+ *
+ * Fails with `InvalidInput` if there is no log at `path`. Fails with `Unavailable` if the log is in use, empty or
+ * incomplete, or if the nodes that answer are a majority or have been recovered already. Nothing is changed then.
+ */
+export const recover: (
+  options: Options,
+  how?: Pick<Recovery.Options, "dryRun" | "allowIncomplete">
+) => Effect.Effect<RecoveryReport, StoreError.StoreError> = Effect.fnUntraced(function* (options, how = {}) {
+  yield* checkFormat
+  const { id, path, tcp } = options
+  if (path === undefined || !existsSync(path)) {
+    const message = `Node "${id}" has no log${path === undefined ? "" : ` at ${path}`}. Nothing was changed. Set \`path\` to the log of a node that is left.`
+    return yield* Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+  }
+  const machine = new StoreMachine()
+  const lastCommand = () => encodeRaiseEpoch(Version.epochOf(machine.version))
+  // It only asks the others. On a free port, a node that still runs shows by its log, not as a port in use.
+  const listen = (tcp?.listen ?? options.members?.[id])?.replace(/:\d+$/, ":0")
+  const advertise = tcp?.advertise ?? tcp?.listen ?? options.members?.[id]
+  const asking = listen === undefined || advertise === undefined ? tcp : { ...tcp, listen, advertise }
+  const nodeOptions = yield* nodeOptionsOf({ ...options, tcp: asking }, machine)
+  const report = yield* Effect.mapError(Recovery.recover({ ...nodeOptions, ...how, lastCommand }), unavailable)
+  return { ...report, epoch: Version.epochOf(machine.version) }
+}, Effect.scoped)
+
 /** Retries a request until there is a leader that answers it. It must be idempotent. */
-const whileOpening = <A>({ openMillis = openMillisDefault }: Options, request: Effect.Effect<A, RaftError>) =>
-  Effect.mapError(
+const whileOpening = <A>(
+  node: RaftNode.RaftNode,
+  { openMillis = openMillisDefault }: Options,
+  request: Effect.Effect<A, RaftError>
+) =>
+  Effect.catch(
     Effect.retry(request, {
       while: ({ reason }) =>
         reason._tag === "OutcomeUnknown" || (reason._tag === "Refused" && reason.because !== "Removed"),
       schedule: Schedule.upTo(Schedule.spaced(10), { duration: openMillis })
     }),
-    (error) => (error.reason._tag === "Refused" ? withoutLeader(error) : unavailable(error))
+    (error) => (error.reason._tag === "Refused" ? withoutLeader(node, error) : Effect.fail(unavailable(error)))
   )
 
 /** The others do not talk to a node that they have removed. So it can't tell this from an outage. */
-const withoutLeader = (cause: RaftError) => {
-  const message = `${cause.message}. If the other nodes work without this one, it was removed or replaced. Then start a new node, with its own name and log.`
-  return StoreError.make(new StoreError.Unavailable({ message, cause }))
-}
+const withoutLeader = (node: RaftNode.RaftNode, cause: RaftError) =>
+  Effect.flatMap(node.status, ({ problems }) => {
+    const guess =
+      "If the other nodes work without this one, it was removed or replaced. Then start a new node, with its own name and log. If the logs of a majority are lost, run `weft member recover`"
+    const message = `${cause.message}. ${problems.length > 0 ? problems.join(". ") : guess}.`
+    return Effect.fail(StoreError.make(new StoreError.Unavailable({ message, cause })))
+  })
 
 /** Default of `openMillis`: 60 s. */
 const openMillisDefault = 60_000
@@ -211,6 +265,8 @@ const backendOf = (
   const maxResendMillis = options.leaderWaitMillis ?? timeoutsOf(options.failoverMillis).leaseMillis
   const commitOptions = { maxCommandBytes, maxResendMillis, waitForAll: consistency === "all" }
   const current = awaitLatest(node, options)
+  // A node may have stopped because its data is that of another cluster.
+  const running = Effect.suspend(() => (node.driver.ended ? stopped : Effect.void))
   const isLocal = consistency !== "linearizable"
   const commitBatch = (requests: ReadonlyArray<CommitRequest>) => commit(node, machine, commitOptions, requests)
   const stopped = Effect.andThen(
@@ -232,7 +288,7 @@ const backendOf = (
       failoverMillis: options.failoverMillis,
       identity: machine.identity
     },
-    read: (request) => Effect.map(isLocal ? Effect.void : current, () => readMachine(machine.machine, request)),
+    read: (request) => Effect.map(isLocal ? running : current, () => readMachine(machine.machine, request)),
     commit: commitBatch,
     changes: (request) =>
       Effect.suspend(() => (request.from > machine.version ? current : Effect.void)).pipe(
@@ -261,7 +317,8 @@ const openTransport = ({
 }: Options): Effect.Effect<Transport, StoreError.StoreError, Scope.Scope> => {
   const listen = tcp?.listen ?? members?.[id]
   if (listen !== undefined) return Effect.mapError(TcpTransport.make({ ...tcp, listen }), unavailable)
-  if (join === undefined && members === undefined) return Effect.succeed(new LocalNetwork())
+  if (join === undefined && members === undefined && tcp?.multicast === undefined)
+    return Effect.succeed(new LocalNetwork())
   const message = `Node "${id}" has no address, so the others could not reach it. Nothing was opened. Name it in \`members\`, or set \`tcp.listen\`.`
   return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
 }
@@ -294,7 +351,7 @@ const createStore = Effect.fnUntraced(function* (node: RaftNode.RaftNode, machin
     const limits = CommitLimits.make({ ...limitsDefault, ...given })
     const create = encodeCreate({ limits, recentBytes, identity: randomUUID() })
     // Several nodes may do so at once. The first command counts.
-    yield* whileOpening(options, node.propose(create))
+    yield* whileOpening(node, options, node.propose(create))
   }
   const { limits } = machine.machine
   const other = Struct.keys(given).find((name) => given[name] !== undefined && given[name] !== limits[name])

@@ -193,8 +193,10 @@ export class Driver {
     return this.submit({ _tag: "Admin", done }, (requestId) => ({ _tag: "ChangeMembership", requestId, ...change }))
   }
 
-  /** Passes an input that needs no response: `Campaign`, `Compact`, `CorruptionFound`, `Unreachable`. */
-  hint(input: Extract<Input, { readonly _tag: "Campaign" | "Compact" | "CorruptionFound" | "Unreachable" }>): void {
+  /** Passes an input that needs no response. */
+  hint(
+    input: Extract<Input, { readonly _tag: "Abstain" | "Campaign" | "Compact" | "CorruptionFound" | "Unreachable" }>
+  ): void {
     this.enqueue(input)
   }
 

@@ -21,12 +21,12 @@ export class LocalNetwork implements Transport {
         return Effect.fail(new RaftError({ node: id, operation: "start", reason }))
       }
       this.nodes.set(id, endpoint)
-      return Effect.succeed(this.connectionsOf(id))
+      return Effect.succeed(this.connectionsOf(endpoint))
     })
     return Effect.acquireRelease(register, () => Effect.sync(() => this.nodes.delete(id)))
   }
 
-  private connectionsOf(id: NodeId): Connections {
+  private connectionsOf({ id, identity }: Endpoint): Connections {
     return {
       address: id,
       send: (message) => this.deliver(message),
@@ -36,7 +36,7 @@ export class LocalNetwork implements Transport {
       ask: (address, request) =>
         Effect.suspend(
           () =>
-            this.findReachable(id, address)?.answer(request) ??
+            this.findReachable(id, address)?.answer(request, identity()) ??
             Effect.fail(new Unreachable({ address, detail: "no such node is running in this network" }))
         )
     }

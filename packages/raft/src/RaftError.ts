@@ -6,7 +6,7 @@ import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import type { RefusedReason } from "./core/Types.ts"
 
-type Because = RefusedReason | "Removed" | "SessionUnknown" | "Forgotten" | "TooManyOutstanding"
+type Because = RefusedReason | "Removed" | "OtherCluster" | "SessionUnknown" | "Forgotten" | "TooManyOutstanding"
 
 const refusalTexts: Record<Because, string> = {
   NotLeader: "the cluster has no leader that this node can reach. Check that a majority of the voters is running",
@@ -24,6 +24,7 @@ const refusalTexts: Record<Because, string> = {
   Failed: "the disk of this node has failed. Replace the disk, or use another node",
   Malformed: "the request has a number that is not a safe integer, or the wrong data for its kind. Correct it",
   Removed: "this node was removed from the cluster. Start a new one, with its own name and log",
+  OtherCluster: "the node at that address belongs to another cluster. Check the addresses, and the path of the log",
   SessionUnknown: "the session has ended. An earlier copy of this command may have been applied. Open a new session",
   Forgotten: "the session has already confirmed the response to this command, so it is no longer stored",
   TooManyOutstanding: "the session has too many responses that it has not confirmed. Confirm them with `resolved`"
@@ -104,7 +105,7 @@ export type RaftErrorReason = typeof RaftErrorReason.Type
 export class RaftError extends Schema.TaggedError<RaftError>()("RaftError", {
   /** Name of the node that reports the error. */
   node: Schema.String,
-  operation: Schema.Literals(["start", "propose", "read", "awaitAll", "transfer", "remove"]),
+  operation: Schema.Literals(["start", "propose", "read", "awaitAll", "transfer", "remove", "recover"]),
   reason: RaftErrorReason
 }) {
   override get message(): string {

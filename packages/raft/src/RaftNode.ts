@@ -17,6 +17,7 @@
  * The node runs until its scope ends. If it leads then, it first transfers leadership, so that the cluster need not wait
  * for an election timeout.
  */
+import { randomInt } from "node:crypto"
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -28,6 +29,7 @@ import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { systemClock } from "./Clock.ts"
 import { membersOf, normalConfiguration } from "./core/membership/Configurations.ts"
+import { maxIdentity } from "./core/membership/Identity.ts"
 import {
   defaultLimits,
   type Limits,
@@ -39,10 +41,11 @@ import {
 } from "./core/Types.ts"
 import { type Driver, type DriverOptions, type Probe, startDriver } from "./Driver.ts"
 import { type LogStorage, LogStorageError, LogStorageFactory } from "./LogStorage.ts"
-import { addressesToTry, answerRequest, join } from "./node/Membership.ts"
+import { answerRequest, join } from "./node/Membership.ts"
 import { type NodeEvent, NodeEvents } from "./node/NodeEvents.ts"
 import { inRealTime, NodeRequests, withoutSession } from "./node/NodeRequests.ts"
 import { type NodeStatus, nodeStatus } from "./node/NodeStatus.ts"
+import { PeerFinder } from "./node/PeerFinder.ts"
 import { scrub } from "./node/scrub.ts"
 import { warningFor } from "./node/warnings.ts"
 import { RaftError, Stopped } from "./RaftError.ts"
@@ -55,7 +58,7 @@ export interface Options extends Pick<
   RaftOptions,
   "id" | "announceCommits" | "limits" | "leaseDriftBound" | "supports"
 > {
-  /** Name of the cluster, the same on all nodes. Nodes of different clusters ignore each other. Default "weft". */
+  /** Name of the cluster, the same on all nodes. Default "weft". A random identity tells namesakes apart. */
   readonly cluster?: string
   readonly machine: StateMachine
   /** Where the node keeps its log: `SqliteLogStorage.layer` or `MemoryLogStorage.layer`. */
@@ -64,12 +67,14 @@ export interface Options extends Pick<
   readonly transport: Transport
   /**
    * Starts a new cluster: the names of its first voters with their addresses, the same on all of them. If the node has a
-   * log, that contains the members. Then these addresses only help to find members that have moved.
+   * log, that contains the members. Then these addresses only help to find members that have moved. A node with an empty
+   * log starts no cluster if it finds one at these addresses: it copies the log of that one.
    */
   readonly members?: Readonly<Record<NodeId, string>>
   /**
    * Joins a running cluster: addresses of some of its nodes; one is enough. The node first copies the log, then becomes
-   * a voter. If it is a member already, it only announces its address.
+   * a voter. If it is a member already, it finds the members that have moved there, and announces its own address. A name
+   * stands for all its addresses, and is resolved again for each attempt.
    */
   readonly join?: ReadonlyArray<string>
   /** A node that joins never votes. It has the state and can propose commands. Default false. */
@@ -212,6 +217,8 @@ const raftOptions = (
 ): RaftOptions => ({
   id,
   announceCommits,
+  // Not from `Random`: two clusters whose programs have the same seed must differ, too.
+  newIdentity: randomInt(1, maxIdentity),
   ...runOptions,
   limits: spreadSnapshots(limits, runOptions.seed),
   ...(isFounder(id, members) && {
@@ -237,18 +244,26 @@ const checkHasCluster = ({ id, join, members }: Options, { restored }: LogStorag
     : Effect.void
 }
 
+/** The parts of a node, as far as it has started. `driver` is set when it may take part in the protocol. */
+interface Running {
+  driver?: Driver
+  finder?: PeerFinder
+  requests?: NodeRequests
+}
+
 /** Opens what the driver needs: storage, transport and timer. They outlive the driver, because it needs them to stop. */
-const openResources = Effect.fnUntraced(function* (options: Options, cluster: string, running: { driver?: Driver }) {
+const openResources = Effect.fnUntraced(function* (options: Options, cluster: string, running: Running) {
   const { id, limits = {}, tickMillis = defaultTickMillis } = options
   const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
   yield* checkHasCluster(options, storage)
   const connections = yield* options.transport.open({
     id,
     cluster,
+    identity: () => running.finder?.profile.lineage?.identity,
     maxMessageBytes: maxMessageBytes(limits),
     receive: (message) => running.driver?.receive(message),
     unreachable: (peer) => running.driver?.hint({ _tag: "Unreachable", peer }),
-    answer: (request) => answerRequest(running.driver, request)
+    answer: (request, identity) => answerRequest(running, request, identity)
   })
   yield* Effect.acquireRelease(
     Effect.sync(() => setInterval(() => running.driver?.tick(), tickMillis)),
@@ -261,19 +276,25 @@ const openResources = Effect.fnUntraced(function* (options: Options, cluster: st
 const becomeMember = (
   driver: Driver,
   connections: Connections,
-  { id, join: seeds, members = {}, observer = false, replaces }: Options
+  finder: PeerFinder,
+  { id, join: seeds, members, observer = false, replaces }: Options
 ): Effect.Effect<void> => {
-  const { commit, configuration, recoverTo } = driver.raft
-  const address = seeds === undefined ? members[id] : connections.address
-  const stored = configuration.configuration.addresses[id]
-  // The address in the log may be newer than the one in the options. It is right if this node listens on it.
-  const isRight = stored === undefined || stored === address || stored === connections.address
-  if (address === undefined || (seeds === undefined && isRight)) return Effect.void
+  const { commit, configuration, lineage, recoverTo } = driver.raft
+  const { addresses, learners } = configuration.configuration
+  const { address } = finder
+  const ask = (wasMember: boolean) => {
+    const request = { _tag: "Join", id, address, observer, wasMember } as const
+    return inRealTime(join(driver, connections, replaces === undefined ? request : { ...request, replaces }, finder))
+  }
+  const isInPlace = addresses[id] === address
+  // A founder without data joins only a cluster that expects it: its disk was lost, or the cluster was recovered.
+  if (seeds === undefined && lineage === undefined && (isInPlace || recoverTo > 0))
+    return Effect.andThen(Deferred.await(finder.expected), () => ask(false))
+  const isPromotionDue = isFounder(id, members) && learners.includes(id)
+  if (seeds === undefined && isInPlace && !isPromotionDue) return Effect.void
   // Until a joining node has the entry that made it a member, `recoverTo` is set.
   if (recoverTo === 0 && !membersOf(configuration.configuration).includes(id)) return Effect.void
-  const wasMember = recoverTo === 0 && configuration.index <= commit
-  const request = { _tag: "Join", id, address, observer, wasMember } as const
-  return inRealTime(join(driver, connections, replaces === undefined ? request : { ...request, replaces }, seeds ?? []))
+  return ask(recoverTo === 0 && lineage !== undefined && configuration.index <= commit)
 }
 
 /** The events that a new reader has missed. */
@@ -286,6 +307,30 @@ const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
   ]
 }
 
+/** Lets the node take part in the protocol, unless what the others say about themselves forbids it. */
+const meetOthers = Effect.fnUntraced(function* (
+  driver: Driver,
+  connections: Connections,
+  { id, join: seeds, members = {} }: Options,
+  running: Running,
+  { stop, warn }: Record<"stop" | "warn", (why: string) => void>
+) {
+  let early: string | undefined
+  const refuse = (why: string): void => {
+    if (running.driver === undefined) return void (early ??= why)
+    if (driver.ended) return
+    driver.end()
+    stop(why)
+  }
+  const finder = new PeerFinder(driver, connections, { members, seeds, warn, refuse })
+  running.finder = finder
+  const refusal = (yield* inRealTime(finder.start())) ?? early
+  if (refusal !== undefined) return yield* startError(id, refusal)
+  running.driver = driver
+  finder.connect()
+  return finder
+})
+
 /** Starts the node in the current scope, which `closeScope` ends. */
 const open = Effect.fnUntraced(function* (
   options: Options,
@@ -296,17 +341,16 @@ const open = Effect.fnUntraced(function* (
   const clock = systemClock(tickMillis)
   const now = clock.ticks()
   const seed = yield* Random.nextIntBetween(0, 2 ** 32, { halfOpen: true })
-  const running: { driver?: Driver; requests?: NodeRequests } = {}
+  const running: Running = {}
   const { connections, storage } = yield* openResources(options, cluster, running)
   const events = new NodeEvents()
   const stopped = yield* Deferred.make<void, RaftError>()
   let stopReason = "the node was stopped. Start it again, or use another node"
   const context = yield* Effect.context<never>()
   const warn = (message: string) => void Effect.runForkWith(context)(Effect.logWarning(`raft node "${id}": ${message}`))
-  const probe: Probe = {
+  const probe: Probe & Required<Pick<Probe, "fatal">> = {
     event: (event) => {
-      if (event._tag === "ConfigurationChanged")
-        connections.connect(addressesToTry(event.configuration.addresses, members))
+      if (event._tag === "ConfigurationChanged") running.finder?.connect()
       if (event._tag === "RoleChanged" && event.leader !== undefined) running.requests?.endBackoffs()
       const warning = warningFor(event)
       if (warning !== undefined) warn(warning)
@@ -329,11 +373,11 @@ const open = Effect.fnUntraced(function* (
   const raft = raftOptions(options, { cluster, seed })
   const resources = { net: connections, storage, clock, defer: setImmediate, soon: queueMicrotask, probe }
   const driver = yield* Effect.acquireRelease(startDriverOf({ raft, machine, ...resources }), stop)
-  running.driver = driver
-  connections.connect(addressesToTry(driver.raft.configuration.configuration.addresses, members))
+  const finder = yield* meetOthers(driver, connections, options, running, { warn, stop: probe.fatal })
   const requests = new NodeRequests(driver, connections, { tickMillis, leaderWaitMillis, stopReason: () => stopReason })
   running.requests = requests
-  yield* Effect.forkScoped(Effect.andThen(becomeMember(driver, connections, options), requests.awaitRemoval(members)))
+  yield* Effect.forkScoped(becomeMember(driver, connections, finder, options))
+  yield* Effect.forkScoped(requests.awaitRemoval(members))
   yield* Effect.forkScoped(Effect.andThen(Effect.eventually(requests.read("readIndex")), events.publishReady))
   return {
     id,
@@ -345,6 +389,7 @@ const open = Effect.fnUntraced(function* (
     read: (mode = "readIndex") => requests.read(mode),
     status: Effect.sync(() =>
       nodeStatus(driver, connections, {
+        problems: finder.problems,
         supports: options.supports ?? 0,
         uptimeMillis: (clock.ticks() - now) * tickMillis
       })
@@ -359,7 +404,11 @@ const open = Effect.fnUntraced(function* (
   }
 })
 
-/** Starts a node, which stops at the end of the scope. Fails if the options are wrong, or its log cannot be opened. */
+/**
+ * Starts a node, which stops at the end of the scope. Fails if the options are wrong, its log cannot be opened, or the log
+ * belongs to another cluster than the nodes that the options name. Waits up to 2 s for those that are silent. On TCP, an
+ * only founder with an empty log waits 1.5 s, in case it has lost its disk and its cluster calls.
+ */
 export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> =>
   Effect.gen(function* () {
     const scope = yield* Scope.fork(yield* Effect.scope)

@@ -18,11 +18,14 @@ import type * as Scope from "effect/Scope"
 import { CannotListen, RaftError, Stopped } from "./RaftError.ts"
 import { type Acceptor, accept } from "./tcp/accept.ts"
 import { formatAddress, type HostPort, isLoopback, isUnspecified, parseAddress } from "./tcp/address.ts"
+import { discoverer } from "./tcp/discover.ts"
+import { type Multicast, multicastProblem } from "./tcp/multicast.ts"
 import { type Certificates, describeSocketError, type Security, securityOf } from "./tcp/security.ts"
 import type { FrameSocket } from "./tcp/FrameSocket.ts"
 import { TcpConnections } from "./tcp/TcpConnections.ts"
 import type { Connections, Endpoint, Transport } from "./Transport.ts"
 
+export type { Multicast } from "./tcp/multicast.ts"
 export type { Certificates } from "./tcp/security.ts"
 
 export interface Options {
@@ -37,6 +40,11 @@ export interface Options {
   readonly password?: Redacted.Redacted<string>
   /** TLS with certificates, instead of a password. */
   readonly certificates?: Certificates
+  /**
+   * Finds other nodes in the local network by UDP multicast, and lets them find this one. Needs a password: only nodes
+   * that know it are found. `{}` takes the defaults. Off if left out.
+   */
+  readonly multicast?: Multicast | undefined
   /** Accepts everybody who can reach the port. Whoever can connect can change all data. Default false. */
   readonly allowUnauthenticated?: boolean
   /** Longest message in bytes. Must exceed `maxCommandBytes`, `maxAppendBytes`, `snapshotChunkBytes` and twice
@@ -67,6 +75,8 @@ const problemOf = (options: Options, { host }: HostPort, security: Security): st
     return "use either a password or certificates"
   }
   if (options.password !== undefined && Redacted.value(options.password) === "") return "the password is empty"
+  const multicast = options.multicast && multicastProblem(options.multicast, options.password !== undefined)
+  if (multicast !== undefined) return multicast
   // Node would then trust all public authorities.
   if (options.certificates?.authority === "") return "`certificates.authority` is empty"
   if (isUnspecified(host) && options.advertise === undefined) {
@@ -166,10 +176,12 @@ export const make = Effect.fnUntraced(function* (
     if (endpoint.maxMessageBytes > maxFrameBytes) {
       return yield* fail(`maxFrameBytes is ${maxFrameBytes}, but messages can have ${endpoint.maxMessageBytes} bytes`)
     }
-    yield* security.prepare(endpoint.cluster)
+    const key = yield* security.prepare(endpoint.cluster)
     const runId = yield* Random.nextIntBetween(1, 2 ** 48)
     const warn = (message: string) => run(Effect.logWarning(`raft node "${endpoint.id}": ${message}`))
-    const connections = new TcpConnections({ endpoint, runId, security, address, maxFrameBytes, maxQueueBytes, warn })
+    const discover = yield* Effect.mapError(discoverer(options.multicast, { address, key, warn }), fail)
+    const limits = { maxFrameBytes, maxQueueBytes }
+    const connections = new TcpConnections({ endpoint, runId, security, address, ...limits, discover, warn })
     return yield* Effect.acquireRelease(
       Effect.sync((): Connections => {
         acceptor = { connections, endpoint, runId, maxFrameBytes, reportRefusal, run }

@@ -16,14 +16,16 @@ import type { RaftError, Unreachable } from "./RaftError.ts"
 export interface Endpoint {
   readonly id: NodeId
   readonly cluster: string
+  /** The identity of the node's cluster, once it is known. Pass it along with each request. */
+  readonly identity: () => number | undefined
   /** Longest message that the node may send, in bytes. */
   readonly maxMessageBytes: number
   /** Takes a message from another node. */
   readonly receive: (message: Message) => void
   /** The connection to a node was lost. Messages that were sent to it may be lost, too. */
   readonly unreachable: (peer: NodeId) => void
-  /** Answers a request about the members. */
-  readonly answer: (request: AdminRequest) => Effect.Effect<AdminReply>
+  /** Answers a request about the members. `identity`: of the cluster of the node that asks. */
+  readonly answer: (request: AdminRequest, identity: number | undefined) => Effect.Effect<AdminReply>
 }
 
 /** Where each member may be found. If there are several addresses, they are tried in turn. */
@@ -39,6 +41,8 @@ export interface Connections extends NetPort {
   readonly isConnected: (peer: NodeId) => boolean
   /** Sends a request about the members to the node at an address, and returns its response. */
   readonly ask: (address: string, request: AdminRequest) => Effect.Effect<AdminReply, Unreachable>
+  /** Returns the addresses at which nodes may be now: the seeds, what their names stand for, and any that it can find. */
+  readonly discover?: (seeds: ReadonlyArray<string>) => Effect.Effect<ReadonlyArray<string>>
 }
 
 /** Connects nodes. One transport may serve several nodes, or only one: see the implementation. */

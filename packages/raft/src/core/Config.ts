@@ -121,10 +121,15 @@ export const defaultLimits: Limits = {
 export interface RaftOptions {
   readonly id: NodeId
   /**
-   * Name of the cluster, for example a UUID, the same on all its nodes. The log stores it, and all messages carry it.
-   * Messages of other clusters are ignored, so a wrong address or disk cannot mix two clusters.
+   * Name of the cluster, the same on all its nodes. The log stores it, and all messages carry it. Messages with another
+   * name are ignored.
    */
   readonly cluster?: string
+  /**
+   * A random integer from 1 to `maxIdentity`, a new one at every start. It becomes the identity of the cluster if this
+   * node is its first leader. Without it, only the name tells two clusters apart.
+   */
+  readonly newIdentity?: number
   /**
    * Seed for the election timeouts, an integer in [0, 2^32). Use a new random one at every start; tests use a fixed
    * one. It is the core's only randomness: the same options, restored state and inputs give the same outputs. It also

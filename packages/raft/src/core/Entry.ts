@@ -72,6 +72,23 @@ export interface Configuration {
   readonly addresses: Readonly<Record<NodeId, string>>
   /** Name of the cluster (`RaftOptions.cluster`). It never changes. */
   readonly cluster?: string
+  /** Missing until the first leader has proposed an identity. */
+  readonly lineage?: Lineage
+}
+
+/** What tells a cluster from all others, also from those with the same name and members. See `Identity.ts`. */
+export interface Lineage {
+  /** A random integer from 1 to `maxIdentity`. */
+  readonly identity: number
+  /** The members at the birth, and before each recovery from a lost majority. */
+  readonly founders: ReadonlyArray<NodeId>
+  /**
+   * The founders that have never had the log of this cluster. An empty disk is new on these, and lost on all others.
+   * Missing until the identity is committed.
+   */
+  readonly absent?: ReadonlyArray<NodeId>
+  /** The identities that this cluster had before recoveries, oldest first. Missing if there was none. */
+  readonly predecessors?: ReadonlyArray<number>
 }
 
 /** A configuration and the index of its log entry. */

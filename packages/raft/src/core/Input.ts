@@ -82,6 +82,11 @@ export interface Campaign {
   readonly _tag: "Campaign"
 }
 
+/** The cluster of this node exists already. If the node has no data, it casts no vote until a leader has sent it. */
+export interface Abstain {
+  readonly _tag: "Abstain"
+}
+
 /** Everything up to and including `PersistWork` number `write` is durable. */
 export interface Persisted {
   readonly _tag: "Persisted"
@@ -170,6 +175,7 @@ export type Input =
   | Transfer
   | ChangeMembership
   | Campaign
+  | Abstain
   | Persisted
   | SnapshotMade
   | SnapshotFailed

@@ -11,6 +11,8 @@ import type { Entry, Index, NodeId, SnapshotMeta, Term } from "./Entry.ts"
 interface Envelope {
   /** Name of the sender's cluster, if it has one. */
   readonly cluster?: string
+  /** Identity of the sender's cluster, if it has one, and how certain that is. Only `Identity.ts` interprets it. */
+  readonly stamp?: number
   readonly from: NodeId
   readonly to: NodeId
   /** The sender's term. In `PreVote` and a granting `PreVoteReply`, the term in which the candidate would campaign. */
@@ -236,7 +238,7 @@ export type Message =
  * - `Busy`: one of the `Limits` is reached. Wait for replies, then retry.
  * - `TooLarge`: the command is longer than `maxCommandBytes`.
  * - `Transferring`: a leadership transfer is in progress.
- * - `NotReady`: the leader has not committed an entry of its term yet.
+ * - `NotReady`: the leader has not committed an entry of its term yet, or the identity of a new cluster.
  * - `ChangeInProgress`: another membership change is not finished.
  * - `BadConfiguration`: no voters, too many members, a learner among the voters, or a name or address that is empty or
  *   longer than 512 characters.

@@ -19,6 +19,7 @@ import { sendAcknowledgement } from "./replication/Follower.ts"
 import { invariant } from "./invariant.ts"
 import { hasLease } from "./clients/Lease.ts"
 import { entryBytes, TERM_UNKNOWN } from "./replication/Log.ts"
+import { abstain, recordPresence, settledLineage, stampMessages } from "./membership/Identity.ts"
 import { changeMembership, continueMembershipChange } from "./membership/Membership.ts"
 import {
   confirmNewReads,
@@ -43,6 +44,7 @@ import type {
   Entry,
   Index,
   Input,
+  Lineage,
   Message,
   NodeId,
   Output,
@@ -69,6 +71,7 @@ export class Raft {
     const s = this.state
     this.handle(s, input)
     if (s.configurationPending) continueMembershipChange(s)
+    recordPresence(s)
   }
 
   private handle(s: State, input: Input): void {
@@ -134,7 +137,7 @@ export class Raft {
     const { install } = s
     s.install = undefined
     return {
-      messages: addCluster(s.messages.take(), s.cluster),
+      messages: stampMessages(s, s.messages.take()),
       persist,
       committed,
       replies: s.replies.take(),
@@ -190,6 +193,10 @@ export class Raft {
   }
   get configuration(): ConfigurationAt {
     return this.state.configurations.inForce
+  }
+  /** The lineage of this node's cluster. Undefined until its identity is settled, and then never again. */
+  get lineage(): Lineage | undefined {
+    return settledLineage(this.state)
   }
   /** Whether this node leads and has a valid lease at the core's current time. */
   get hasLease(): boolean {
@@ -266,6 +273,8 @@ const handleRare = (s: State, input: Input): void => {
     case "Campaign":
       // With leases, the node's own vote would break its promise to a leader that it has just heard (thesis 6.4.1).
       return s.role === "leader" || (s.leaseTicks > 0 && hasRecentLeader(s)) ? undefined : campaign(s)
+    case "Abstain":
+      return abstain(s)
     case "SnapshotMade":
       return snapshotMade(s, input.index, input.bytes)
     case "SnapshotFailed":
@@ -364,9 +373,3 @@ const takeCommittedEntries = (s: State): ReadonlyArray<Entry> => {
 }
 
 const noEntries: ReadonlyArray<Entry> = []
-
-/** Adds the name of the cluster. Until they are returned, nobody else has these objects, so they need no copy. */
-const addCluster = (messages: ReadonlyArray<Message>, cluster: string | undefined): ReadonlyArray<Message> => {
-  if (cluster !== undefined) for (const message of messages) (message as { cluster?: string }).cluster = cluster
-  return messages
-}

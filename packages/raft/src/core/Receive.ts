@@ -21,6 +21,7 @@ import { receiveAppendReply, receiveHeartbeatReply } from "./replication/Replica
 import { receiveForward, receiveForwardReply } from "./clients/Requests.ts"
 import { becomeFollower } from "./election/Role.ts"
 import { invariant } from "./invariant.ts"
+import { admit } from "./membership/Identity.ts"
 import { receiveSnapshotChunk } from "./snapshots/SnapshotReceive.ts"
 import { receiveSnapshotReply } from "./snapshots/SnapshotSend.ts"
 import type { State } from "./State.ts"
@@ -41,7 +42,7 @@ import type {
 } from "./Types.ts"
 
 export const receive = (s: State, message: Message): void => {
-  if (s.failed || message.cluster !== s.cluster) return
+  if (s.failed || message.cluster !== s.cluster || !admit(s, message)) return
   // The two most frequent messages have their own functions, so that V8 can optimize their property access.
   if (message._tag === "Append") return handleAppend(s, message)
   if (message._tag === "AppendReply") return handleAppendReply(s, message)

@@ -100,6 +100,8 @@ export class State {
   readonly id: NodeId
   /** Name of the cluster. Only messages with the same name are accepted. */
   cluster: string | undefined = undefined
+  /** See `RaftOptions.newIdentity`. */
+  readonly newIdentity: number | undefined
   /** A random number that identifies this run of the node in forwarded requests. */
   readonly runId: number
   readonly limits: Limits
@@ -254,6 +256,7 @@ export class State {
 
   constructor(options: RaftOptions) {
     this.id = options.id
+    this.newIdentity = options.newIdentity
     this.runId = options.seed >>> 0
     this.limits = { ...defaultLimits, ...options.limits }
     const { announceCommits, now, supports } = { announceCommits: false, now: 0, supports: 0, ...options }
@@ -266,6 +269,12 @@ export class State {
         ? 0
         : Math.max(0, this.limits.electionTicks / (1 + options.leaseDriftBound) - 1)
   }
+}
+
+/** True until the log records that the cluster's identity is committed. Nothing else may be appended before that. */
+export const isBeingBorn = (s: State): boolean => {
+  const { lineage } = s.configurations.inForce.configuration
+  return lineage !== undefined && lineage.absent === undefined
 }
 
 /** Number of requests that wait for a response. */

@@ -28,14 +28,42 @@ const Transfer = Schema.TaggedStruct("Transfer", { to: Schema.optionalKey(Schema
 /** Any member answers this one itself, as soon as it has applied everything that was committed before. */
 const CatchUp = Schema.TaggedStruct("CatchUp", {})
 
-export const AdminRequest = Schema.Union([Join, Remove, Transfer, CatchUp])
+/** What a node says about itself. */
+const Profile = Schema.Struct({
+  id: Schema.String,
+  address: Schema.String,
+  /** Missing until the node knows the identity of its cluster. */
+  lineage: Schema.optionalKey(
+    Schema.Struct({
+      identity: Schema.Int,
+      founders: Schema.Array(Schema.String),
+      absent: Schema.optionalKey(Schema.Array(Schema.String)),
+      predecessors: Schema.optionalKey(Schema.Array(Schema.Int))
+    })
+  ),
+  voters: Schema.Array(Schema.String),
+  /** The members, each at the newest address that the node knows. */
+  addresses: Schema.Record(Schema.String, Schema.String),
+  hasLeader: Schema.Boolean,
+  /** The node casts no vote until a leader has sent it the log. */
+  abstains: Schema.Boolean,
+  /** The node was started with `join`. */
+  joins: Schema.Boolean
+})
+export type Profile = typeof Profile.Type
+
+/** Any node answers this one itself with its own profile, also to a node of another cluster. */
+const Identify = Schema.TaggedStruct("Identify", { profile: Profile })
+
+export const AdminRequest = Schema.Union([Join, Remove, Transfer, CatchUp, Identify])
 export type AdminRequest = typeof AdminRequest.Type
 
 /** `changed` false: everything was as requested before. */
 const Done = Schema.TaggedStruct("Done", {
   changed: Schema.Boolean,
   leader: Schema.optionalKey(Schema.String),
-  addresses: Schema.Record(Schema.String, Schema.String)
+  addresses: Schema.Record(Schema.String, Schema.String),
+  profile: Schema.optionalKey(Profile)
 })
 
 /** `leader`: address of the node to ask instead, if known. */

@@ -3,25 +3,16 @@
  * process and passes them to the leader.
  */
 import * as Effect from "effect/Effect"
-import * as Record from "effect/Record"
 import * as Schedule from "effect/Schedule"
 import { isJoint } from "../core/membership/Configurations.ts"
+import { areDifferent } from "../core/membership/Identity.ts"
 import type { Configuration } from "../core/Types.ts"
 import type { AdminOutcome, Driver } from "../Driver.ts"
 import { Refused, type Unreachable } from "../RaftError.ts"
-import type { Addresses, Connections } from "../Transport.ts"
+import type { Connections } from "../Transport.ts"
 import { type AdminReply, type AdminRequest, requestedChange } from "./AdminRequest.ts"
 import { answerWhenCaughtUp } from "./awaitOthers.ts"
-
-/**
- * Where to look for the members. Those in the log are up to date, unless nodes have moved while the cluster was down.
- * Then the addresses in the options help.
- */
-export const addressesToTry = (stored: Configuration["addresses"], given: Configuration["addresses"] = {}): Addresses =>
-  Record.map(stored, (address, id) => {
-    const other = Object.hasOwn(given, id) ? given[id] : undefined
-    return other === undefined || other === address ? [address] : [address, other]
-  })
+import type { PeerFinder } from "./PeerFinder.ts"
 
 type Denied = Extract<AdminReply, { readonly _tag: "Denied" }>
 
@@ -46,11 +37,29 @@ const replyTo = (driver: Driver, request: LeaderRequest, outcome: AdminOutcome):
   return { _tag: "Done", changed: true, addresses: addressesOf(driver), ...(leader !== undefined && { leader }) }
 }
 
-/** Answers a request of another node, in most cases only if this node leads. `driver` is undefined while it starts. */
-export const answerRequest = (driver: Driver | undefined, request: AdminRequest): Effect.Effect<AdminReply> =>
-  request._tag === "CatchUp" ? answerWhenCaughtUp(driver) : answerAsLeader(driver, request)
+/** A node, as far as it has started. */
+export interface Responder {
+  readonly driver?: Driver
+  readonly finder?: PeerFinder
+}
 
-type LeaderRequest = Exclude<AdminRequest, { readonly _tag: "CatchUp" }>
+/** Answers a request of another node, in most cases only if this node leads. `identity`: of the caller's cluster. */
+export const answerRequest = (
+  { driver, finder }: Responder,
+  request: AdminRequest,
+  identity: number | undefined
+): Effect.Effect<AdminReply> =>
+  Effect.suspend((): Effect.Effect<AdminReply> => {
+    if (request._tag === "Identify") {
+      if (finder === undefined) return Effect.succeed(denialOf(undefined, "NotReady"))
+      finder.note(request.profile)
+      return Effect.succeed({ _tag: "Done", changed: false, addresses: {}, profile: finder.profile })
+    }
+    if (areDifferent(identity, driver?.raft.lineage?.identity)) return Effect.succeed(denialOf(driver, "OtherCluster"))
+    return request._tag === "CatchUp" ? answerWhenCaughtUp(driver) : answerAsLeader(driver, request)
+  })
+
+type LeaderRequest = Exclude<AdminRequest, { readonly _tag: "CatchUp" | "Identify" }>
 
 const answerAsLeader = (driver: Driver | undefined, request: LeaderRequest): Effect.Effect<AdminReply> =>
   Effect.callback((resume) => {
@@ -111,8 +120,8 @@ export const awaitRemoval = (
     const { id, leader, recoverTo } = driver.raft
     // A node that still joins has `recoverTo`.
     if (leader !== undefined || recoverTo > 0) return false
-    const others = Object.entries(addressesToTry(addressesOf(driver), given)).filter(([other]) => other !== id)
-    const addresses = others.flatMap(([, addresses]) => addresses)
+    const others = [addressesOf(driver), given].flatMap((book) => Object.entries(book))
+    const addresses = [...new Set(others.flatMap(([other, address]) => (other === id ? [] : [address])))]
     const address = addresses[asked++ % addresses.length]
     if (address === undefined) return false
     const first = yield* connections.ask(address, listMembers)
@@ -140,12 +149,12 @@ const joinIntervalMillis = 200
 /** Steps without progress after which the reason is logged, about every 5 s. */
 const stepsToReport = 25
 
-/** Joins a cluster: asks the given nodes in turn, until this node is a member with the wanted role. Never fails. */
+/** Joins a cluster: asks the known nodes in turn, until this node is a member with the wanted role. Never fails. */
 export const join = (
   driver: Driver,
   connections: Connections,
   request: LeaderRequest,
-  seeds: ReadonlyArray<string>
+  finder: PeerFinder
 ): Effect.Effect<void> => {
   let steps = 0
   const reportWaiting = (why: string): Effect.Effect<boolean> => {
@@ -158,19 +167,21 @@ export const join = (
   let wasMember = false
   const isRemoved = (): boolean => {
     const isMember = Object.hasOwn(addressesOf(driver), driver.raft.id)
-    wasMember ||= isMember
+    // An empty founder has only its own first entry, which says nothing about the cluster.
+    wasMember ||= isMember && driver.raft.lineage !== undefined
     return wasMember && !isMember
   }
   const step = Effect.gen(function* () {
     // It was removed before it had learned that it was complete. Another request would add it again.
     if (isRemoved()) return true
-    const seed = seeds[steps++ % seeds.length]
+    const { contacts } = finder
+    const seed = contacts[steps++ % contacts.length]
     const first = yield* askLeader(driver, connections, request, seed)
     const leader = first._tag === "Denied" ? first.leader : undefined
     const reply = leader === undefined ? first : yield* connections.ask(leader, request)
     if (reply._tag === "Denied") return yield* reportWaiting(new Refused({ because: reply.because }).message)
     // Without a log, the node does not know the members from anywhere else.
-    if (driver.raft.configuration.index === 0) connections.connect(addressesToTry(reply.addresses))
+    if (driver.raft.recoverTo > 0) finder.connect(reply.addresses)
     return !reply.changed
   })
   return step.pipe(

@@ -1,4 +1,5 @@
 /** What a Raft node reports about itself and its cluster when an application reads `RaftNode.status`. */
+import { formatIdentity } from "../core/membership/Identity.ts"
 import type { NodeId, RaftView } from "../core/Types.ts"
 import type { Driver } from "../Driver.ts"
 import type { Connections } from "../Transport.ts"
@@ -9,6 +10,10 @@ export interface NodeStatus extends RaftView {
    * commands.
    */
   readonly hasQuorum: boolean
+  /** The random identity that the cluster got at its birth or last recovery. Undefined until this node knows it. */
+  readonly identity: string | undefined
+  /** Nodes of other clusters that were heard from in the last minute, each with what to do about it. */
+  readonly problems: ReadonlyArray<string>
   /** Members that messages of this node can reach at the moment. */
   readonly connected: ReadonlyArray<NodeId>
   /** Code version of commands that is in force, and the highest one that this node supports. */
@@ -22,13 +27,15 @@ export interface NodeStatus extends RaftView {
 export const nodeStatus = (
   driver: Driver,
   connections: Connections,
-  rest: Pick<NodeStatus, "supports" | "uptimeMillis">
+  rest: Pick<NodeStatus, "problems" | "supports" | "uptimeMillis">
 ): NodeStatus => {
   const view = driver.raft.snapshot()
+  const { lineage } = driver.raft
   const members = Object.keys(view.configuration.configuration.addresses)
   return {
     ...view,
     ...rest,
+    identity: lineage && formatIdentity(lineage.identity),
     hasQuorum: view.leader !== undefined && !driver.ended,
     connected: members.filter((id) => id !== view.id && connections.isConnected(id)),
     codeVersion: driver.replica.version,

@@ -19,7 +19,7 @@ export const warningFor = (event: RaftEvent): string | undefined => {
         "The cluster stops until a node with these entries returns"
       )
     case "LogLost":
-      return "its disk has lost acknowledged entries, or is an old copy. It casts no vote until it has them again"
+      return "its disk is empty, has lost acknowledged entries, or is an old copy. It casts no vote until it has the log of a leader"
     default:
       return undefined
   }

@@ -20,10 +20,12 @@ export interface TcpOptions extends Dialer {
   readonly address: string
   readonly maxQueueBytes: number
   readonly warn: (message: string) => void
+  readonly discover: NonNullable<Connections["discover"]>
 }
 
 export class TcpConnections implements Connections {
   readonly address: string
+  readonly discover: TcpOptions["discover"]
   private readonly options: TcpOptions
   private readonly peers = new Map<NodeId, Peer>()
   /**
@@ -34,6 +36,7 @@ export class TcpConnections implements Connections {
 
   constructor(options: TcpOptions) {
     this.address = options.address
+    this.discover = options.discover
     this.options = options
   }
 

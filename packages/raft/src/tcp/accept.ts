@@ -61,10 +61,10 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
     if (refusal !== undefined) throw new BadFrame(refusal)
     deliver(payload, sender.from, endpoint)
   }
-  const answer = (payload: Uint8Array): void => {
+  const answer = (payload: Uint8Array, { identity }: Hello): void => {
     const request = Schema.decodeUnknownSync(requestCodec)(Buffer.from(payload).toString())
     acceptor.run(
-      Effect.map(endpoint.answer(request), (reply) => {
+      Effect.map(endpoint.answer(request, identity), (reply) => {
         connection.send(withHead(Buffer.from(Schema.encodeSync(replyCodec)(reply))))
         connection.finish("answered")
       })
@@ -74,7 +74,7 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
     frame: (payload) => {
       if (hello === undefined) handleHello(payload)
       else if (payload.length === 0) return
-      else if (hello.purpose === "request") answer(payload)
+      else if (hello.purpose === "request") answer(payload, hello)
       else receive(payload, hello)
     },
     closed: (why, wasWrong) => {

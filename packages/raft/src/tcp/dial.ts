@@ -51,7 +51,8 @@ export const dial = (dialer: Dialer, { address, purpose, to }: Target, listener:
     closed: listener.closed
   })
   socket.once(security.connected, () => {
-    connection.send(withHead(encodeHello({ cluster: endpoint.cluster, from: endpoint.id, runId, to, purpose })))
+    const { cluster, id: from, identity } = endpoint
+    connection.send(withHead(encodeHello({ cluster, identity: identity(), from, runId, to, purpose })))
     connection.flush()
   })
   return connection

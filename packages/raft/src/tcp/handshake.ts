@@ -4,6 +4,7 @@
  * message.
  */
 import { Reader, Writer } from "../core/encoding/Bytes.ts"
+import { formatIdentity } from "../core/membership/Identity.ts"
 import type { NodeId } from "../core/Types.ts"
 
 /**
@@ -27,6 +28,8 @@ export interface Hello {
   readonly min: number
   readonly max: number
   readonly cluster: string
+  /** Identity of the caller's cluster. Undefined until it knows it; then the core compares it in each message. */
+  readonly identity?: number | undefined
   readonly from: NodeId
   /** A random number of this run of the node. Two processes with the same name differ in it. */
   readonly runId: number
@@ -35,13 +38,15 @@ export interface Hello {
   readonly purpose: Purpose
 }
 
-export const encodeHello = ({ cluster, from, runId, purpose, to }: Omit<Hello, "min" | "max">): Uint8Array => {
+export const encodeHello = (hello: Omit<Hello, "min" | "max">): Uint8Array => {
+  const { cluster, from, identity = 0, purpose, runId, to } = hello
   const writer = new Writer(128)
   writer.uint(protocols.min)
   writer.uint(protocols.max)
   writer.byte(purposes.indexOf(purpose))
   writer.uint(runId)
   for (const name of [cluster, from, to ?? ""]) writer.text(name)
+  writer.uint(identity)
   return writer.done()
 }
 
@@ -55,21 +60,30 @@ export const decodeHello = (bytes: Uint8Array): Hello => {
   const runId = reader.uint()
   const cluster = reader.text()
   const from = reader.text()
-  return { min, max, purpose, runId, cluster, from, to: reader.text() || undefined }
+  const to = reader.text() || undefined
+  const identity = reader.uint()
+  return { min, max, purpose, runId, cluster, from, to, ...(identity > 0 && { identity }) }
 }
 
 /** Returns why a node refuses a connection, or `undefined`. */
 export const refusalOf = (
   hello: Hello,
-  self: { readonly id: NodeId; readonly cluster: string }
+  self: { readonly id: NodeId; readonly cluster: string; readonly identity?: () => number | undefined }
 ): string | undefined => {
-  const { cluster, from, max, min, to } = hello
+  const { cluster, from, identity, max, min, purpose, to } = hello
   if (min > protocols.max || max < protocols.min) {
     const ours = `${protocols.min} to ${protocols.max}`
     return `node "${self.id}" speaks protocol ${ours}, node "${from}" ${min} to ${max}. Update the older node`
   }
   if (cluster !== self.cluster) return `node "${self.id}" belongs to cluster "${self.cluster}", not to "${cluster}"`
   if (to !== undefined && to !== self.id) return `this is the address of node "${self.id}", not of "${to}"`
+  // The node itself checks each request. It tells even another cluster who it is, and a name may stand for its own address.
+  if (purpose === "request") return undefined
+  const own = self.identity?.()
+  if (identity !== undefined && own !== undefined && identity !== own) {
+    const clusters = `cluster ${formatIdentity(own)}, node "${from}" one of cluster ${formatIdentity(identity)}`
+    return `node "${self.id}" has a log of ${clusters}. Check the addresses, and the paths of the logs`
+  }
   if (from === self.id) return `two nodes have the name "${from}", or a node has its own address as that of another`
   return undefined
 }

@@ -34,8 +34,8 @@ export interface Security {
   readonly connect: (to: HostPort) => Net.Socket
   /** The event of a socket after which it can be used. */
   readonly connected: "connect" | "secureConnect"
-  /** Derives the key for a cluster. Needed before the first connection. */
-  readonly prepare: (cluster: string) => Effect.Effect<void>
+  /** Derives the key for a cluster, and returns it if there is a password. Needed before the first connection. */
+  readonly prepare: (cluster: string) => Effect.Effect<Buffer | undefined>
 }
 
 const unprotected: Security = {
@@ -43,7 +43,7 @@ const unprotected: Security = {
   listen: (onSocket) => Net.createServer(onSocket),
   connect: (to) => Net.connect(to),
   connected: "connect",
-  prepare: () => Effect.void
+  prepare: () => Effect.undefined
 }
 
 const keyBytes = 32
@@ -76,7 +76,7 @@ const sharedPassword = (password: Redacted.Redacted<string>): Security => {
         checkServerIdentity: () => new Error("the other node does not know the password")
       }),
     connected: "secureConnect",
-    prepare: (cluster) => Effect.map(deriveKey(password, cluster), (key) => void (psk = key))
+    prepare: (cluster) => Effect.map(deriveKey(password, cluster), (key) => (psk = key))
   }
 }
 
@@ -88,7 +88,7 @@ const certificates = ({ authority, certificate, key, mutual = true, serverName }
       Tls.createServer({ ...options, handshakeTimeout, requestCert: mutual, rejectUnauthorized: mutual }, onSocket),
     connect: (to) => Tls.connect({ ...options, ...to, ...(serverName !== undefined && { servername: serverName }) }),
     connected: "secureConnect",
-    prepare: () => Effect.void
+    prepare: () => Effect.undefined
   }
 }
 

@@ -240,7 +240,7 @@ describe("nodes", () => {
       const node = yield* Scope.provide(startNode({ id: "a", transport: network, members: { a: "a" } }), first)
       yield* node.add(5)
       yield* Scope.close(first, Exit.void)
-      const again = yield* startNode({ id: "a", transport: network, members: { x: "x" } }, node.disk)
+      const again = yield* startNode({ id: "a", transport: network }, node.disk)
       assert.strictEqual(yield* again.add(1), 6)
     })
   )

@@ -310,6 +310,7 @@ describe("a peer", () => {
       const connections = yield* transport.open({
         id: "a",
         cluster: "weft",
+        identity: () => undefined,
         maxMessageBytes: 0,
         receive: () => {},
         unreachable: () => {},

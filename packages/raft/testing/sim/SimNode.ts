@@ -102,12 +102,14 @@ export class SimNode {
     this.world.faults.add("clockSkew")
     this.clockSince = events.now
     const alive = (): boolean => processNumber === this.processNumber
+    const seed = this.random.next()
     startDriver(
       {
         raft: {
           id: this.id,
           ...(options.codec ? { cluster: "simulated" } : {}),
-          seed: this.random.next(),
+          seed,
+          newIdentity: seed + 1,
           limits: options.limits,
           supports: this.supports,
           now: this.clockTicks,

@@ -9,6 +9,7 @@ import { format } from "@weft/domain/core/keys/KeyDecode"
 import { contendedOn } from "@weft/domain/internal"
 import type * as RaftNode from "@weft/raft/RaftNode"
 import type { Cluster, Load, Member, Overview } from "../protocol/AdminRpcs.ts"
+import { problemsOf } from "../monitoring/problems.ts"
 
 /** Slow transactions that are shown. */
 const maxContended = 10
@@ -53,6 +54,8 @@ export const clusterOf = (status: RaftNode.NodeStatus): Cluster => {
   }
   return {
     ...(cluster !== undefined && { name: cluster }),
+    ...(status.identity !== undefined && { identity: status.identity }),
+    problems: problemsOf(status),
     term: status.term,
     hasLeader: status.hasQuorum,
     commitIndex: status.commit,

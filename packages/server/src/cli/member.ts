@@ -1,14 +1,16 @@
 /** `weft member`: shows and changes the members of a served Raft cluster. */
+import * as Config from "effect/Config"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { raftOptionsOf } from "@weft/backends/BackendRegistry"
 import * as Backup from "@weft/domain/Backup"
 import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
-import { connectionTo, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import { connectionTo, json, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
 import { printRows } from "./output.ts"
 
 /** Asks the server that the options name. */
@@ -85,6 +87,32 @@ const transfer = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Lets another member lead, for example before you stop the leader"))
 
+const recover = Command.make(
+  "recover",
+  {
+    store: Argument.String("store").pipe(
+      Argument.withDescription("The stopped node that is left, as in `weft serve`. Default: WEFT_STORE"),
+      Argument.withFallbackConfig(Config.String("WEFT_STORE"))
+    ),
+    dryRun: Flag.Boolean("dry-run").pipe(
+      Flag.withDescription("Changes nothing, and shows how far the log reaches"),
+      Flag.withDefault(false)
+    ),
+    allowIncomplete: Flag.Boolean("allow-incomplete").pipe(
+      Flag.withDescription("Accepts a log that is corrupted or was still being copied, up to its first gap"),
+      Flag.withDefault(false)
+    ),
+    json
+  },
+  Effect.fnUntraced(function* ({ json, store, ...how }) {
+    const RaftBackend = yield* Effect.promise(() => import("@weft/backends/RaftBackend"))
+    const report = yield* RaftBackend.recover(yield* raftOptionsOf(store), how)
+    yield* printRows(json, [{ ...report, lost: report.lost.join(",") }])
+    if (json || how.dryRun) return
+    yield* Console.error("Recovered. Start this server as before. When it answers, start the others with empty logs.")
+  }, showStoreError)
+).pipe(Command.withDescription("Makes a new cluster of one node's log, after a majority of the logs is lost"))
+
 const raiseEpoch = Command.make("raise-epoch", target, (options) =>
   showStoreError(onStore(options, Backup.raiseEpoch()))
 ).pipe(
@@ -95,7 +123,7 @@ const raiseEpoch = Command.make("raise-epoch", target, (options) =>
 
 export const member = Command.make("member").pipe(
   Command.withDescription("Shows and changes the members of a Raft cluster"),
-  Command.withSubcommands([list, add, remove, transfer, raiseEpoch])
+  Command.withSubcommands([list, add, remove, transfer, recover, raiseEpoch])
 )
 
 export const snapshot = Command.make("snapshot", target, (options) =>

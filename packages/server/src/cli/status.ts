@@ -8,6 +8,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
+import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { connectionTo, credentials, inEnvironment, json, ownServer, showStoreError } from "./common.ts"
 
@@ -27,6 +28,16 @@ const options = {
   ...credentials,
   json
 }
+
+/** What a Raft node tells administrators. Other stores and other users get nothing. */
+const clusterAt = (connection: ReturnType<typeof connectionTo>) =>
+  Effect.flatMap(Members.make, ({ list }) => list).pipe(
+    Effect.scoped,
+    Effect.provide(RemoteStore.layerConnection(connection)),
+    Effect.timeout("5 seconds"),
+    Effect.map(({ identity, problems = [] }) => ({ ...(identity !== undefined && { cluster: identity }), problems })),
+    Effect.orElseSucceed(() => undefined)
+  )
 
 export const status = Command.make(
   "status",
@@ -49,11 +60,15 @@ export const status = Command.make(
     // Servers that do not run are reported at once. A slow one has some time, and then the next one is asked.
     const servers = url.split(",").length
     const retry = Schedule.spaced("100 millis").pipe(Schedule.upTo({ times: servers - 1 }))
-    const result = yield* Effect.provide(
+    const connection = connectionTo(url, credentials)
+    const store = yield* Effect.provide(
       query,
-      RemoteStore.layer({ ...connectionTo(url, credentials), retry, timeout: `${5 * servers} seconds` })
+      RemoteStore.layer({ ...connection, retry, timeout: `${5 * servers} seconds` })
     )
+    const result = { ...store, ...(store.store.startsWith("raft") ? yield* clusterAt(connection) : undefined) }
     if (json) return yield* Console.log(JSON.stringify(result))
-    for (const [name, value] of Object.entries(result)) yield* Console.log(`${name.padEnd(13)}${value}`)
+    const { problems = [], ...facts } = result
+    for (const [name, value] of [...Object.entries(facts), ...problems.map((text) => ["problem", text] as const)])
+      yield* Console.log(`${name.padEnd(13)}${value}`)
   }, showStoreError)
-).pipe(Command.withDescription("Shows what a server serves, and how fast it answers"))
+).pipe(Command.withDescription("Shows what a server serves, how fast it answers, and what is wrong"))

@@ -10,6 +10,7 @@ import { Replica } from "@weft/backends/Replica"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { lastRefusal } from "./withMetrics.ts"
+import { problemsOf } from "./problems.ts"
 
 /** Time in which the store must answer, in milliseconds. */
 const answerMillis = 2_000
@@ -98,17 +99,6 @@ const nodeOf = Effect.fnUntraced(function* ({ node }: Replica["Service"]) {
   const status = yield* node.status
   const { applied, codeVersion, connected, id, leader, logBytes, role, term } = status
   const members = Object.keys(status.configuration.configuration.addresses)
-  const isRemoved = !members.includes(id)
-  const missing = members.filter((each) => each !== id && !connected.includes(each))
-  const problems = [
-    ...(isRemoved ? [`Node "${id}" was removed from the cluster. Stop its server`] : []),
-    ...(status.hasQuorum || isRemoved ? [] : [`Node "${id}" knows no leader`]),
-    ...missing.map((each) => `Node "${id}" can't reach node "${each}"`),
-    ...(status.corrupted.length > 0
-      ? [`The log of node "${id}" is corrupted. It is being repaired from the others`]
-      : []),
-    ...(status.diskHung || status.failed ? [`The disk of node "${id}" does not work`] : [])
-  ]
   const values = { members: members.length, connected: connected.length, isLeader: role === "leader" ? 1 : 0 }
   yield* Metric.update(gauges.members, values.members)
   yield* Metric.update(gauges.connected, values.connected)
@@ -117,5 +107,8 @@ const nodeOf = Effect.fnUntraced(function* ({ node }: Replica["Service"]) {
   yield* Metric.update(gauges.applied, applied)
   yield* Metric.update(gauges.logBytes, logBytes)
   yield* Metric.update(gauges.waiting, status.requestsWaiting)
-  return { problems, node: { id, role, leader, term, members, connected, applied, logBytes, codeVersion } }
+  return {
+    problems: problemsOf(status),
+    node: { id, role, leader, term, members, connected, applied, logBytes, codeVersion }
+  }
 })

@@ -28,6 +28,10 @@ export type Member = typeof Member.Type
 /** The state of a Raft node. */
 export const Cluster = Schema.Struct({
   name: Schema.optionalKey(Schema.String),
+  /** Tells this cluster from all others. It changes with each recovery. */
+  identity: Schema.optionalKey(Schema.String),
+  /** What is wrong, as far as this node knows, in words. */
+  problems: Schema.optionalKey(Schema.Array(Schema.String)),
   term: Schema.Number,
   hasLeader: Schema.Boolean,
   commitIndex: Schema.Number,

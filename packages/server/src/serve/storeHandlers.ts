@@ -124,7 +124,7 @@ const noNewEpoch = storeError(
 const otherStore = storeError(
   new Denied({
     message:
-      "The store that this process has opened was in the memory of another server process. If that has ended, the data is lost. " +
+      "The store that this process has opened is not the one that this server has. If it was in the memory of a server that has ended, the data is lost. If it is a Raft cluster, these nodes have begun another one. " +
       "Nothing was read or written here. Open the store again"
   })
 )

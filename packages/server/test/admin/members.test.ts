@@ -35,6 +35,9 @@ it("administrators see the members, remove one and choose the leader", () =>
 
       yield* Context.get(other!, RaftBackend.Replica).node.stop
       yield* Effect.repeat(members, { until: (all) => all.some(({ role }) => role === "not reachable") })
+      const statusAs = (token: string) => Effect.promise(() => as(token)("status"))
+      expect((yield* statusAs("administrator")).printed).toMatch(/cluster +\w{12}\n(.*\n)*problem .* reach node "c"/)
+      expect(yield* statusAs("a")).toMatchObject({ exitCode: 0, printed: expect.not.stringMatching(/cluster|problem/) })
       expect(yield* weft("member", "transfer", "c")).toMatchObject({
         exitCode: 1,
         errors: expect.stringContaining("can't reach")

@@ -1,6 +1,4 @@
-/** Finds the network address of this node, and the addresses of other nodes of its Raft cluster by a DNS name. */
-import { lookup } from "node:dns/promises"
-import { isIP } from "node:net"
+/** Finds the network address of a Raft node, and completes those of the nodes that it joins. */
 import { networkInterfaces } from "node:os"
 import { formatAddress, isUnspecified, parseAddress } from "@weft/raft/internal"
 
@@ -34,20 +32,6 @@ export const ownAddress = (listen: string | undefined): OwnAddress | undefined =
     : { listen }
 }
 
-/**
- * Replaces each name by all addresses behind it, without that of this node. The names stay at the end: they are looked
- * up again with each attempt, so a node that appears later is found, too.
- */
-export const resolveSeeds = async (join: string, own: OwnAddress | undefined): Promise<ReadonlyArray<string>> => {
-  const seeds = join.split(",").map((seed) => (parseAddress(seed) === undefined ? `${seed}:${defaultPort}` : seed))
-  const found = await Promise.all(
-    seeds.map(async (seed) => {
-      const { host, port } = parseAddress(seed) ?? { host: "", port: 0 }
-      if (host === "" || isIP(host) !== 0) return []
-      const addresses = await lookup(host, { all: true }).catch(() => [])
-      return addresses.map(({ address }) => formatAddress({ host: address, port }))
-    })
-  )
-  const self = own?.advertise ?? own?.listen
-  return [...new Set([...found.flat(), ...seeds])].filter((seed) => seed !== self)
-}
+/** Splits a list of addresses at its commas, and adds the default port where one is missing. */
+export const parseSeeds = (join: string): ReadonlyArray<string> =>
+  join.split(",").map((seed) => (parseAddress(seed) === undefined ? `${seed}:${defaultPort}` : seed))

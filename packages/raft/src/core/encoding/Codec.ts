@@ -54,6 +54,9 @@ const MESSAGE_SIZE_HINT = 128
 /** Bit of the first byte: the name of a cluster follows. */
 const HAS_CLUSTER = 128
 
+/** Bit of the first byte: a stamp follows, after the name. */
+const HAS_STAMP = 64
+
 export const encodeMessage = (message: Message): Uint8Array => {
   const writer = new Writer(MESSAGE_SIZE_HINT)
   writeMessage(writer, message)
@@ -71,9 +74,11 @@ export const encodeMessageParts = (message: Message, headBytes = 0): ReadonlyArr
 }
 
 const writeMessage = (writer: Writer, message: Message): void => {
-  const { cluster } = message
-  writer.byte(messageTags.indexOf(message._tag) | (cluster === undefined ? 0 : HAS_CLUSTER))
+  const { cluster, stamp } = message
+  const flags = (cluster === undefined ? 0 : HAS_CLUSTER) | (stamp === undefined ? 0 : HAS_STAMP)
+  writer.byte(messageTags.indexOf(message._tag) | flags)
   if (cluster !== undefined) writer.text(cluster)
+  if (stamp !== undefined) writer.uint(stamp)
   writer.text(message.from)
   writer.text(message.to)
   writer.uint(message.term)
@@ -168,14 +173,16 @@ const writeBody = (writer: Writer, message: Message): void => {
 export const decodeMessage = (bytes: Uint8Array): Message => {
   const reader = new Reader(bytes)
   const first = reader.byte()
-  const tag = itemAt(messageTags, first & ~HAS_CLUSTER, "a message")
+  const tag = itemAt(messageTags, first & ~(HAS_CLUSTER | HAS_STAMP), "a message")
   const cluster = first < HAS_CLUSTER ? undefined : reader.text()
+  const stamp = (first & HAS_STAMP) === 0 ? undefined : reader.uint()
   const from = reader.text()
   const to = reader.text()
   const term = reader.uint()
   const message = readBody(reader, tag, { from, to, term })
   reader.end()
   if (cluster !== undefined) (message as { cluster?: string }).cluster = cluster
+  if (stamp !== undefined) (message as { stamp?: number }).stamp = stamp
   return message
 }
 

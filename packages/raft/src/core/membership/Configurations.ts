@@ -6,7 +6,7 @@
  * needs a majority of the old voters and one of the new.
  */
 import { invariant } from "../invariant.ts"
-import type { Configuration, ConfigurationAt, Index, NodeId } from "../Types.ts"
+import type { Configuration, ConfigurationAt, Index, Lineage, NodeId } from "../Types.ts"
 
 export const emptyConfiguration: Configuration = {
   voters: [],
@@ -33,6 +33,7 @@ export const normalConfiguration = (configuration: {
   readonly learnersNext?: ReadonlyArray<NodeId>
   readonly addresses?: Configuration["addresses"]
   readonly cluster?: string | undefined
+  readonly lineage?: Lineage | undefined
 }): Configuration => {
   const given = { ...emptyConfiguration, ...configuration }
   const voters = sorted(given.voters)
@@ -44,8 +45,9 @@ export const normalConfiguration = (configuration: {
     const address = given.addresses[id]
     if (address !== undefined) addresses[id] = address
   }
-  const { cluster } = configuration
-  return { voters, outgoing, learners, learnersNext, addresses, ...(cluster === undefined ? {} : { cluster }) }
+  const { cluster, lineage } = configuration
+  const origin = { ...(cluster !== undefined && { cluster }), ...(lineage !== undefined && { lineage }) }
+  return { voters, outgoing, learners, learnersNext, addresses, ...origin }
 }
 
 export const isJoint = (configuration: Configuration): boolean => configuration.outgoing.length > 0
@@ -78,7 +80,8 @@ export const enterJoint = (
     learners: target.learners.filter((id) => !voting.has(id)),
     learnersNext: target.learners.filter((id) => from.voters.includes(id)),
     addresses: { ...from.addresses, ...target.addresses },
-    cluster: from.cluster
+    cluster: from.cluster,
+    lineage: from.lineage
   })
 }
 
@@ -89,15 +92,14 @@ export const leaveJoint = (joint: Configuration): Configuration => {
     voters: joint.voters,
     learners: [...joint.learners, ...joint.learnersNext],
     addresses: joint.addresses,
-    cluster: joint.cluster
+    cluster: joint.cluster,
+    lineage: joint.lineage
   })
 }
 
 /** Encodes a configuration entry as JSON in UTF-8. Keys have a fixed order: equal configurations have equal bytes. */
-export const encodeConfiguration = (configuration: Configuration): Uint8Array => {
-  const { addresses, cluster, learners, learnersNext, outgoing, voters } = normalConfiguration(configuration)
-  return new TextEncoder().encode(JSON.stringify({ voters, outgoing, learners, learnersNext, addresses, cluster }))
-}
+export const encodeConfiguration = (configuration: Configuration): Uint8Array =>
+  new TextEncoder().encode(JSON.stringify(normalConfiguration(configuration)))
 
 export const decodeConfiguration = (bytes: Uint8Array): Configuration =>
   normalConfiguration(JSON.parse(new TextDecoder().decode(bytes)) as Configuration)

@@ -10,7 +10,7 @@ import { replicateAll } from "../replication/Replication.ts"
 import { appendConfiguration, refuse, awaitEntry } from "../clients/Requests.ts"
 import { listPeers, rebuildProgress } from "../election/Role.ts"
 import { majority } from "../election/Quorum.ts"
-import { isActive, type State } from "../State.ts"
+import { isActive, isBeingBorn, type State } from "../State.ts"
 import { transferAndStepDown } from "../election/Transfer.ts"
 import type { ChangeMembership, Configuration, NodeId, RefusedReason } from "../Types.ts"
 
@@ -32,7 +32,7 @@ const refusal = (s: State, input: ChangeMembership): RefusedReason | undefined =
   if (s.role !== "leader") return "NotLeader"
   if (s.transfer !== undefined) return "Transferring"
   if (s.commit < s.termStart) return "NotReady"
-  if (isJoint(configuration) || index > s.commit) return "ChangeInProgress"
+  if (isJoint(configuration) || index > s.commit || isBeingBorn(s)) return "ChangeInProgress"
   const voters = new Set(input.voters)
   const learners = new Set(input.learners)
   if (voters.size === 0 || voters.size + learners.size > limits.maxMembers) return "BadConfiguration"
@@ -73,7 +73,7 @@ export const changeMembership = (s: State, input: ChangeMembership): void => {
   if (reason !== undefined) return refuse(s, input.requestId, reason)
   const current = s.configurations.inForce.configuration
   const addresses = { ...current.addresses, ...input.addresses }
-  const target = normalConfiguration({ ...input, addresses, cluster: current.cluster })
+  const target = normalConfiguration({ ...input, addresses, cluster: current.cluster, lineage: current.lineage })
   const votersStay = JSON.stringify(target.voters) === JSON.stringify(current.voters)
   // If the voters stay the same, learners and addresses can change without a joint step.
   const next = votersStay ? target : enterJoint(current, input)
@@ -83,7 +83,7 @@ export const changeMembership = (s: State, input: ChangeMembership): void => {
 }
 
 /** Appends a configuration and puts it in force. */
-const appendAndUse = (s: State, configuration: Configuration): number => {
+export const appendAndUse = (s: State, configuration: Configuration): number => {
   const index = appendConfiguration(s, configuration)
   s.configurations.append(index, configuration)
   handleNewConfiguration(s)

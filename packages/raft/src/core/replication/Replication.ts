@@ -7,15 +7,21 @@ import { advanceCommit } from "./Commit.ts"
 import { ENTRY_OVERHEAD_BYTES, TERM_UNKNOWN } from "./Log.ts"
 import type { Progress } from "./Progress.ts"
 import { finishConfirmedRounds } from "../clients/ReadIndex.ts"
-import { appendNoop } from "../clients/Requests.ts"
+import { appendConfiguration, appendNoop } from "../clients/Requests.ts"
 import { resendChunks, sendSnapshot, requestChunks } from "../snapshots/SnapshotSend.ts"
 import { isActive, type State } from "../State.ts"
 import { continueTransfer } from "../election/Transfer.ts"
+import { membersOf } from "../membership/Configurations.ts"
 import type { AppendReply, Entry, HeartbeatReply, Index, Term } from "../Types.ts"
 
 /** Appends a new leader's first entry. The next appends send it, which also announces the leader to its peers. */
 export const startTerm = (s: State): void => {
-  s.termStart = appendNoop(s)
+  const { configuration } = s.configurations.inForce
+  if (configuration.lineage !== undefined || s.newIdentity === undefined) return void (s.termStart = appendNoop(s))
+  // The first leader proposes the identity of its cluster: see `Identity.ts`.
+  const born = { ...configuration, lineage: { identity: s.newIdentity, founders: membersOf(configuration) } }
+  s.termStart = appendConfiguration(s, born)
+  s.configurations.append(s.termStart, born)
 }
 
 const entriesBytes = (entries: ReadonlyArray<Entry>): number => {

@@ -1,0 +1,222 @@
+/** A Raft cluster knows its own nodes: wrong disks, lost disks, recovery, and new addresses. */
+import * as fs from "node:fs"
+import * as path from "node:path"
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Effect, Exit, Schedule, Scope } from "effect"
+import { Backend } from "@weft/domain/Backend"
+import * as Version from "@weft/domain/core/commits/Version"
+import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import * as RaftBackend from "../../src/RaftBackend.ts"
+import { Replica } from "../../src/Replica.ts"
+import { client, contents, memoryDirectory, value } from "../file/support.ts"
+import { freePort } from "../services/kit.ts"
+
+type Options = Partial<RaftBackend.Options>
+
+const ids = ["a", "b", "c"]
+const eventually = <A, E>(self: Effect.Effect<A, E>, until: (value: A) => boolean) =>
+  Effect.repeat(self, { until, schedule: Schedule.spaced(10) })
+
+const start = Effect.fnUntraced(function* (options: RaftBackend.Options) {
+  const scope = yield* Scope.fork(yield* Effect.scope)
+  const stop = Scope.close(scope, Exit.void)
+  const context = yield* Effect.onError(Scope.provide(RaftBackend.make(options), scope), () => stop)
+  const backend = Context.get(context, Backend)
+  const { node } = Context.get(context, Replica)
+  const version = Effect.map(backend.read({ keys: [], ranges: [] }), ({ version }) => version)
+  const set = (text: string) => {
+    const request = client(backend).request([{ _tag: "Set", key: "k", value: value(text) }])
+    const commit = Effect.flatMap(version, (base) => backend.commit([{ ...request, base }]))
+    return Effect.retry(commit, Schedule.recurs(20))
+  }
+  const epoch = Effect.map(version, Version.epochOf)
+  return { node, stop, set, epoch, get: Effect.map(contents(backend), ({ k }) => k) }
+})
+type Node = Effect.Success<ReturnType<typeof start>>
+
+/** The disks and the network of three nodes. `given` replaces some of their options. */
+const site = Effect.fnUntraced(function* (given: (id: string) => Options = () => ({})) {
+  const directory = yield* memoryDirectory
+  const transport = new LocalNetwork()
+  const log = (id: string) => path.join(directory, `${id}.raft`)
+  const optionsOf = (id: string, more: Options = {}): RaftBackend.Options => {
+    const own = { ...given(id), ...more }
+    const members = own.join === undefined && { members: { a: "a", b: "b", c: "c" } }
+    return { tickMillis: 25, id, path: log(id), ...members, ...(own.tcp === undefined && { transport }), ...own }
+  }
+  const startAll = (some = ids, more?: Options) =>
+    Effect.forEach(some, (id) => start(optionsOf(id, more)), { concurrency: "unbounded" })
+  const lose = (...lost: ReadonlyArray<string>) => {
+    for (const file of fs.readdirSync(directory)) if (lost.includes(file[0]!)) fs.rmSync(path.join(directory, file))
+  }
+  /** Runs all nodes until each has the text, and knows that the others have the log. Returns the identity. */
+  const fill = (text: string) =>
+    Effect.gen(function* () {
+      const nodes = yield* startAll()
+      for (const { node } of nodes) yield* untilComplete(node)
+      yield* nodes[0]!.set(text)
+      for (const { get } of nodes) yield* get
+      return (yield* nodes[0]!.node.status).identity
+    }).pipe(Effect.scoped)
+  const refusal = (id: string, more?: Options) => Effect.map(Effect.flip(start(optionsOf(id, more))), String)
+  return { fill, log, lose, optionsOf, refusal, startAll, transport }
+})
+
+/** Waits until the node knows of three voters, which have all had the log. */
+const untilComplete = (node: Node["node"]) =>
+  eventually(node.status, ({ commit, configuration: { configuration, index } }) => {
+    const { lineage, outgoing, voters } = configuration
+    return voters.length === 3 && outgoing.length === 0 && lineage?.absent?.length === 0 && index <= commit
+  })
+
+describe("a node with the wrong disk", () => {
+  it.live("of another cluster is refused, the others report it, and both clusters keep their data", () =>
+    Effect.gen(function* () {
+      const [staging, production] = yield* Effect.all([site(), site()])
+      const identities = yield* Effect.all([staging.fill("staging"), production.fill("production")], { concurrency: 2 })
+      assert.notStrictEqual(identities[0], identities[1])
+      const [a] = yield* production.startAll(["a", "b"])
+      const refusal = yield* production.refusal("c", { path: staging.log("c") })
+      assert.include(refusal, `its log belongs to cluster ${identities[0]}`)
+      assert.include(refusal, "move this node's log away")
+      assert.match((yield* a!.node.status).problems.join(), /node "c" at c has a log of cluster/)
+      assert.strictEqual(yield* a!.get, "production")
+      const [c] = yield* staging.startAll(["c", "b"])
+      assert.strictEqual(yield* c!.get, "staging")
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("on which it ran alone is refused, and keeps its data", () =>
+    Effect.gen(function* () {
+      const { refusal, startAll } = yield* site()
+      const alone = startAll(["c"], { members: { c: "c" } })
+      yield* Effect.scoped(Effect.flatMap(alone, ([c]) => c!.set("alone")))
+      const [a] = yield* startAll(["a", "b"])
+      assert.include(yield* refusal("c"), "which ran alone")
+      assert.include(yield* refusal("c", { join: ["a"] }), "its log belongs to cluster")
+      assert.isUndefined(yield* a!.get)
+      assert.strictEqual(yield* Effect.flatMap(alone, ([c]) => c!.get), "alone")
+    }).pipe(Effect.scoped)
+  )
+})
+
+describe("a lost disk", () => {
+  it.live("is filled again, and its node votes only then", () =>
+    Effect.gen(function* () {
+      const { fill, lose, refusal, startAll } = yield* site()
+      const identity = yield* fill("kept")
+      lose("c")
+      // The empty node may have acknowledged a commit that only the third one has now.
+      const briefly = { leaderWaitMillis: 1000, openMillis: 1 }
+      const refusals = yield* Effect.all([refusal("a", briefly), refusal("c", briefly)], { concurrency: 2 })
+      for (const text of refusals) assert.include(text, "no leader")
+      const [a, , c] = yield* startAll()
+      yield* eventually(
+        Effect.sync(() => c!.node.driver.raft.recoverTo),
+        (index) => index === 0
+      )
+      yield* a!.stop
+      assert.strictEqual(yield* c!.get, "kept")
+      assert.strictEqual((yield* c!.node.status).identity, identity)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("of the only founder is filled by the nodes that joined it", () =>
+    Effect.gen(function* () {
+      const at = yield* addresses
+      const { fill, lose, startAll } = yield* site((id) =>
+        id === "a" ? { members: { a: at.a }, tcp: {} } : { join: [at.a], tcp: { listen: at[id as "b"] } }
+      )
+      yield* fill("kept")
+      lose("a")
+      yield* startAll(["b", "c"])
+      const [a] = yield* startAll(["a"])
+      assert.strictEqual(yield* a!.get, "kept")
+    }).pipe(Effect.scoped)
+  )
+})
+
+describe("a lost majority", () => {
+  it.live("stops the survivor and the empty nodes that meet it", () =>
+    Effect.gen(function* () {
+      const { fill, lose, optionsOf } = yield* site()
+      yield* fill("kept")
+      lose("b", "c")
+      const starts = ids.map((id) => Effect.flip(start(optionsOf(id))))
+      const first = yield* Effect.raceAllFirst(starts)
+      assert.match(first.message, /has lost its majority.*weft member recover/)
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("is recovered in a new epoch, also after the empty nodes have begun anew", () =>
+    Effect.gen(function* () {
+      const { fill, lose, optionsOf, refusal, startAll } = yield* site()
+      const before = yield* fill("kept")
+      lose("b", "c")
+      yield* Effect.gen(function* () {
+        const [b] = yield* startAll(["b", "c"])
+        yield* b!.set("other")
+        assert.match(yield* refusal("a"), /No log was changed.*weft member recover/)
+      }).pipe(Effect.scoped)
+      lose("b", "c")
+
+      assert.strictEqual((yield* RaftBackend.recover(optionsOf("a"), { dryRun: true })).identity, before)
+      const report = yield* RaftBackend.recover(optionsOf("a"))
+      assert.deepInclude(report, { epoch: 1, lost: ["b", "c"] })
+      assert.notStrictEqual(report.identity, before)
+      const [a] = yield* startAll(["a"])
+      assert.deepStrictEqual([yield* a!.epoch, yield* a!.get], [1, "kept"])
+      const [b, c] = yield* startAll(["b", "c"])
+      for (const { node } of [b!, c!]) yield* untilComplete(node)
+      yield* a!.stop
+      yield* b!.set("new")
+      assert.deepStrictEqual([yield* c!.epoch, yield* c!.get], [1, "new"])
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("a log from before the recovery is neither started nor recovered", () =>
+    Effect.gen(function* () {
+      const { fill, optionsOf, refusal, startAll } = yield* site()
+      yield* fill("kept")
+      yield* RaftBackend.recover(optionsOf("a"))
+      yield* startAll(["a"])
+      assert.include(yield* refusal("b"), "which was recovered as")
+      assert.include((yield* Effect.flip(RaftBackend.recover(optionsOf("c")))).message, "which was recovered as")
+    }).pipe(Effect.scoped)
+  )
+
+  it.live("recovery refuses a cluster that works, a running node and a missing log", () =>
+    Effect.gen(function* () {
+      const { fill, optionsOf, startAll } = yield* site()
+      const refusal = (id: string) => Effect.map(Effect.flip(RaftBackend.recover(optionsOf(id))), String)
+      assert.include(yield* refusal("c"), "has no log")
+      const identity = yield* fill("kept")
+      yield* startAll(["a", "b"])
+      assert.include(yield* refusal("c"), "has not lost its majority")
+      assert.include(yield* refusal("a"), "a.raft")
+      const [c] = yield* startAll(["c"])
+      assert.deepStrictEqual([yield* c!.epoch, (yield* c!.node.status).identity], [0, identity])
+    }).pipe(Effect.scoped)
+  )
+})
+
+const address = Effect.map(Effect.promise(freePort), (port) => `127.0.0.1:${port}`)
+const addresses = Effect.all({ a: address, b: address, c: address })
+
+it.live.each(["members", "join"] as const)("nodes meet again when all addresses change, by %s", (how) =>
+  Effect.gen(function* () {
+    const [before, after] = yield* Effect.all([addresses, addresses])
+    const { fill, optionsOf } = yield* site(() => ({ members: before, tcp: {} }))
+    yield* fill("kept")
+    const moved = ([id, listen]: [string, string]) => {
+      const { members: _, ...options } = optionsOf(id, { tcp: { listen } })
+      // One address is enough, also for the node that has it.
+      return start({ ...options, ...(how === "members" ? { members: after } : { join: [after.a] }) })
+    }
+    for (const { get, node } of yield* Effect.forEach(Object.entries(after), moved, { concurrency: 3 })) {
+      assert.strictEqual(yield* get, "kept")
+      const stored = Effect.map(node.status, ({ configuration }) => configuration.configuration.addresses)
+      yield* eventually(stored, (book) => JSON.stringify(book) === JSON.stringify(after))
+    }
+  }).pipe(Effect.scoped)
+)

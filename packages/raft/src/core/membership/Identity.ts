@@ -1,0 +1,102 @@
+/**
+ * Gives a Raft cluster a random identity, and keeps the nodes of other clusters out. Two clusters have entries with the
+ * same index and term, so Raft alone would take one log for the other.
+ *
+ * The first entry of the first leader proposes the identity (`startTerm`). Like any entry it may be lost, and the next
+ * leader then proposes another. Once it is committed, a second configuration records that: the identity is *settled*.
+ * Until then the leader accepts no commands. So a log either has a settled identity, or has no data.
+ */
+import { becomeFollower } from "../election/Role.ts"
+import { truncateLogAndHoles } from "../replication/Repair.ts"
+import type { State } from "../State.ts"
+import { type Lineage, type Message, RECOVER_UNKNOWN } from "../Types.ts"
+import { appendAndUse } from "./Membership.ts"
+
+/** Identities are integers from 1 up to this number. */
+export const maxIdentity = 2 ** 48 - 1
+
+/** True if two nodes both know the identity of their cluster, and it is not the same. */
+export const areDifferent = (a: number | undefined, b: number | undefined): boolean =>
+  a !== undefined && b !== undefined && a !== b
+
+/** An identity as people see it. */
+export const formatIdentity = (identity: number): string => identity.toString(16).padStart(12, "0")
+
+/** `Message.stamp` is `identity * 4 + stage`. */
+const stages = 4
+const proposed = 0
+const settled = 1
+/** Settled, and the receiver once had the log of this cluster. */
+const settledWithReceiver = 2
+
+/** The lineage in force, if its identity can no longer change. */
+export const settledLineage = (s: State): Lineage | undefined => {
+  const { configuration, index } = s.configurations.inForce
+  const { lineage } = configuration
+  return lineage !== undefined && (lineage.absent !== undefined || index <= s.commit) ? lineage : undefined
+}
+
+/** Leader: settles a committed identity, and later records each absent node that has got the log. */
+export const recordPresence = (s: State): void => {
+  const { configuration, index } = s.configurations.inForce
+  const { lineage } = configuration
+  if (lineage === undefined || lineage.absent?.length === 0) return
+  if (s.role !== "leader" || s.commit < s.termStart || index > s.commit || s.transfer !== undefined) return
+  const absent = (lineage.absent ?? lineage.founders).filter((id) => {
+    const peer = s.progress.get(id)
+    // After a recovery, the lost nodes are no members until they return.
+    return peer === undefined ? lineage.predecessors !== undefined : peer.match < s.termStart
+  })
+  if (absent.length !== lineage.absent?.length) appendAndUse(s, { ...configuration, lineage: { ...lineage, absent } })
+}
+
+/** Adds the cluster's name and identity. Until they are returned, nobody else has the messages, so they need no copy. */
+export const stampMessages = (s: State, messages: ReadonlyArray<Message>): ReadonlyArray<Message> => {
+  const { cluster } = s
+  if (cluster !== undefined) for (const message of messages) (message as { cluster?: string }).cluster = cluster
+  const { lineage } = s.configurations.inForce.configuration
+  if (lineage === undefined) return messages
+  const { absent, identity } = lineage
+  const least = settledLineage(s) === undefined ? proposed : settled
+  for (const message of messages) {
+    const stage = absent === undefined || absent.includes(message.to) ? least : settledWithReceiver
+    ;(message as { stamp?: number }).stamp = identity * stages + stage
+  }
+  return messages
+}
+
+/** This node has no data, but its cluster exists. It may have voted and acknowledged before, so it waits for a leader. */
+export const abstain = (s: State): void => {
+  // Corrupted entries may hide the identity. `Repair.ts` has the rules for such a node.
+  if (s.recoverTo > 0 || s.holes.length > 0 || settledLineage(s) !== undefined) return
+  s.recoverTo = RECOVER_UNKNOWN
+  s.isHardStateDirty = true
+  s.events.push({ _tag: "LogLost", recoverTo: s.recoverTo })
+  becomeFollower(s, s.term, undefined)
+}
+
+const isFromLeader = ({ _tag }: Message): boolean =>
+  _tag === "Append" || _tag === "Heartbeat" || _tag === "Commit" || _tag === "SnapshotChunk" || _tag === "TimeoutNow"
+
+/** A node without this cluster's log may follow and vote, but neither lead nor supply entries of its own cluster. */
+const isHarmless = (message: Message): boolean =>
+  message._tag === "EntriesFound"
+    ? message.stamp === undefined
+    : !isFromLeader(message) && message._tag !== "Vote" && message._tag !== "PreVote"
+
+/** Compares the sender's identity with this node's. Returns false if the message must be ignored. */
+export const admit = (s: State, message: Message): boolean => {
+  const { configuration, index } = s.configurations.inForce
+  const { stamp = 0 } = message
+  const own = configuration.lineage?.identity ?? 0
+  if (Math.floor(stamp / stages) === own) return true
+  const stage = stamp % stages
+  if (settledLineage(s) !== undefined) return stage === proposed && isHarmless(message)
+  if (stage === settledWithReceiver) abstain(s)
+  // This node's proposal has lost. Its term alone need not show that, because it may come from another cluster.
+  const isOverruled = own !== 0 && stamp !== 0 && isFromLeader(message) && message.term >= s.term
+  if (!isOverruled || s.holes.length > 0 || s.installing !== undefined) return true
+  becomeFollower(s, message.term, message.from)
+  truncateLogAndHoles(s, index)
+  return true
+}

@@ -1,0 +1,239 @@
+/**
+ * Finds the other nodes of a Raft cluster, and asks each who it is. So a node learns the new addresses of members that have
+ * moved, and notices nodes of other clusters (`conflicts.ts`). It asks before it takes part, and then each second while
+ * something is missing. A complete cluster with a leader sends nothing.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import type * as Scope from "effect/Scope"
+import type { Configuration, NodeId } from "../core/Types.ts"
+import type { Driver } from "../Driver.ts"
+import type { Connections } from "../Transport.ts"
+import type { Profile } from "./AdminRequest.ts"
+import { expects, isSameCluster, problemWith, refusalOf, type Sighting, superseded, wrongLog } from "./conflicts.ts"
+
+type AddressBook = Configuration["addresses"]
+
+export interface FinderOptions {
+  readonly members: AddressBook
+  /** The option `join`. */
+  readonly seeds: ReadonlyArray<string> | undefined
+  readonly warn: (message: string) => void
+  /** Stops the node. */
+  readonly refuse: (why: string) => void
+}
+
+/** Time between two rounds of questions, in milliseconds. */
+const intervalMillis = 1000
+
+/** How long a round waits for silent addresses before it decides, in milliseconds. Later responses still count. */
+const roundMillis = 2000
+
+/** How long a response counts for decisions, and how long a problem is reported after it, in milliseconds. */
+const freshMillis = 10_000
+const problemMillis = 60_000
+
+const addressIn = (book: AddressBook, id: NodeId): string | undefined =>
+  Object.hasOwn(book, id) ? book[id] : undefined
+
+export class PeerFinder {
+  /** Done when this node has no data, and has found a cluster that expects it. */
+  readonly expected = Deferred.makeUnsafe<void>()
+  private readonly driver: Driver
+  private readonly connections: Connections
+  private readonly options: FinderOptions
+  /** By the address that each node has named as its own. */
+  private readonly sightings = new Map<
+    string,
+    Sighting & { readonly atMillis: number; readonly problem: string | undefined }
+  >()
+  /** The members that are not where the log says. */
+  private readonly moved = new Map<NodeId, string>()
+  /** The members according to another node. They count while this node copies the log, which may have older ones. */
+  private told: AddressBook = {}
+  private readonly asking = new Set<string>()
+  /** The core gets `Abstain` only in its next turn. */
+  private hasAbstained = false
+
+  constructor(driver: Driver, connections: Connections, options: FinderOptions) {
+    this.driver = driver
+    this.connections = connections
+    this.options = options
+  }
+
+  /** The address that the log should have for this node. */
+  get address(): string {
+    const { connections, options } = this
+    // The address in the log may be newer than the one in `members`. It is right if this node listens on it.
+    if (options.seeds !== undefined || addressIn(this.stored, this.driver.raft.id) === connections.address)
+      return connections.address
+    return addressIn(options.members, this.driver.raft.id) ?? connections.address
+  }
+
+  get profile(): Profile {
+    const { configuration, id, leader, lineage, recoverTo } = this.driver.raft
+    return {
+      id,
+      address: this.address,
+      ...(lineage !== undefined && { lineage }),
+      voters: configuration.configuration.voters,
+      addresses: { ...this.stored, ...Object.fromEntries(this.moved) },
+      hasLeader: leader !== undefined,
+      abstains: recoverTo > 0 || (this.hasAbstained && lineage === undefined),
+      joins: this.options.seeds !== undefined
+    }
+  }
+
+  /** What is wrong with other nodes, in words. */
+  get problems(): ReadonlyArray<string> {
+    return this.seenWithin(problemMillis).flatMap(({ problem }) => problem ?? [])
+  }
+
+  /** Where to ask for the leader. */
+  get contacts(): ReadonlyArray<string> {
+    const { profile } = this
+    const found = this.seenWithin(freshMillis).filter((other) =>
+      profile.lineage === undefined ? other.via === "join" || expects(other, profile.id) : isSameCluster(profile, other)
+    )
+    return [...new Set([...found.map(({ address }) => address), ...(this.options.seeds ?? [])])]
+  }
+
+  /** Asks the others, then goes on in the background. Returns why this node must not start, if so. */
+  start(): Effect.Effect<string | undefined, never, Scope.Scope> {
+    const { members, refuse } = this.options
+    const refusal = (isStarting: boolean): string | undefined =>
+      refusalOf({ self: this.profile, others: this.seenWithin(freshMillis), members, isStarting })
+    const watch = Effect.suspend(() => (this.isComplete ? Effect.void : this.askAll())).pipe(
+      Effect.map(() => {
+        const why = this.sightings.size === 0 ? undefined : refusal(false)
+        if (why !== undefined) refuse(why)
+      }),
+      Effect.delay(intervalMillis),
+      Effect.forever
+    )
+    return Effect.suspend(() => {
+      const why = wrongLog(this.profile, members)
+      if (why !== undefined) return Effect.succeed(why)
+      const meet = Effect.andThen(this.askAll(), () => this.awaitJoiners())
+      return Effect.map(Effect.andThen(meet, Effect.forkScoped(watch)), () => refusal(true))
+    })
+  }
+
+  /** An only founder with an empty disk may have lost it. It has nobody to ask, but the nodes that joined it will call. */
+  private awaitJoiners(): Effect.Effect<void> {
+    const { id, lineage, voters } = this.profile
+    const isAlone = lineage === undefined && voters.length === 1 && voters[0] === id
+    // Only a transport between processes discovers addresses. In one process, the program knows what it has started.
+    return isAlone && this.connections.discover !== undefined
+      ? Effect.asVoid(Effect.timeoutOption(Deferred.await(this.expected), 1.5 * intervalMillis))
+      : Effect.void
+  }
+
+  /** Gives the transport all addresses at which each member may be. Call it after each change of the members. */
+  connect(told = this.told): void {
+    this.told = told
+    const book = this.profile.abstains ? { ...this.stored, ...told } : this.stored
+    const entries = Object.entries(book).map(([id, address]) => {
+      if (this.moved.get(id) === addressIn(this.stored, id)) this.moved.delete(id)
+      const all = [this.moved.get(id), address, addressIn(this.options.members, id)]
+      return [id, [...new Set(all.filter((one) => one !== undefined))]] as const
+    })
+    this.connections.connect(Object.fromEntries(entries))
+  }
+
+  /** Takes what another node says about itself, in its question or its response. */
+  note(other: Sighting): void {
+    const self = this.profile
+    if (other.id === self.id || this.driver.ended) return
+    const before = this.sightings.get(other.address)
+    const isKnown = before?.id === other.id && before.lineage?.identity === other.lineage?.identity
+    const via = other.via ?? (isKnown ? before.via : undefined)
+    const problem = problemWith(self, other)
+    this.sightings.set(other.address, { ...other, via, problem, atMillis: performance.now() })
+    const why = superseded(self, other)
+    if (why !== undefined) return this.options.refuse(why)
+    if (problem !== undefined && problem !== before?.problem) this.options.warn(problem)
+    if (isSameCluster(self, other)) this.noteAddress(other)
+    else if (self.lineage === undefined) this.noteCluster({ ...other, via })
+  }
+
+  private noteAddress({ address, id }: Profile): void {
+    const known = this.moved.get(id) ?? addressIn(this.stored, id)
+    // A second process with the name of a member must not take its place.
+    if (known === address || this.connections.isConnected(id)) return
+    this.moved.set(id, address)
+    this.connect()
+  }
+
+  /** This node has no data. If the other one has, this node must not help to start a second cluster or elect a leader. */
+  private noteCluster(other: Sighting): void {
+    const { configuration, id } = this.driver.raft
+    const { addresses, lineage, via } = other
+    if (lineage === undefined || lineage.identity === configuration.configuration.lineage?.identity) return
+    const isExpected = expects(other, id)
+    const isLateFounder = Object.hasOwn(addresses, id) && (lineage.absent ?? lineage.founders).includes(id)
+    if (isLateFounder || (!isExpected && via === undefined)) return
+    this.hasAbstained = true
+    this.driver.hint({ _tag: "Abstain" })
+    if (!isExpected) return
+    this.connect({ ...addresses, [other.id]: other.address })
+    Deferred.doneUnsafe(this.expected, Effect.void)
+  }
+
+  private get stored(): AddressBook {
+    return this.driver.raft.configuration.configuration.addresses
+  }
+
+  /** After a recovery, a node goes on looking for the lost ones, so that they cannot run on as a second cluster. */
+  private get isComplete(): boolean {
+    const { id, leader, lineage } = this.driver.raft
+    const others = Object.keys(this.stored).filter((one) => one !== id)
+    if (leader === undefined || lineage?.absent?.length !== 0 || this.problems.length > 0) return false
+    return others.length === 0
+      ? this.options.seeds === undefined
+      : others.every((one) => this.connections.isConnected(one))
+  }
+
+  private seenWithin(millis: number) {
+    const now = performance.now()
+    for (const [key, { atMillis }] of this.sightings) if (now - atMillis > problemMillis) this.sightings.delete(key)
+    return [...this.sightings.values()].filter(({ atMillis }) => now - atMillis <= millis)
+  }
+
+  /** Asks at every address that this node knows of, except at those of members that it works with. */
+  private askAll(): Effect.Effect<void, never, Scope.Scope> {
+    const { connections, options } = this
+    const self = this.profile
+    const ownCluster = this.seenWithin(freshMillis).filter((other) => isSameCluster(self, other))
+    const known = [self.addresses, options.members, ...ownCluster.map(({ addresses }) => addresses)]
+      .flatMap((book) => Object.entries(book))
+      .flatMap(([id, address]) => (id === self.id ? [] : [address]))
+    const working = Object.keys(this.stored).filter((id) => self.hasLeader && connections.isConnected(id))
+    const skipped = [connections.address, ...(this.problems.length > 0 ? [] : working.map((id) => this.stored[id]))]
+    const seeds = options.seeds ?? []
+    const round = Effect.flatMap(connections.discover?.(seeds) ?? Effect.succeed(seeds), (found) => {
+      const addresses = new Set([...known, ...found].filter((address) => !skipped.includes(address)))
+      const ask = (address: string) => this.ask(address, found.includes(address))
+      return Effect.forEach(addresses, ask, { concurrency: "unbounded", discard: true })
+    })
+    return Effect.flatMap(Effect.forkScoped(round, { startImmediately: true }), (fiber) =>
+      Effect.asVoid(Effect.timeoutOption(Fiber.await(fiber), roundMillis))
+    )
+  }
+
+  private ask(address: string, isSeed: boolean): Effect.Effect<void> {
+    if (this.asking.has(address)) return Effect.void
+    this.asking.add(address)
+    return this.connections.ask(address, { _tag: "Identify", profile: this.profile }).pipe(
+      Effect.map((reply) => {
+        const profile = reply._tag === "Done" ? reply.profile : undefined
+        if (profile === undefined) return
+        const isMember = addressIn(this.options.members, profile.id) === address
+        this.note({ ...profile, via: isMember ? "members" : isSeed ? "join" : undefined })
+      }),
+      Effect.ignore,
+      Effect.ensuring(Effect.sync(() => this.asking.delete(address)))
+    )
+  }
+}

@@ -1,0 +1,138 @@
+/**
+ * Decides from what other Raft nodes have said about themselves whether this one may run, and says what the operator must
+ * do if not. The protocol core ignores nodes of other clusters (`Identity.ts`). These rules explain why, and stop the node
+ * that is in the wrong place before it serves its data. Pure.
+ */
+import { majority } from "../core/election/Quorum.ts"
+import { formatIdentity } from "../core/membership/Identity.ts"
+import type { Configuration } from "../core/Types.ts"
+import type { Profile } from "./AdminRequest.ts"
+
+/** A node that this one has heard from recently. */
+export interface Sighting extends Profile {
+  /** Set if it answered at an address from this node's options: its own in `members`, or one to join. */
+  readonly via?: "members" | "join" | undefined
+}
+
+export interface View {
+  readonly self: Profile
+  readonly others: ReadonlyArray<Sighting>
+  /** The option `members`. */
+  readonly members: Configuration["addresses"]
+  /** The node has not served anything yet. */
+  readonly isStarting: boolean
+}
+
+const clusterOf = ({ lineage }: Profile): string => `cluster ${formatIdentity(lineage?.identity ?? 0)}`
+
+const named = (nodes: ReadonlyArray<Profile>): string =>
+  `${nodes.length === 1 ? "node" : "nodes"} ${nodes.map(({ address, id }) => `"${id}" at ${address}`).join(" and ")}`
+
+export const isSameCluster = (a: Profile, b: Profile): boolean =>
+  a.lineage !== undefined && a.lineage.identity === b.lineage?.identity
+
+/** True if `later` was recovered from the cluster that `earlier` still belongs to. */
+const succeeds = (later: Profile, earlier: Profile): boolean =>
+  earlier.lineage !== undefined && later.lineage?.predecessors?.includes(earlier.lineage.identity) === true
+
+const isForeign = (self: Profile, other: Profile): boolean =>
+  self.lineage !== undefined && other.lineage !== undefined && !isSameCluster(self, other) && !succeeds(self, other)
+
+/** True if the cluster of `other` has that member, or waits for its return after a recovery. */
+export const expects = (other: Profile, id: string): boolean =>
+  other.lineage !== undefined && (Object.hasOwn(other.addresses, id) || other.lineage.absent?.includes(id) === true)
+
+const startAgainEmpty = "move this node's log away, and start the node again. It then copies the data from the others"
+
+/** Refuses a log whose cluster has never had any of the other nodes in `members`. */
+export const wrongLog = (self: Profile, members: View["members"]): string | undefined => {
+  const { abstains, addresses, id, lineage } = self
+  const others = Object.keys(members).filter((other) => other !== id)
+  if (lineage === undefined || abstains || others.length === 0) return undefined
+  if (others.some((other) => Object.hasOwn(addresses, other) || lineage.founders.includes(other))) return undefined
+  const own = Object.keys(addresses)
+  return (
+    `its log belongs to ${clusterOf(self)}, ${own.length === 1 ? "which ran alone" : `of ${own.join(", ")}`}, but ` +
+    `\`members\` names ${others.join(", ")}. Nothing was changed. To keep this data, name only this node in \`members\`, ` +
+    `and start the others with \`join\` and empty logs. Otherwise ${startAgainEmpty}`
+  )
+}
+
+/** Refuses a member of a cluster that was recovered without it. */
+export const superseded = (self: Profile, other: Profile): string | undefined =>
+  succeeds(other, self)
+    ? `its log belongs to ${clusterOf(self)}, which was recovered as ${clusterOf(other)} on ${named([other])}. The log ` +
+      `was not changed, and may have commits that the recovery lost. Keep a copy of it. Then ${startAgainEmpty}`
+    : undefined
+
+/** The nodes of other clusters, if they show that this node is the one in the wrong place. */
+const outnumbering = ({ isStarting, members, others, self }: View): ReadonlyArray<Sighting> => {
+  const foreign = others.filter((other) => isForeign(self, other))
+  const own = others.filter((other) => isSameCluster(self, other))
+  const inMembers = foreign.filter(({ via }) => via === "members")
+  if (inMembers.length >= majority(Object.keys(members).length)) return inMembers
+  const ownGiven = own.filter(({ address, id, via }) => via !== undefined || members[id] === address)
+  const leading = foreign.filter(({ hasLeader, via }) => via === "join" && hasLeader)
+  const isAlone = self.voters.length === 1 && self.voters[0] === self.id
+  if ((isAlone || !self.hasLeader) && leading.length > ownGiven.length) return leading
+  // Its own cluster would let this node serve, but runs elsewhere than the options say.
+  const given = foreign.filter(({ via }) => via !== undefined)
+  if (isStarting && given.length > 0 && ownGiven.length === 0 && (isAlone || own.length > 0)) return given
+  // The only founder has lost its disk and begun anew, while the nodes that joined it go on.
+  return isAlone ? foreign.filter(({ addresses }) => addresses[self.id] === self.address) : []
+}
+
+const foreignLog = (view: View): string | undefined => {
+  const foreign = outnumbering(view)
+  if (foreign[0] === undefined) return undefined
+  return (
+    `its log belongs to ${clusterOf(view.self)}, but that of ${named(foreign)} to ${clusterOf(foreign[0])}. No log was ` +
+    `changed. If the others have the right data, check the path and the addresses, or ${startAgainEmpty}. If they have ` +
+    "lost their disks and begun anew, stop them, move their logs away, run `weft member recover` for this node, and start it before them"
+  )
+}
+
+/** Refuses an empty node whose `members` lead to a cluster that does not know it. */
+const notAMember = ({ others, self }: View): string | undefined => {
+  const found = others.filter(({ lineage, via }) => lineage !== undefined && via === "members")
+  if (self.lineage !== undefined || self.joins || found[0] === undefined) return undefined
+  if (others.some((other) => expects(other, self.id))) return undefined
+  return (
+    `${clusterOf(found[0])} already runs on ${named(found)}, and has no member "${self.id}". No new cluster was ` +
+    "started. To add this node to it, set `join` instead of `members`"
+  )
+}
+
+/** Nodes that lost their disks vote only after a leader has sent them the log. So too many of them can never elect one. */
+const lostMajority = ({ others, self }: View): string | undefined => {
+  const isSurvivor = ({ abstains, lineage }: Profile): boolean => lineage !== undefined && !abstains
+  const survivor = self.lineage === undefined ? others.find((one) => isSurvivor(one) && expects(one, self.id)) : self
+  if (survivor === undefined) return undefined
+  const nodes = [self, ...others].filter((one) => one.lineage === undefined || isSameCluster(survivor, one))
+  const voters = survivor.voters.flatMap((voter) => nodes.find(({ id }) => id === voter) ?? [])
+  const lost = voters.filter(({ abstains }) => abstains)
+  const left = voters.filter(isSurvivor)
+  const canElect = survivor.voters.length - lost.length >= majority(survivor.voters.length)
+  if (canElect || left.length === 0 || nodes.some(({ hasLeader }) => hasLeader)) return undefined
+  return (
+    `${clusterOf(survivor)} has lost its majority: the log is gone on ${named(lost)}, and left on ${named(left)}. The ` +
+    "last commits may be missing there. No log was changed. Put the lost logs back if you can. Otherwise stop all " +
+    "nodes, run `weft member recover` for one that has its log, start that one, and then the others"
+  )
+}
+
+/** Returns why this node must stop, or `undefined`. */
+export const refusalOf = (view: View): string | undefined =>
+  view.others.map((other) => superseded(view.self, other)).find((why) => why !== undefined) ??
+  foreignLog(view) ??
+  notAMember(view) ??
+  lostMajority(view)
+
+/** Returns what is wrong with another node, for the log and the health check of this one. */
+export const problemWith = (self: Profile, other: Profile): string | undefined => {
+  if (succeeds(self, other))
+    return `${named([other])} still has its log from before the recovery, and is refused. Move that log away, and start the node again`
+  return isForeign(self, other)
+    ? `${named([other])} has a log of ${clusterOf(other)}, not of ${clusterOf(self)}, and is refused. Find out which of the two has the right data before you delete a log`
+    : undefined
+}

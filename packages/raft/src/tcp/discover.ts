@@ -1,0 +1,33 @@
+/** Finds addresses at which Raft nodes may listen: behind names in DNS, and by multicast. */
+import { lookup } from "node:dns/promises"
+import { isIP } from "node:net"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import { formatAddress, parseAddress } from "./address.ts"
+import { type Multicast, openMulticast } from "./multicast.ts"
+
+/** How long a lookup may take, in milliseconds. The name itself is tried in any case. */
+const lookupMillis = 1000
+
+/** Returns the address, and all that its name stands for now. */
+const resolve = (address: string): Effect.Effect<ReadonlyArray<string>> => {
+  const target = parseAddress(address)
+  if (target === undefined || isIP(target.host) !== 0) return Effect.succeed([address])
+  return Effect.tryPromise(() => lookup(target.host, { all: true })).pipe(
+    Effect.timeout(lookupMillis),
+    Effect.orElseSucceed(() => []),
+    Effect.map((found) => [...found.map(({ address: host }) => formatAddress({ ...target, host })), address])
+  )
+}
+
+/** Returns `Connections.discover`. Fails with the reason if the multicast group cannot be joined. */
+export const discoverer = Effect.fnUntraced(function* (
+  multicast: Multicast | undefined,
+  { key, ...node }: { readonly address: string; readonly key: Buffer | undefined; readonly warn: (why: string) => void }
+): Effect.fn.Return<(seeds: ReadonlyArray<string>) => Effect.Effect<ReadonlyArray<string>>, string, Scope.Scope> {
+  const query = multicast === undefined || key === undefined ? [] : [yield* openMulticast(multicast, { ...node, key })]
+  return (seeds) =>
+    Effect.map(Effect.all([...seeds.map(resolve), ...query], { concurrency: "unbounded" }), (found) => [
+      ...new Set(found.flat())
+    ])
+})

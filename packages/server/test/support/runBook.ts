@@ -1,0 +1,57 @@
+/**
+ * Follows the sections of docs/guide/run-books.md. A line `a$ COMMAND` of a `console` block runs on the machine `a`. It must
+ * succeed, and print the lines below it, among others. `…` stands for any text.
+ */
+import { randomInt } from "node:crypto"
+import * as fs from "node:fs"
+import * as path from "node:path"
+import * as Effect from "effect/Effect"
+import * as Scope from "effect/Scope"
+import { assert } from "vitest"
+import { type Machine, machine } from "./machine.ts"
+
+const page = fs.readFileSync(path.join(import.meta.dirname, "../../../../docs/guide/run-books.md"), "utf8")
+
+/** An operator repeats these commands until they show what the page does. */
+const onlyLooks = /^weft (status|member list)\b/
+
+const stepsOf = (section: string) =>
+  Array.from(section.matchAll(/```console\n(.*?)```/gs), ([, block]) => block!.trim().split(/\n *(?=\w+\$ )/))
+    .flat()
+    .map((step) => {
+      const [first, ...expected] = step.split("\n")
+      const [, name, command] = /^(\w+)\$ (.+)$/.exec(first!)!
+      return { name: name!, command: command!, expected }
+    })
+
+const patternOf = (line: string): RegExp => {
+  const escaped = line.trim().replace(/[$()*+.?[\\\]^{|}]/g, "\\$&")
+  return new RegExp(`^ *${escaped.replace(/ +/g, " +").replaceAll("…", ".*")} *$`, "m")
+}
+
+/**
+ * The machines of the page. Its addresses `10.0.x.y` become those of a random network on loopback, which Linux has without
+ * any setup. So its ports stay as they are written, and no other test has them.
+ */
+export const site = Effect.gen(function* () {
+  const scope = yield* Effect.scope
+  const network = `127.${randomInt(1, 255)}.`
+  const subnet = randomInt(0, 250)
+  const local = (text: string) => text.replace(/\b10\.0\.(\d)\./g, (_, own) => `${network}${subnet + Number(own)}.`)
+  const machines = new Map<string, Machine>()
+  const on = Effect.fnUntraced(function* (name: string) {
+    if (!machines.has(name)) machines.set(name, yield* Scope.provide(machine(name), scope))
+    return machines.get(name)!
+  })
+  const follow = Effect.fnUntraced(function* (heading: string) {
+    const steps = stepsOf(local(page.split(/^## /m).find((section) => section.startsWith(`${heading}\n`)) ?? ""))
+    assert.isNotEmpty(steps, `the page has no commands under "${heading}"`)
+    for (const { command, expected, name } of steps) {
+      const isRight = (output: string) => expected.every((line) => patternOf(line).test(output))
+      const { run, runUntil } = yield* on(name)
+      const { exitCode, output } = yield* onlyLooks.test(command) ? runUntil(command, isRight) : run(command)
+      assert.isTrue(exitCode === 0 && isRight(output), `${name}$ ${command}\n${output}`)
+    }
+  })
+  return { follow, local, on }
+})
