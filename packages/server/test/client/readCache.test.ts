@@ -27,7 +27,7 @@ const get = (store: Backend["Service"], key: string, at?: number) => store.read(
 
 /** Serves a new store. `afterRead` runs in the server between a read and its response. */
 const serve = Effect.fnUntraced(function* (
-  afterRead = (_: ReadRequest): Effect.Effect<unknown, StoreError.StoreError> => Effect.void
+  afterRead: (request: ReadRequest) => Effect.Effect<unknown, StoreError.StoreError> = () => Effect.void
 ) {
   const store = MemoryBackend.make()
   const calls: Array<ReadRequest> = []
