@@ -18,6 +18,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import * as InprocBackend from "./InprocBackend.ts"
 import { ownAddress, parseSeeds } from "./internal/raft/discovery.ts"
 import type * as RaftBackend from "./RaftBackend.ts"
+import { RedisSettings, settingsOfAddress } from "./internal/redis/settings.ts"
 
 /** A store that can be opened by name. */
 export interface Plugin<in out Settings> {
@@ -144,28 +145,14 @@ const file: Plugin<typeof FileSettings.Type> = {
   open: async (settings) => (await import("./FileBackend.ts")).layer(settings)
 }
 
-/** Settings of the store `redis`. */
-export const RedisSettings = Schema.Struct({
-  url: Schema.NonEmptyString,
-  namespace: Schema.optionalKey(Schema.NonEmptyString),
-  tls: Schema.optionalKey(
-    Schema.Struct({
-      ca: Schema.optionalKey(Schema.String),
-      cert: Schema.optionalKey(Schema.String),
-      key: Schema.optionalKey(Schema.String)
-    })
-  )
-})
+export { RedisSettings }
 
 /** Reads `redis://host:6379?namespace=desk`. */
 const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSettings.Type> => ({
   name,
   summary,
   settings: RedisSettings,
-  fromText: (text) => {
-    const [address, query] = text.split("?", 2)
-    return { ...Object.fromEntries(new URLSearchParams(query)), url: `${name}:${address}` }
-  },
+  fromText: (text) => settingsOfAddress(`${name}:${text}`),
   open: async (settings) => {
     await import("redis")
     return (await import("./RedisBackend.ts")).layer(settings)

@@ -1,5 +1,5 @@
 /**
- * A store on a Redis server or a Redis Cluster, for many processes on many machines.
+ * A store on a Redis server, a Redis Cluster or behind Sentinels, for many processes on many machines.
  *
  * One script checks and applies a whole batch of commits in one round trip. Commits that arrive in the meantime go into
  * the next batch. The settings of the server determine what an acknowledged commit survives.
@@ -21,28 +21,18 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as StoreError from "@weft/domain/StoreError"
 import { batchLength, endBytes, readReplies, stampType, writeBatch } from "./internal/redis/commitCodec.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
-import { withoutPassword } from "./internal/shared/withoutPassword.ts"
-import { type Certificates, connect, type Connection, scriptOf, nodeUrls } from "./internal/redis/Connection.ts"
+import { connect, scriptOf } from "./internal/redis/Connection.ts"
 import { ChangeReader } from "./internal/redis/ChangeReader.ts"
 import { Health } from "./internal/redis/Health.ts"
-import { keysOf } from "./internal/redis/keys.ts"
+import { type Location, locate } from "./internal/redis/location.ts"
 import { commitScriptText } from "./internal/redis/luaCommit.ts"
 import { readScriptText } from "./internal/redis/luaRead.ts"
 import type { Writer } from "./internal/shared/msgpack.ts"
 import { readRecentKeys, readReply, writeRead } from "./internal/redis/readCodec.ts"
-import { toStoreError, failureOf } from "./internal/redis/redisError.ts"
+import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { CallFailed, Server } from "./internal/redis/Server.ts"
 
-export interface Options {
-  /** `redis://user:password@host:6379/0`, or `rediss://` for TLS. Separate several nodes of a cluster by commas. */
-  readonly url: string
-  /**
-   * Certificates for `rediss://`, as PEM text. Set `ca` if Node does not trust the issuer of the server's certificate,
-   * and `cert` and `key` if the server asks for a certificate.
-   */
-  readonly tls?: Certificates | undefined
-  /** Stores with different names on the same server are independent. Default: "default". */
-  readonly namespace?: string | undefined
+export interface Options extends Location {
   /** Longest wait for one response before the call is sent again, in milliseconds. 3,000 by default. */
   readonly replyMillis?: number | undefined
   /**
@@ -52,10 +42,10 @@ export interface Options {
   readonly patienceMillis?: number | undefined
   /**
    * Shortest time after which your setup replaces a server that does not answer, in milliseconds. In a cluster its
-   * `cluster-node-timeout`, else 15,000.
+   * `cluster-node-timeout`, with Sentinels their `down-after-milliseconds`, else 15,000.
    */
   readonly failoverMillis?: number | undefined
-  /** Bytes of recent commits that the server keeps for streams of changes. 64 MiB by default. */
+  /** Bytes of recent commits that the server keeps for streams of changes. By default 64 MiB, or an eighth of `maxmemory` if that is less. */
   readonly recentBytes?: number | undefined
   readonly limits?: Partial<Limits> | undefined
 }
@@ -84,7 +74,7 @@ export const layerConfig = (
 
 const options: Config.Config<Options> = Config.all({
   url: Config.String("url"),
-  namespace: Config.String("namespace").pipe(Config.withDefault("default"))
+  namespace: Config.String("namespace").pipe(Config.withDefault(undefined))
 })
 
 /** Opens the store until the scope closes. */
@@ -92,25 +82,19 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
   const given = MachineLimits.make({ ...limitsDefault, ...options.limits })
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
-  const namespace = options.namespace ?? "default"
-  const storeLabel = `namespace "${namespace}" on ${withoutPassword(options.url)}`
-  const connection = yield* Effect.acquireRelease(openConnection(options, namespace, storeLabel), (connection) =>
-    Effect.sync(() => connection.close())
+  const { storeLabel, target } = yield* locate(options)
+  const opening = retryWhileUnreachable(storeLabel, () =>
+    connect({ ...target, replyMillis: options.replyMillis ?? 3000 })
   )
+  const connection = yield* Effect.acquireRelease(opening, (connection) => Effect.sync(() => connection.close()))
   const health = yield* Effect.acquireRelease(
     Effect.sync(() => new Health(connection)),
     (health) => Effect.sync(() => health.close())
   )
   const settings = yield* checkSettings(health, storeLabel)
-  const encodeBatch: CommitContext["encodeBatch"] = (requests, refused) => (to) => {
-    to.array(8 + batchLength(requests, refused))
-      .number(limits.outcomesPerSession)
-      .number(limits.sessions)
-      .number(limits.recentCommits)
-    to.number(options.recentBytes ?? recentBytesDefault).number(limits.deleteRangeKeys)
-    to.text(stampType).number(endBytes).number(limits.keyBytes)
-    writeBatch(to, requests, refused)
-  }
+  const recentBytes =
+    options.recentBytes ?? Math.min(recentBytesDefault, Math.floor((settings.maxMemoryBytes ?? Infinity) / 8))
+  const encodeBatch = batchEncoder(limits, recentBytes)
   const emptyBatch = encodeBatch([], [])
   const emptyRead = (to: Writer): void => void to.array(0)
   const cache = new ReadCache()
@@ -119,7 +103,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     {
       storeLabel,
       cache,
-      failoverMillis: options.failoverMillis ?? settings.nodeTimeoutMillis ?? failoverMillisDefault,
+      failoverMillis:
+        options.failoverMillis ?? connection.failoverMillis ?? settings.nodeTimeoutMillis ?? failoverMillisDefault,
       patienceMillis: options.patienceMillis ?? 30_000
     },
     [commitScript, emptyBatch],
@@ -146,7 +131,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     },
     read: yield* ReadBatcher.make({ cache, send: (request) => read(server, request), maxCalls: maxReadCalls }),
     commit,
-    changes: (request) => changes(changeReader, request),
+    changes: (request) => changes(changeReader, storeLabel, request),
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
       Effect.flatMap(epochAfter(above), (version) =>
@@ -157,11 +142,30 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
+const batchEncoder =
+  (limits: Limits, recentBytes: number): CommitContext["encodeBatch"] =>
+  (requests, refused) =>
+  (to) => {
+    to.array(8 + batchLength(requests, refused))
+      .number(limits.outcomesPerSession)
+      .number(limits.sessions)
+      .number(limits.recentCommits)
+    to.number(recentBytes).number(limits.deleteRangeKeys)
+    to.text(stampType).number(endBytes).number(limits.keyBytes)
+    writeBatch(to, requests, refused)
+  }
+
 /** Default of `failoverMillis` outside a cluster. */
 const failoverMillisDefault = 15_000
 
 /** Warnings that were already logged, so that a process logs each once. */
 const loggedWarnings = new Set<string>()
+
+const warnOnce = (warning: string, subject = ""): Effect.Effect<void> => {
+  if (loggedWarnings.has(warning)) return Effect.void
+  loggedWarnings.add(warning)
+  return Effect.logWarning(`${subject}${warning} See docs/internals/REDIS.md.`)
+}
 
 /** Rejects a server that is too old or may evict keys, and warns of settings that can lose data. */
 const checkSettings = Effect.fnUntraced(function* (health: Health, storeLabel: string) {
@@ -171,15 +175,12 @@ const checkSettings = Effect.fnUntraced(function* (health: Health, storeLabel: s
     const message = `The server of ${storeLabel} is Redis ${settings.version}. Nothing was opened. Use Redis 7.0 or later, or Valkey.`
     return yield* Effect.fail(StoreError.make(new StoreError.Denied({ message })))
   }
-  if (settings.evictionPolicy !== undefined && settings.evictionPolicy !== "noeviction") {
-    const message = `The Redis server of ${storeLabel} may evict keys (maxmemory-policy is ${settings.evictionPolicy}), which would destroy the data. Nothing was opened. Set maxmemory-policy to noeviction.`
+  // The policies `volatile-*` evict only keys that expire, and no key of a store does.
+  if (!/^(noeviction$|volatile-)/.test(settings.evictionPolicy ?? "noeviction")) {
+    const message = `The Redis server of ${storeLabel} may evict keys (maxmemory-policy is ${settings.evictionPolicy}), which would destroy the data. Nothing was opened. Set maxmemory-policy to noeviction, or to one of volatile-*.`
     return yield* Effect.fail(StoreError.make(new StoreError.Denied({ message })))
   }
-  for (const warning of settings.warnings) {
-    if (loggedWarnings.has(warning)) continue
-    loggedWarnings.add(warning)
-    yield* Effect.logWarning(`${storeLabel}: ${warning} See docs/internals/REDIS.md.`)
-  }
+  for (const warning of settings.warnings) yield* warnOnce(warning, `${storeLabel}: `)
   return settings
 })
 
@@ -201,25 +202,13 @@ const retryWhileUnreachable = <A>(
           return await work()
         } catch (error) {
           const isOver = signal.aborted || performance.now() > until
-          if (isOver || !["refused", "unknown"].includes(failureOf(error))) throw error
+          if (isOver || !isTransient(failureOf(error))) throw error
           await sleep(200)
         }
       }
     },
     catch: (error) => toStoreError(storeLabel, failureOf(error), error)
   })
-
-const openConnection = (
-  { replyMillis = 3000, tls, url }: Options,
-  namespace: string,
-  storeLabel: string
-): Effect.Effect<Connection, StoreError.StoreError> => {
-  const urls = nodeUrls(url)
-  if (urls !== undefined)
-    return retryWhileUnreachable(storeLabel, () => connect({ urls, tls, keys: keysOf(namespace), replyMillis }))
-  const message = `"${withoutPassword(url)}" is not the address of a Redis server. Nothing was opened. Use redis://host:port.`
-  return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
-}
 
 const asStoreError = (error: unknown): StoreError.StoreError =>
   error instanceof CallFailed
@@ -301,9 +290,18 @@ const outcomeForgotten = (storeLabel: string): StoreError.StoreError =>
     })
   )
 
-const changes = (changeReader: ChangeReader, request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>
+const changes = (
+  changeReader: ChangeReader,
+  storeLabel: string,
+  request: ChangesRequest
+): Stream.Stream<Change, StoreError.StoreError> =>
   changesAfter(request.from, (from) =>
-    Effect.tryPromise({ try: (signal) => changeReader.next(request, from, signal), catch: asStoreError }).pipe(
+    Effect.tryPromise({
+      try: (signal) => changeReader.next(request, from, signal),
+      catch: (error) => (error instanceof CallFailed ? error.error : toStoreError(storeLabel, failureOf(error), error))
+    }).pipe(
+      // Waiting transactions go on without this stream, by reads, so nobody else would tell.
+      Effect.tapError((error) => (error.reason._tag === "Denied" ? warnOnce(error.message) : Effect.void)),
       Effect.filterOrFail(
         (found) => found.length > 0,
         () => asStoreError(new Error("closed"))

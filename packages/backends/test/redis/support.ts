@@ -9,6 +9,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as RedisBackend from "../../src/RedisBackend.ts"
 import { until } from "../services/kit.ts"
 import { type RedisServer, startRedis } from "../services/redis.ts"
+import { startSentinel } from "../services/sentinel.ts"
 import { textOf, value } from "../file/support.ts"
 
 export type Store = Backend["Service"]
@@ -91,16 +92,21 @@ export const losesNoTrust = Effect.fnUntraced(function* (
   assert.strictEqual(gap?.reason, "epoch")
 })
 
+const untilScopeCloses = (start: () => Promise<RedisServer>) =>
+  Effect.acquireRelease(Effect.promise(start), (server) =>
+    Effect.promise(async () => {
+      await server.stop()
+      server.remove()
+    })
+  )
+
 /** A server of its own, until the scope closes. */
 export const serverOf = (settings: Parameters<typeof startRedis>[0] = {}, inMemory = true) =>
-  Effect.acquireRelease(
-    Effect.promise(() => startRedis(settings, inMemory)),
-    (server) =>
-      Effect.promise(async () => {
-        await server.stop()
-        server.remove()
-      })
-  )
+  untilScopeCloses(() => startRedis(settings, inMemory))
+
+/** A Sentinel of its own, until the scope closes. `lines` are added to its configuration. */
+export const sentinelOf = (primary: Pick<RedisServer, "port">, lines: ReadonlyArray<string> = []) =>
+  untilScopeCloses(() => startSentinel(primary, lines))
 
 /** The address of a proxy that leads each new connection to the present target, and can change its responses. */
 export const addressOf = (

@@ -1,7 +1,9 @@
 /** `rediss://`: a server with a certificate, a user with a password, and what is refused. */
 import { execFileSync } from "node:child_process"
 import * as fs from "node:fs"
+import type { AddressInfo } from "node:net"
 import * as path from "node:path"
+import { createServer } from "node:tls"
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Backend } from "@weft/domain/Backend"
@@ -9,12 +11,12 @@ import { builtIn } from "../../src/BackendRegistry.ts"
 import type * as RedisBackend from "../../src/RedisBackend.ts"
 import { freePort, missing, temporaryDirectory } from "../services/kit.ts"
 import { withoutRedis } from "../services/redis.ts"
-import { Client, open, serverOf } from "./support.ts"
+import { Client, open, sentinelOf, serverOf } from "./support.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 
 const without = withoutRedis() ?? missing({ program: "openssl", packages: ["openssl"] })
 
-/** A certificate that signs itself, for 127.0.0.1, and its key. */
+/** A certificate that signs itself, for 127.0.0.1 and db.example, and its key. */
 const certificate = Effect.map(
   Effect.acquireRelease(
     Effect.sync(() => temporaryDirectory("tls")),
@@ -23,7 +25,7 @@ const certificate = Effect.map(
   (directory) => {
     const [keyFile, certFile] = [path.join(directory, "key.pem"), path.join(directory, "cert.pem")]
     const kind = ["-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"]
-    const name = ["-subj", "/CN=weft", "-addext", "subjectAltName=IP:127.0.0.1"]
+    const name = ["-subj", "/CN=weft", "-addext", "subjectAltName=IP:127.0.0.1,DNS:db.example"]
     execFileSync("openssl", ["req", ...kind, ...name, "-keyout", keyFile, "-out", certFile], { stdio: "ignore" })
     return { keyFile, certFile, key: fs.readFileSync(keyFile, "utf8"), cert: fs.readFileSync(certFile, "utf8") }
   }
@@ -62,6 +64,65 @@ describeUnless(without, "Redis over TLS", () => {
         assert.match(yield* refused({ url: url.replace("s3cret", "wrong"), tls }), /^Denied: .* refuses this user/)
       })
     )
+  )
+
+  it.live("the handshake has the host of the address, or serverName, but no IP address", () =>
+    Effect.gen(function* () {
+      const { cert, key } = yield* certificate
+      const names: Array<string> = []
+      // Nobody trusts the certificate, so each handshake fails.
+      const proxy = createServer({
+        cert,
+        key,
+        SNICallback: (name, done) => {
+          names.push(name)
+          done(null)
+        }
+      })
+      yield* Effect.acquireRelease(
+        Effect.callback<void>((resume) => void proxy.listen(0, () => resume(Effect.void))),
+        () => Effect.sync(() => proxy.close())
+      )
+      const { port } = proxy.address() as AddressInfo
+      const sentTo = (address: string) =>
+        Effect.map(Effect.flip(open({ url: `rediss://${address}` })), () => [...new Set(names.splice(0))])
+      assert.deepStrictEqual(yield* sentTo(`localhost:${port}`), ["localhost"])
+      assert.deepStrictEqual(yield* sentTo(`localhost:${port}?sentinel=main`), ["localhost"])
+      assert.deepStrictEqual(yield* sentTo(`127.0.0.1:${port}?serverName=db.example`), ["db.example"])
+      assert.deepStrictEqual(yield* sentTo(`127.0.0.1:${port}`), [])
+    })
+  )
+
+  it.live("Sentinels and the nodes of a cluster use TLS, too", () =>
+    Effect.gen(function* () {
+      const { cert, certFile, key, keyFile } = yield* certificate
+      const tls = { ca: cert, cert, key }
+      const files = { "tls-cert-file": certFile, "tls-key-file": keyFile, "tls-ca-cert-file": certFile }
+      const [port, sentinelPort, nodePort, busPort] = yield* Effect.replicateEffect(Effect.promise(freePort), 4)
+      yield* serverOf({ ...files, "tls-port": port! })
+      const lines = Object.entries({ ...files, "tls-port": sentinelPort, "tls-replication": "yes" })
+      const sentinel = yield* sentinelOf(
+        { port: port! },
+        lines.map((line) => line.join(" "))
+      )
+      const client = yield* open({ url: `rediss://localhost:${sentinelPort}?sentinel=main&serverName=db.example`, tls })
+      yield* client.set("a", "1")
+      const mixed = yield* open({ url: `rediss://127.0.0.1:${sentinel.port}?sentinel=main&sentinelTls=false`, tls })
+      assert.strictEqual(yield* mixed.get("a"), "1")
+
+      const node = yield* serverOf({
+        ...files,
+        "tls-port": nodePort!,
+        "tls-cluster": "yes",
+        "cluster-enabled": "yes",
+        "cluster-port": busPort!,
+        "cluster-announce-hostname": "localhost",
+        "cluster-preferred-endpoint-type": "hostname"
+      })
+      yield* Effect.promise(() => node.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16_383))
+      // The certificate is not valid for the name that the node announces.
+      yield* (yield* open({ url: `rediss://localhost:${nodePort}?serverName=db.example`, tls })).set("a", "1")
+    })
   )
 
   it.live("what is no address is refused before anything is sent", () =>

@@ -15,9 +15,11 @@ export class RedisServer {
   readonly port: number
   readonly directory: string
   private readonly settings: Settings
+  private readonly firstArguments: ReadonlyArray<string>
   private running: Running | undefined
 
-  constructor(port: number, directory: string, settings: Settings) {
+  constructor(port: number, directory: string, settings: Settings, firstArguments: ReadonlyArray<string> = []) {
+    this.firstArguments = firstArguments
     this.port = port
     this.directory = directory
     this.settings = settings
@@ -30,7 +32,7 @@ export class RedisServer {
   async start(more: Settings = {}): Promise<void> {
     const settings = { ...defaults, ...this.settings, ...more, port: this.port, dir: this.directory }
     const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, ...String(value).split(" ")])
-    const running = new Running("redis-server", args, this.directory)
+    const running = new Running("redis-server", [...this.firstArguments, ...args], this.directory)
     this.running = running
     const answer = async () => {
       if (!running.isRunning) throw new Error("it ended")

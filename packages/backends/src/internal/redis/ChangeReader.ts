@@ -14,7 +14,8 @@ import * as Version from "@weft/domain/core/commits/Version"
 import type { Connection, StreamEntry } from "./Connection.ts"
 import { Reader } from "../shared/msgpack.ts"
 import { readCell } from "./readCodec.ts"
-import type { ScriptResponse } from "./Server.ts"
+import { failureOf } from "./redisError.ts"
+import { CallFailed, type ScriptResponse } from "./Server.ts"
 
 /** Commits and bytes that are kept in memory for subscribers. */
 const keptCommits = 4096
@@ -54,6 +55,10 @@ export class ChangeReader {
   /** Whether the stream may have entries whose pushes were missed. */
   private isBehind = false
   private wakeFollower = (): void => {}
+  /** Whether the server pushes to this reader. `undefined`: it has not asked on the present connection. */
+  private isPushed: Promise<boolean> | undefined
+  /** The last refusal by the server. Each ends the calls of `next` that wait at that time. */
+  private refusal: unknown
   /** Number of batches to read in the next call. The first call reads one, because its size is unknown. */
   private batchesPerRead = 1
 
@@ -70,8 +75,10 @@ export class ChangeReader {
 
   /** Returns the next part of the changes after `from`. Waits until there is one, or until the signal aborts. */
   async next(request: ChangesRequest, after: Version.Version, signal: AbortSignal): Promise<ReadonlyArray<Change>> {
+    const { refusal } = this
     for (let from = after; ;) {
       if (this.isClosed || signal.aborted) return []
+      if (this.refusal !== refusal) throw this.refusal
       if (this.remembers(from)) {
         const { elements } = feed(this, request, from)
         if (elements.length > 0) return elements
@@ -153,10 +160,9 @@ export class ChangeReader {
   }
 
   private async follow(): Promise<void> {
-    let isPushed: boolean | undefined
     while (!this.isClosed) {
       try {
-        isPushed ??= await this.connection.listen(this.onPush)
+        const isPushed = await (this.isPushed ??= this.listen())
         if (isPushed && !this.isBehind) await this.untilBehind()
         if (this.isClosed) return
         const { history, version } = this
@@ -168,12 +174,30 @@ export class ChangeReader {
         this.recent.trim()
         if (entries.length > 0) this.waiting.notify(this.recent)
         if (!isWhole || performance.now() - this.statusReadMillis > statusMillis) await this.checkHistory(isWhole)
-      } catch {
+      } catch (error) {
+        if (error instanceof CallFailed ? error.error.reason._tag === "Denied" : failureOf(error) === "denied") {
+          // The next subscriber starts again.
+          this.refusal = error
+          this.version = -1
+          return this.waiting.wakeAll()
+        }
         this.isBehind = true
         // After a failover, or if a slot has moved, the next call finds the new position and misses nothing.
         if (!this.isClosed) await new Promise((resolve) => setTimeout(resolve, retryMillis))
       }
     }
+  }
+
+  private listen(): Promise<boolean> {
+    const onLost = () => {
+      this.isPushed = undefined
+      this.fallBehind()
+    }
+    this.isBehind = true
+    return this.connection.listen(this.onPush, onLost).catch((error: unknown) => {
+      onLost()
+      throw error
+    })
   }
 
   private readonly onPush = (value: Buffer): void => {
@@ -213,9 +237,9 @@ export class ChangeReader {
   private async checkHistory(isWhole: boolean): Promise<void> {
     // Pushes may arrive before the response.
     const known = this.version
-    const { history, version } = await this.readStatus()
+    const { history, kept, version } = await this.readStatus()
     this.statusReadMillis = performance.now()
-    if (!isWhole || history !== this.history || version < known) this.restart(history, version)
+    if (!isWhole || history !== this.history || version < known || kept > this.version) this.restart(history, version)
     else if (version > this.version) this.isBehind = true
   }
 

@@ -24,6 +24,8 @@ export interface Settings {
   /** The version of Redis. Valkey has numbers of its own, and names here the Redis that it is compatible with. */
   readonly version: string | undefined
   readonly evictionPolicy: string | undefined
+  /** `maxmemory`. `undefined` also if there is no limit. */
+  readonly maxMemoryBytes: number | undefined
   readonly nodeTimeoutMillis: number | undefined
   /** Warnings for the operator, one sentence each. */
   readonly warnings: ReadonlyArray<string>
@@ -69,11 +71,13 @@ export class Health {
       warnings.push(
         "A crash or a failover of the server can lose acknowledged commits. Set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no to keep them."
       )
-    if (Number(infoField(memory, "maxmemory")) > 0 && (await readSetting(connection, "maxmemory-clients")) === "0")
+    const maxMemoryBytes = Number(infoField(memory, "maxmemory")) || undefined
+    if (maxMemoryBytes !== undefined && (await readSetting(connection, "maxmemory-clients")) === "0")
       warnings.push("Slow readers can use up the server's memory and stop all commits. Set maxmemory-clients to 10%.")
     return {
       version: infoField(server, "redis_version"),
       evictionPolicy: infoField(memory, "maxmemory_policy"),
+      maxMemoryBytes,
       nodeTimeoutMillis: timeout === undefined ? undefined : Number(timeout),
       warnings
     }

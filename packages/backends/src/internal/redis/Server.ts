@@ -170,11 +170,26 @@ export class Server {
     write: (to: Writer) => void,
     deadline: number
   ): Promise<readonly [code: number, rest: Reader]> {
-    const to = new Writer().array(7)
+    try {
+      return await this.askOnce(script, write, deadline, false)
+    } catch (error) {
+      // `luaFull.ts` says what the script does then.
+      if (failureOf(error) === "full") return this.askOnce(script, write, deadline, true)
+      throw error
+    }
+  }
+
+  private async askOnce(
+    script: Script,
+    write: (to: Writer) => void,
+    deadline: number,
+    isFull: boolean
+  ): Promise<readonly [code: number, rest: Reader]> {
+    const to = new Writer().array(8)
     to.number(deadline).text(this.id).text(this.history).number(this.highestVersion)
     to.text(`${this.clientName}${this.callCount++}`)
     write(to)
-    to.number(this.options.cache.version())
+    to.number(this.options.cache.version()).number(isFull ? 1 : 0)
     const reply = new Reader(await this.run(script, to.finish()))
     reply.array()
     const code = reply.number()

@@ -18,10 +18,10 @@ export const cellHashes = 16
  * - `cells0` and on: hashes with the values
  *
  * The namespace is encoded, because an empty name, or one that begins with `}`, would be no hash tag. Then the keys
- * would be in different slots.
+ * would be in different slots. `prefix` comes before it.
  */
-export const keysOf = (namespace: string): ReadonlyArray<string> => {
-  const tag = `{weft:${encodeURIComponent(namespace)}}`
+export const keysOf = (namespace: string, prefix = ""): ReadonlyArray<string> => {
+  const tag = `${prefix}{weft:${encodeURIComponent(namespace)}}`
   const parts = ["meta", "changes", "touched", "order", "clients", "recency"]
   return [...parts, ...Array.from({ length: cellHashes }, (_, i) => `cells${i}`)].map((part) => `${tag}${part}`)
 }

@@ -8,6 +8,7 @@
  * In Lua it is slow to create a table or a function. So the batch is one flat list, and functions that few batches need
  * are created at their first use.
  */
+import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
 import { openLua } from "./luaOpen.ts"
 import { rangesLua } from "./luaRanges.ts"
 import { writeLua } from "./luaWrite.ts"
@@ -25,7 +26,7 @@ import { writeLua } from "./luaWrite.ts"
  * - { 3, ... }: refused after a look at the stored cells, for example because a cell is not a counter
  * - { 4, version, { { key, value, ... }, ... } }: committed, with what each take has moved
  */
-export const commitScriptText = `${openLua}${String.raw`
+export const commitScriptText = `${openLua}${makeRoomLua}${String.raw`
 local BATCH = ARGUMENT[6]
 local WINDOW, MAX_CLIENTS, RECENT_COMMITS, RECENT_BYTES, MAX_DELETED = BATCH[1], BATCH[2], BATCH[3], BATCH[4], BATCH[5]
 local STAMP, END_BYTES, KEY_BYTES = BATCH[6], BATCH[7], BATCH[8]
@@ -242,6 +243,10 @@ local function decide(i, position, ranges, writes, last)
     recordOutcome(client, position, -(version + 1), version + 1)
     return keys
   end
+  if full and not full.admits(newValues, keys, currentCell) then
+    recordOutcome(client, position, -(version + 1), version + 1)
+    return { 1, version, {}, {}, -1 }
+  end
   if takes then
     takenBy = takenBy or {}
     takenBy[i] = takes.taken
@@ -292,4 +297,4 @@ for i = 1, BATCH[9] do
   end
 end
 if takenBy then for i, taken in pairs(takenBy) do replies[i] = { 4, replies[i], taken } end end
-`}${writeLua}`
+`}${refuseWhenFullLua}${writeLua}`

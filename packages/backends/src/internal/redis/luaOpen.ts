@@ -7,7 +7,7 @@
  * while its slot moves.
  *
  * ARGV[1]: MessagePack of { deadline, server, history, version that the client has seen, name for a new history, the
- * argument of the script, version of the client's read cache }.
+ * argument of the script, version of the client's read cache, 1 if the server has just refused this call as full }.
  * A call that arrives after its deadline by the server's clock does nothing. Nor does one at a server that is not the
  * one the client knows: the server may have been replaced. A replica refuses, too: it may be behind.
  *
@@ -39,7 +39,7 @@ local keyCount = call('EXISTS', unpack(KEYS))
 if keyCount ~= 0 and keyCount ~= #KEYS then
   return redis.error_reply('WEFTCORRUPT ' .. keyCount .. ' of ' .. #KEYS .. ' keys are left')
 end
--- { server, history, version, version watermark, kept, uses of all clients, halfVersion, bytes, latest client }
+-- { server, history, version, version watermark, kept, uses of all clients, halfVersion, bytes, latest client, used reserve }
 local meta = keyCount > 0 and munpack(call('GET', META)) or nil
 local isNewHistory = meta == nil or meta[1] ~= server or seenVersion > meta[3]
   or (ARGUMENT[3] ~= '' and ARGUMENT[3] ~= meta[2] and floor(seenVersion / EPOCH) == floor(meta[3] / EPOCH))

@@ -114,7 +114,7 @@ if uses > 0 then
   end
 end
 if isNewHistory or uses > 0 or version > versionBefore then
-  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient }))
+  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient or false, full and full.reserved }))
 end
 return mpack({ 0, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
 `

@@ -29,6 +29,8 @@ export type Failure =
   | "denied"
   /** A certificate was rejected, the server's or ours. */
   | "untrusted"
+  /** The address leads to something that cannot be used as it says. */
+  | "misaddressed"
   /** Keys of the namespace are missing, or have other contents. */
   | "corrupt"
   /** The store was closed. */
@@ -42,6 +44,22 @@ export class ClosedError extends Error {
     super("the store is closed")
   }
 }
+
+/** A call that was not sent, because there is no connection to a primary now. */
+export class NotSent extends Error {}
+
+/** A failure that this store has found by itself, and that does not pass. */
+export class Refusal extends Error {
+  readonly failure: "denied" | "misaddressed"
+
+  constructor(failure: Refusal["failure"], message: string) {
+    super(message)
+    this.failure = failure
+  }
+}
+
+/** Whether the same call may succeed later, although nobody changes anything. */
+export const isTransient = (failure: Failure): boolean => failure === "refused" || failure === "unknown"
 
 /** Names of client errors for calls that were never sent. */
 const unsent = new Set(["TimeoutError", "CommandTimeoutDuringMaintenanceError", "ClientOfflineError"])
@@ -57,6 +75,7 @@ const failuresByCode: ReadonlyArray<readonly [RegExp, Failure]> = [
   [/^(NOAUTH|WRONGPASS|NOPERM|DENIED)\b/, "denied"],
   // Redis 7.0 and 7.2 say so if the user may run the script, but not one of its commands.
   [/^ERR (The user executing the script can't|ACL failure in script)/, "denied"],
+  [/^ERR AUTH\b/, "denied"],
   [/^ERR max number of clients reached/, "refused"],
   [/^(WEFTCORRUPT|WRONGTYPE)\b/, "corrupt"]
 ]
@@ -67,6 +86,8 @@ const certificates = /CERT|SIGNATURE|UNKNOWN_CA/
 /** Returns the result of a call that failed with `error`. */
 export const failureOf = (error: unknown): Failure => {
   if (!(error instanceof Error)) return "unknown"
+  if (error instanceof Refusal) return error.failure
+  if (error instanceof NotSent) return "refused"
   const { name } = error.constructor
   if ("code" in error && certificates.test(String(error.code))) return "untrusted"
   if (name === "ClientClosedError" || error instanceof ClosedError) return "closed"
@@ -81,18 +102,18 @@ export const isOffline = (error: unknown): boolean =>
   error instanceof Error && error.constructor.name === "ClientOfflineError"
 
 /** Whether the server answered that it is a replica. MASTERDOWN: one that has lost its primary. */
-export const isFromReplica = (error: unknown): boolean => /^(READONLY|MASTERDOWN)\b/.test(text(error))
+export const isFromReplica = (error: unknown): boolean => /^(READONLY|MASTERDOWN)\b/.test(textOf(error))
 
-const text = (error: unknown): string => (error instanceof Error ? error.message : String(error)).trim()
+export const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error)).trim()
 
 /** Explains a call that did not run. `storeLabel` is how the message names the store. */
 export const toStoreError = (storeLabel: string, failure: Failure, error: unknown): StoreError.StoreError => {
-  const detail = text(error)
+  const detail = textOf(error)
   switch (failure) {
     case "full":
       return StoreError.make(
         new StoreError.Unavailable({
-          message: `The Redis server of ${storeLabel} is out of memory (${detail}). Nothing was written. Delete data, or raise maxmemory.`
+          message: `The Redis server of ${storeLabel} is out of memory (${detail}). Nothing was written. Delete data, let workers drain their queues, or raise maxmemory.`
         })
       )
     case "large":
@@ -116,6 +137,8 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
           message: `The certificate for the Redis server of ${storeLabel} is not accepted (${detail}). Nothing was read or written. Check the address, and the certificates in the option tls.`
         })
       )
+    case "misaddressed":
+      return StoreError.make(new StoreError.InvalidInput({ message: `Cannot use ${storeLabel}. ${detail}` }))
     case "corrupt":
       return StoreError.make(
         new StoreError.Corrupt({

@@ -1,2 +1,3 @@
 /** Returns the URL of a store without its user and password, for messages. */
-export const withoutPassword = (url: string): string => url.replace(/\/\/.*@/, "//")
+export const withoutPassword = (url: string): string =>
+  url.replace(/([?&]\w*password=)[^&]*/gi, "$1***").replace(/\/\/.*@/, "//")

@@ -1,0 +1,65 @@
+/** The commands that the Redis user of a store must be allowed to run. docs/internals/REDIS.md lists them, too. */
+import type { Client } from "./Link.ts"
+import { Refusal } from "./redisError.ts"
+
+/** Each command as a call that is well-formed. KEY stands for a key of the store. */
+export const neededCommands = [
+  "EVAL x 0",
+  "EVALSHA x 0",
+  "EXISTS KEY",
+  "GET KEY",
+  "HDEL KEY x",
+  "HGET KEY x",
+  "HMGET KEY x",
+  "HSET KEY x x",
+  "INFO",
+  "PING",
+  "SET KEY x",
+  "TIME",
+  "XADD KEY * x x",
+  "XRANGE KEY - +",
+  "XREAD BLOCK 1 STREAMS KEY 0",
+  "XTRIM KEY MINID 0",
+  "ZADD KEY 0 x",
+  "ZCARD KEY",
+  "ZRANGE KEY 0 0",
+  "ZRANGEBYLEX KEY - +",
+  "ZREM KEY x",
+  "ZREVRANGEBYLEX KEY + -"
+]
+
+/** The same for what a cluster needs in addition. */
+export const clusterCommands = ["ASKING", "CLUSTER KEYSLOT x", "CLUSTER SLOTS"]
+
+/** Returns the name that an ACL has for the command of a call, such as `cluster|slots`. */
+export const aclName = (call: string): string =>
+  call
+    .split(" ", call.startsWith("CLUSTER") ? 2 : 1)
+    .join("|")
+    .toLowerCase()
+
+/** ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make. */
+const checkScript = `
+local denied, keys = {}, cjson.decode(ARGV[2])
+if not redis.acl_check_cmd then return denied end
+for i, call in ipairs(cjson.decode(ARGV[1])) do
+  for _, key in ipairs(keys) do
+    local words = {}
+    for word in string.gmatch(call, '%S+') do words[#words + 1] = word == 'KEY' and key or word end
+    if not redis.acl_check_cmd(unpack(words)) then
+      denied[#denied + 1] = i - 1
+      break
+    end
+  end
+end
+return denied`
+
+/** Rejects with a `Refusal` that names all commands that the user may not run on `keys`. */
+export const checkCommands = async (client: Client, keys: ReadonlyArray<string>, isCluster: boolean): Promise<void> => {
+  const calls = isCluster ? [...neededCommands, ...clusterCommands] : neededCommands
+  const check = ["EVAL", checkScript, "0", JSON.stringify(calls), JSON.stringify(keys)]
+  const denied = ((await client.ask(check)) as ReadonlyArray<number>).map((i) => `+${aclName(calls[i]!)}`)
+  if (denied.length === 0) return
+  const pattern = `${keys[0]!.slice(0, keys[0]!.lastIndexOf("}") + 1)}*`
+  throw new Refusal("denied", `NOPERM: the user needs ${denied.join(" ")} on the keys ~${pattern}`)
+}

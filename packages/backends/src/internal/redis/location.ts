@@ -1,0 +1,93 @@
+/** The options that say where a Redis store is, and their check. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as StoreError from "@weft/domain/StoreError"
+import { withoutPassword } from "../shared/withoutPassword.ts"
+import { kindOfOwn, settingsOfOwn } from "./clients.ts"
+import { keysOf } from "./keys.ts"
+import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfAddress } from "./settings.ts"
+
+/** Give either `url` or `client`. */
+export interface Location {
+  /**
+   * `redis://user:password@host:6379/0`, or `rediss://` for TLS. Separate several nodes of a cluster, or several
+   * Sentinels, by commas. The options below may follow, except `client` and `tls`: `?namespace=desk&sentinel=main`. An
+   * option beside the address overrides it.
+   */
+  readonly url?: string | undefined
+  /**
+   * What `createClient` or `createCluster` of the package `redis` returned, connected or not. The store opens two copies
+   * with its address, credentials and `keyPrefix`. It neither uses nor closes the client itself.
+   */
+  readonly client?: OwnClient | undefined
+  /**
+   * Certificates for `rediss://`, as PEM text. Set `ca` if Node does not trust the issuer of the server's certificate,
+   * and `cert` and `key` if the server asks for a certificate.
+   */
+  readonly tls?: Certificates | undefined
+  /** The name that TLS sends, and for which certificates must be valid. Default: the host of each server. */
+  readonly serverName?: string | undefined
+  /** Stores with different names on the same server are independent. Default: "default". */
+  readonly namespace?: string | undefined
+  /** Text before each Redis key of the store, without braces, such as "shop:". Another prefix is another store. */
+  readonly keyPrefix?: string | undefined
+  /**
+   * The name under which Sentinels monitor the primary. Then the hosts in `url` are the Sentinels (port 26379 by
+   * default), and its user, password and database are those of the primary. Name all Sentinels.
+   */
+  readonly sentinel?: string | undefined
+  /** The user and the password of the Sentinels themselves. */
+  readonly sentinelUsername?: string | undefined
+  readonly sentinelPassword?: string | undefined
+  /** Whether the Sentinels use TLS. Default: whether the primary does. */
+  readonly sentinelTls?: boolean | undefined
+}
+
+const invalid = (problem: string) =>
+  StoreError.make(new StoreError.InvalidInput({ message: `${problem} Nothing was opened.` }))
+
+/** Returns the options with those that their address contains. */
+const withAddress = (given: Location): Effect.Effect<Location, StoreError.StoreError> => {
+  if (given.url?.includes("?") !== true) return Effect.succeed(given)
+  const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
+  return Schema.decodeUnknownEffect(RedisSettings, { onExcessProperty: "error" })(settingsOfAddress(given.url)).pipe(
+    Effect.map((settings) => ({ ...settings, ...defined, url: settings.url })),
+    Effect.mapError(() =>
+      invalid(
+        `The options in "${withoutPassword(given.url!)}" are invalid. An address takes namespace, keyPrefix, serverName, sentinel, sentinelUsername, sentinelPassword and sentinelTls=true or false. In a password, write ? as %3F.`
+      )
+    )
+  )
+}
+
+const problemOf = (location: Location, keyPrefix: string): string | undefined => {
+  const { client, sentinel, url } = location
+  if ((url === undefined) === (client === undefined)) return "A Redis store needs either the option url or client."
+  if (url !== undefined && nodeUrls(url) === undefined)
+    return `"${withoutPassword(url)}" is not the address of a Redis server. Use redis://host:port.`
+  if (client !== undefined && kindOfOwn(client) === undefined)
+    return "The option client must come from createClient or createCluster of the package redis. For Sentinels, use the options url and sentinel."
+  if (client !== undefined && (sentinel ?? location.tls ?? location.serverName) !== undefined)
+    return "The options sentinel, tls and serverName go with url. A client has its own settings."
+  if (
+    sentinel === undefined &&
+    (location.sentinelUsername ?? location.sentinelPassword ?? location.sentinelTls) !== undefined
+  )
+    return "The options sentinelUsername, sentinelPassword and sentinelTls need the option sentinel, the name of the primary."
+  if (/[{}]/.test(keyPrefix)) return `The keyPrefix "${keyPrefix}" has a brace, which decides the slot in a cluster.`
+  return undefined
+}
+
+/** Returns where to connect, and how messages name the store. Fails with `InvalidInput`. */
+export const locate = Effect.fnUntraced(function* (given: Location) {
+  const location = yield* withAddress(given)
+  const { client, namespace = "default", sentinel, url } = location
+  const keyPrefix = location.keyPrefix ?? String((client && settingsOfOwn(client).keyPrefix) ?? "")
+  const problem = problemOf(location, keyPrefix)
+  if (problem !== undefined) return yield* Effect.fail(invalid(problem))
+  const place = url === undefined ? "the given client" : withoutPassword(url)
+  return {
+    storeLabel: `namespace "${namespace}" on ${place}${sentinel === undefined ? "" : `?sentinel=${sentinel}`}`,
+    target: { ...location, urls: nodeUrls(url ?? "") ?? [], keys: keysOf(namespace, keyPrefix) }
+  }
+})

@@ -1,0 +1,65 @@
+/**
+ * The parts of the commit script for a server that has reached `maxmemory`. They let workers and deletions drain it.
+ *
+ * Redis refuses a script only at its first write, and only if that command can add data. A client that is refused sends
+ * the batch again with ARGUMENT[8] set. Then the script first drops the recent commits, which hold the deleted values.
+ * After this write Redis takes all others, so the script itself decides which requests may commit.
+ */
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+
+/** How much a commit that deletes a key may add on a full server, in bytes. A worker moves a job, and keeps its result. */
+export const maxMoveBytes = 64 * 1024
+
+/** How much such commits and Weft's own keys, such as sessions, may add in all while the server is full, in bytes. */
+export const reserveBytes = 4 * 1024 * 1024
+
+const systemByte = encode([null]).charCodeAt(0)
+
+/** Comes before the state in `meta` is read. Sets `full`, unless there is room now. `meta[10]` is the used reserve. */
+export const makeRoomLua = String.raw`
+local full
+if ARGUMENT[8] == 1 and meta then
+  call('XTRIM', CHANGES, 'MAXLEN', 0)
+  call('XTRIM', TOUCHED, 'MAXLEN', 0)
+  meta[5], meta[7], meta[8] = meta[3], meta[3], 0
+  call('SET', META, mpack(meta))
+  local memory = call('INFO', 'memory')
+  local function field(name) return tonumber(string.match(memory, '\n' .. name .. ':(%d+)')) or 0 end
+  if field('used_memory') - field('mem_not_counted_for_evict') >= field('maxmemory') then
+    full = { reserved = meta[10] or 0, refused = 0 }
+    -- Whether a request with these planned writes may commit.
+    function full.admits(newValues, keys, currentCell)
+      local growth, userGrowth, deletes = 0, 0, false
+      for _, k in ipairs(keys) do
+        local before, x = currentCell(k), newValues[k]
+        local more = (x and #k + 8 + #x or 0) - (before and #k + #before or 0)
+        growth = growth + more
+        if byte(k) ~= ${systemByte} then
+          userGrowth = userGrowth + more
+          if before and not x then deletes = true end
+        end
+      end
+      if growth > 0 and (userGrowth > (deletes and ${maxMoveBytes} or 0) or full.reserved + growth > ${reserveBytes}) then
+        full.refused = full.refused + 1
+        return false
+      end
+      full.reserved = max(0, full.reserved + growth)
+      return true
+    end
+  end
+end
+`
+
+/**
+ * Comes after all requests are decided. A request that was not admitted has a conflict, so that it does not fail the others
+ * of its batch. It is sent again, and fails once its batch has only such requests and those that depend on them.
+ */
+export const refuseWhenFullLua = String.raw`
+if full and full.refused > 0 then
+  local others = -full.refused
+  for _, reply in ipairs(replies) do
+    if not (type(reply) == 'table' and reply[1] == 1 and reply[5] >= 0) then others = others + 1 end
+  end
+  if others == 0 then return redis.error_reply('OOM used memory is above maxmemory, and the commit adds data') end
+end
+`

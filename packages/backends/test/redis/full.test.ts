@@ -1,0 +1,100 @@
+/** A server that has reached `maxmemory`: it refuses new data, and can be drained. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Option, Schema } from "effect"
+import { DJobs, DMap, DQueue, Store } from "@weft/domain"
+import { maxMoveBytes, reserveBytes } from "../../src/internal/redis/luaFull.ts"
+import * as RedisBackend from "../../src/RedisBackend.ts"
+import { value } from "../file/support.ts"
+import { withRedis } from "../services/onRedis.ts"
+import { ask, nextChange, open, serverOf } from "./support.ts"
+
+const queue = DQueue.make("queue", { value: Schema.String })
+const jobs = DJobs.make("jobs", { value: Schema.String })
+const map = DMap.make("map", { key: Schema.String, value: Schema.String })
+const outOfMemory = /^Unavailable: .*out of memory.*Nothing was written/s
+
+withRedis("a full Redis server", () => {
+  for (const policy of ["noeviction", "volatile-lru"])
+    it.live(`takes deletions, which make room (${policy})`, () =>
+      Effect.gen(function* () {
+        const { url } = yield* serverOf({ maxmemory: "8mb", "maxmemory-policy": policy })
+        const text = "x".repeat(50_000)
+        yield* Effect.gen(function* () {
+          yield* map.set("a", text)
+          yield* jobs.add(text, { id: "a" })
+          let offered = 0
+          const offer = Effect.map(queue.offer(text), () => offered++)
+          assert.match((yield* Effect.flip(Effect.repeat(offer, { times: 1000 }))).message, outOfMemory)
+          yield* map.remove("a")
+          yield* jobs.remove("a")
+          while (Option.isSome(yield* queue.poll)) offered--
+          assert.strictEqual(offered, 0)
+          yield* map.set("b", text.repeat(10))
+        }).pipe(Effect.provide(Store.layer(RedisBackend.layer({ url }))))
+      })
+    )
+
+  it.live("lets a new process in a new epoch work off jobs and items, while it refuses producers", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const inProcess = <A, E>(work: Effect.Effect<A, E, Store>) =>
+        Effect.provide(work, Store.layer(RedisBackend.layer({ url: server.url })))
+      const names = Array.from({ length: 10 }, (_, i) => `${i}`)
+      yield* inProcess(Effect.forEach(names, (name) => Effect.andThen(jobs.add(name), queue.offer(name))))
+      yield* ask(server, "CONFIG", "SET", "maxmemory", 1)
+      yield* ask(server, "DEBUG", "CHANGE-REPL-ID")
+      const done: Array<string> = []
+      const note = (name: string) => Effect.sync(() => void done.push(name))
+      yield* inProcess(
+        Effect.gen(function* () {
+          const workers = [jobs.process(note), queue.process(note)].map((one) => Effect.repeat(one, { times: 9 }))
+          const working = yield* Effect.forkChild(Effect.all(workers, { concurrency: 2 }))
+          const producers = [jobs.add("more"), queue.offer("more"), queue.offer("more"), map.set("a", "more")]
+          const errors = yield* Effect.forEach(producers, (one) => Effect.flip(Effect.asVoid(one)), { concurrency: 4 })
+          for (const { message } of errors) assert.match(message, outOfMemory)
+          yield* Fiber.join(working)
+          assert.strictEqual(yield* queue.size, 0)
+          assert.deepInclude(yield* jobs.counts, { waiting: 0, active: 0 })
+        })
+      )
+      assert.sameMembers(done, [...names, ...names])
+    })
+  )
+
+  it.live("commits a deletion beside a refused request, and tells streams what it has dropped", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const client = yield* open({ url: server.url })
+      const from = yield* client.version
+      yield* client.set("old", "1")
+      yield* ask(server, "CONFIG", "SET", "maxmemory", 1)
+      const replies = yield* client.store.commit([
+        client.request(from, [{ _tag: "Set", key: "new", value: value("1") }]),
+        client.request(from, [{ _tag: "Delete", key: "old" }])
+      ])
+      assert.deepStrictEqual(
+        replies.map(({ _tag }) => _tag),
+        ["Conflict", "Committed"]
+      )
+      assert.deepStrictEqual([yield* client.get("new"), yield* client.get("old")], [undefined, undefined])
+      assert.deepInclude(yield* nextChange(client, from), { _tag: "Gap", reason: "trimmed" })
+    })
+  )
+
+  it.live("grows by no more than its reserve", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const client = yield* open({ url: server.url })
+      const keys = Array.from({ length: 2 * (reserveBytes / maxMoveBytes) }, (_, i) => `k${i}`)
+      yield* client.commit(...keys.map((key) => ({ _tag: "Set" as const, key, value: value("1") })))
+      yield* ask(server, "CONFIG", "SET", "maxmemory", 1)
+      const move = (key: string, bytes: number) =>
+        Effect.isSuccess(
+          client.commit({ _tag: "Delete", key }, { _tag: "Set", key: `${key}'`, value: value("x".repeat(bytes)) })
+        )
+      assert.isFalse(yield* move("k0", maxMoveBytes + 100))
+      const moved = yield* Effect.forEach(keys, (key) => move(key, maxMoveBytes - 100))
+      assert.strictEqual(moved.filter(Boolean).length, reserveBytes / maxMoveBytes)
+    })
+  )
+})
