@@ -1,0 +1,198 @@
+/** Failovers by Redis Sentinel. `WEFT_SCALE=full`: 20 under load, not 2. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Logger, Option, Schema, Stream } from "effect"
+import { DJobs, DMap, DQueue, DRef, DTopic, Store, Tx } from "@weft/domain"
+import * as Coordination from "@weft/domain/Coordination"
+import * as RedisBackend from "../../src/RedisBackend.ts"
+import { until } from "../services/kit.ts"
+import { withRedis } from "../services/onRedis.ts"
+import type { RedisServer } from "../services/redis.ts"
+import { primaryName, type SentinelGroup, startGroup } from "../services/sentinel.ts"
+import { ask, nextChange, open } from "./support.ts"
+
+const failovers = process.env["WEFT_SCALE"] === "full" ? 20 : 2
+
+const groupOf = (sentinels: number, downAfterMillis: number) =>
+  Effect.acquireRelease(
+    Effect.promise(() => startGroup(sentinels, downAfterMillis)),
+    (group) => Effect.promise(() => group.remove())
+  )
+
+const waitFor = (what: string, isTrue: () => boolean) =>
+  Effect.promise(() => until(what, async () => isTrue() || undefined, 120))
+
+/** A Sentinel refuses while it has not heard from the replica. */
+const orderFailover = (group: SentinelGroup) =>
+  until("a failover", () => group.sentinels[0]!.ask("SENTINEL", "FAILOVER", primaryName))
+
+const scriptCalls = (server: RedisServer) =>
+  Effect.map(ask(server, "INFO", "commandstats"), (info) => /cmdstat_evalsha:calls=(\d+)/.exec(info)![1])
+
+/** Each fails the primary, and returns what brings it back. */
+const faults: ReadonlyArray<(primary: RedisServer, group: SentinelGroup) => Promise<() => unknown>> = [
+  (primary) => primary.stop().then(() => () => primary.start()),
+  (primary) => primary.pause().then(() => () => primary.resume()),
+  (_, group) => orderFailover(group).then(() => () => {})
+]
+
+const mutex = Coordination.mutex("mutex")
+const jobs = DJobs.make("jobs", { value: Schema.String })
+const queue = DQueue.make("queue", { value: Schema.String, redeliverAfter: () => 0 })
+/** The jobs and items that are not done. Each is added and removed by the same transactions as its entry here. */
+const pending = DMap.make("pending", { key: Schema.String, value: Schema.Boolean })
+/** Each message names the one before it in the store, so that a reader can tell whether it has read another one. */
+const topic = DTopic.make("topic", { value: Schema.Struct({ n: Schema.Int, previous: Schema.Int }) })
+const latest = DRef.make("latest", { value: Schema.Int, initial: 0 })
+
+class Load {
+  produced = 0
+  readonly progress = { locks: 0, jobs: 0, items: 0 }
+  /** The last message that was read, and how often the one after it did not follow from it. */
+  lastRead = 0
+  breaks = 0
+  readonly violations: Array<string> = []
+  private position: DTopic.From = "start"
+
+  readonly produce = Effect.suspend(() => {
+    const n = ++this.produced
+    return Tx.transact(
+      Effect.gen(function* () {
+        yield* Effect.all([jobs.add(`job ${n}`), queue.offer(`item ${n}`)])
+        yield* Effect.all([pending.set(`job ${n}`, true), pending.set(`item ${n}`, true)])
+        yield* topic.publish({ n, previous: yield* latest.get })
+        yield* latest.set(n)
+      })
+    )
+  })
+
+  private hold(kind: keyof Load["progress"]) {
+    return Effect.map(Effect.sleep(100), () => void this.progress[kind]++)
+  }
+
+  readonly lock = mutex.withLock(Effect.suspend(() => this.hold("locks")))
+
+  readonly takeItem = queue.process((name) => Effect.andThen(this.hold("items"), pending.remove(name)))
+
+  readonly runJobs = jobs.worker(
+    (name, run) => Effect.andThen(this.hold("jobs"), Tx.transact(Effect.andThen(pending.remove(name), run.complete()))),
+    { concurrency: 2 }
+  )
+
+  readonly read = Effect.suspend(() =>
+    Stream.runForEach(topic.messages({ from: this.position }), ({ hasMissed, position, value }) =>
+      Effect.sync(() => {
+        if (value.previous !== this.lastRead) {
+          this.breaks++
+          if (!hasMissed) this.violations.push(`${value.n} follows ${value.previous}, not ${this.lastRead}`)
+        }
+        this.lastRead = value.n
+        this.position = position
+      })
+    )
+  )
+
+  /** Waits until each kind of work has gone on. */
+  readonly goesOn = Effect.suspend(() => {
+    const [{ items, jobs, locks }, produced] = [{ ...this.progress }, this.produced]
+    const { progress } = this
+    const hasGoneOn = () =>
+      this.lastRead > produced && progress.locks > locks && progress.jobs > jobs && progress.items > items
+    return waitFor("progress", hasGoneOn)
+  })
+}
+
+/** Replaces the primary by a replica that lacks the last commits. */
+const failOver = Effect.fnUntraced(function* (group: SentinelGroup, load: Load, round: number) {
+  const old = yield* Effect.promise(() => group.whole())
+  yield* load.goesOn
+  yield* ask(old, "ACL", "SETUSER", "default", "-psync", "-sync")
+  yield* ask(old, "CLIENT", "KILL", "TYPE", "replica")
+  yield* load.goesOn
+  const bringBack = yield* Effect.promise(() => faults[round % faults.length]!(old, group))
+  const next = yield* Effect.promise(() => group.primary(old))
+  // The old primary answers again, and does not know that it was replaced.
+  yield* Effect.promise(async () => bringBack())
+  yield* load.goesOn
+  // The Sentinels would do that, too, after 8 seconds or more.
+  yield* ask(old, "REPLICAOF", "127.0.0.1", next.port)
+  yield* ask(old, "ACL", "SETUSER", "default", "+@all")
+})
+
+withRedis("Sentinel failovers", () => {
+  it.live("a store leaves a replaced primary that still takes itself for one", () =>
+    Effect.gen(function* () {
+      const group = yield* groupOf(1, 60_000)
+      const old = yield* Effect.promise(() => group.primary())
+      const client = yield* open({ url: group.url })
+      const gap = yield* Effect.forkChild(nextChange(client, yield* client.version))
+      // Now the Sentinel cannot make it a replica.
+      yield* ask(old, "ACL", "SETUSER", "default", "-slaveof", "-replicaof")
+      yield* Effect.promise(() => orderFailover(group))
+      const next = yield* Effect.promise(() => group.primary(old))
+      assert.strictEqual((yield* Fiber.join(gap))._tag, "Gap")
+      const calls = yield* scriptCalls(old)
+      yield* client.set("a", "1")
+      assert.strictEqual(yield* (yield* open({ url: next.url })).get("a"), "1")
+      assert.include(yield* ask(old, "INFO", "replication"), "role:master")
+      assert.strictEqual(yield* scriptCalls(old), calls)
+    })
+  )
+
+  it.live("without its Sentinels, a store goes on only while no replica can have taken over", () =>
+    Effect.gen(function* () {
+      const group = yield* groupOf(1, 3000)
+      const [primary, replica] = group.servers
+      const client = yield* open({ url: group.url, patienceMillis: 5000 })
+      const patiently = <A, E>(call: Effect.Effect<A, E>) => Effect.retry(call, { times: 10 })
+      // Longer than any evidence counts.
+      const untilStale = Effect.sleep(3100)
+      yield* Effect.promise(() => group.sentinels[0]!.stop())
+      yield* untilStale
+      yield* patiently(client.set("a", "1"))
+      yield* ask(replica!, "REPLICAOF", "NO", "ONE")
+      yield* untilStale
+      const calls = yield* scriptCalls(primary!)
+      const { message } = yield* Effect.flip(client.set("a", "2"))
+      assert.match(message, /^Unavailable: .*1 of the Sentinels must confirm the primary "main".*ECONNREFUSED/)
+      assert.strictEqual(yield* scriptCalls(primary!), calls)
+      yield* Effect.promise(() => group.sentinels[0]!.start())
+      assert.strictEqual(yield* patiently(client.get("a")), "1")
+    })
+  )
+
+  it.live(
+    `${failovers} failovers that lose commits leave nothing taken, no job undone and no reader untold`,
+    () =>
+      Effect.gen(function* () {
+        const group = yield* groupOf(3, 3000)
+        const process = () => Layer.build(Store.layer(RedisBackend.layer({ url: group.url })))
+        const [a, b, c] = yield* Effect.all([process(), process(), process()])
+        const load = new Load()
+        const repeat = (work: Effect.Effect<unknown, unknown, Store>, on: typeof a, pauseMillis = 10) =>
+          Effect.forkChild(Effect.provide(Effect.forever(Effect.delay(Effect.ignore(work), pauseMillis)), on))
+        const producer = yield* repeat(load.produce, c, 150)
+        const lockers = [yield* repeat(load.lock, a), yield* repeat(load.lock, b)]
+        for (const on of [a, b]) for (const work of [load.takeItem, load.runJobs]) yield* repeat(work, on)
+        yield* repeat(load.read, a)
+
+        for (let round = 0; round < failovers; round++) yield* failOver(group, load, round)
+
+        // The processes live on, so no lease that runs out can hide what they still hold.
+        yield* Fiber.interruptAll([producer, ...lockers])
+        const isDone = Effect.map(
+          Effect.all([pending.size, jobs.counts, queue.size]),
+          ([size, { active, dead, delayed, waiting }, items]) => size + active + dead + delayed + waiting + items === 0
+        )
+        const last = yield* Effect.gen(function* () {
+          yield* mutex.withLock(Effect.void)
+          yield* Tx.transact(Effect.flatMap(isDone, (isTrue) => (isTrue ? Effect.void : Tx.retry)))
+          return yield* latest.get
+        }).pipe(Effect.provide(yield* process()), Effect.timeoutOption("2 minutes"))
+        assert.isTrue(Option.isSome(last), "the lock is free, and all jobs and items are done")
+        yield* waitFor("the last message", () => load.lastRead === Option.getOrThrow(last))
+        assert.deepStrictEqual(load.violations, [])
+        assert.isAtLeast(load.breaks, failovers, "each failover has lost a message that was read")
+      }).pipe(Effect.provide(Logger.layer([]))),
+    (5 + failovers) * 60_000
+  )
+})
