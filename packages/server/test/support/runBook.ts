@@ -26,7 +26,7 @@ const stepsOf = (section: string) =>
 
 const patternOf = (line: string): RegExp => {
   const escaped = line.trim().replace(/[$()*+.?[\\\]^{|}]/g, "\\$&")
-  return new RegExp(`^ *${escaped.replace(/ +/g, " +").replaceAll("…", ".*")} *$`, "m")
+  return new RegExp(`^ *${escaped.replace(/ +…$/, "…").replace(/ +/g, " +").replaceAll("…", ".*")} *$`, "m")
 }
 
 /**
