@@ -264,8 +264,20 @@ export class Fetcher {
 
   /** Checks a cached snapshot. Sets `attempt.stale` if something that the attempt read has changed. */
   checkCached(attempt: AttemptState): Effect.Effect<void, StoreError> {
-    return Effect.flatMap(this.engine.backend.read(noReads), ({ version }) => {
-      if (version !== attempt.version) return Effect.asVoid(this.check(attempt))
+    const { backend } = this.engine
+    return Effect.flatMap(backend.read(noReads), ({ version }) => {
+      const before = attempt.version
+      if (version !== before) {
+        // In a busy store the version has nearly always moved. The keys of the commits save a second round trip.
+        const commits = version > before ? (backend.recentKeys?.(before, version) ?? []) : []
+        if (commits.length === 0) return Effect.asVoid(this.check(attempt))
+        this.groupCommit.noticeVersion(version)
+        const read = attempt.readsAmong(commits.flat())
+        if (read !== undefined) {
+          attempt.stale ??= { ...read, local: this.groupCommit.isLocalSince(before, version) }
+          return Effect.void
+        }
+      }
       attempt.snapshot.confirm()
       return Effect.void
     })
