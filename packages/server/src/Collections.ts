@@ -33,6 +33,7 @@ import * as idempotency from "./serve/idempotency.ts"
 import { defaultMaxCalls } from "./protocol/callLimits.ts"
 import { type Call, guards } from "./serve/middleware.ts"
 import { handleOf } from "./collections/handles.ts"
+import { withListChunks } from "./collections/listChunks.ts"
 import { operationsOf } from "./collections/operations.ts"
 import { unwrapReady } from "./collections/queueOperations.ts"
 import { tupleTable } from "./collections/tuples.ts"
@@ -67,11 +68,11 @@ const planOf = (collections: object): RpcPlan => {
   const known = plans.get(collections)
   if (known !== undefined) return known
   const members = Object.entries(collections).map(([tag, handle]): NamedCollection => {
-    if (isLocal(handle)) return { tag, handle, description: undefined, table: tupleTable(handle) }
+    if (isLocal(handle)) return { tag, handle, description: undefined, table: withListChunks(tupleTable(handle)) }
     const description = Description.of(handle)
     if (description === undefined)
       throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
-    return { tag, handle, description, table: operationsOf(description) }
+    return { tag, handle, description, table: withListChunks(operationsOf(description)) }
   })
   const group = RpcGroup.make(
     ...members.flatMap(({ table, tag }) =>

@@ -48,6 +48,8 @@ export interface RemoteOptions {
 export interface RemoteShape {
   /** Calls an operation that has one result. `mode` says whether the call may be retried. */
   readonly call: (tag: string, mode: Mode, payload: unknown) => Effect.Effect<any, StoreError>
+  /** Calls an operation that reads a list. If that is too long for one message, the stream `chunksTag` sends it. */
+  readonly list: (tag: string, chunksTag: string, payload: unknown) => Effect.Effect<any, StoreError>
   /** Calls an operation whose result is a stream. */
   readonly feed: (tag: string, payload: unknown) => Stream.Stream<any, StoreError>
 }
@@ -75,7 +77,8 @@ export const make = (
       const id = ids.next()
       const lost = (loss: string) => unknownOutcome(tag, id, loss)
       const asked = Effect.onExitPrimitive(ask(tag, payload, toHeaders(id), lost), (exit) => {
-        if (mode !== "write" && (Exit.hasInterrupts(exit) || isTooLong(exit))) return requeue(tag, id, lost)
+        if (mode !== "write" && (Exit.hasInterrupts(exit) || Option.exists(Exit.findErrorOption(exit), isTooLong)))
+          return requeue(tag, id, lost)
         ids.release(id)
         return undefined
       })
@@ -91,15 +94,21 @@ export const make = (
       )
     }
 
+    const call: RemoteShape["call"] = (tag, mode, payload) =>
+      open.call(tag, (fiber) => {
+        const defect = misplaced(tag, fiber)
+        if (defect !== undefined) return Effect.die(defect)
+        return mode === "read" || mode === "wait"
+          ? ask(tag, payload, noHeaders, (loss) => unavailable(tag, loss))
+          : write(tag, payload, mode)
+      })
+
     return {
-      call: (tag, mode, payload) =>
-        open.call(tag, (fiber) => {
-          const defect = misplaced(tag, fiber)
-          if (defect !== undefined) return Effect.die(defect)
-          return mode === "read" || mode === "wait"
-            ? ask(tag, payload, noHeaders, (loss) => unavailable(tag, loss))
-            : write(tag, payload, mode)
-        }),
+      call,
+      list: (tag, chunksTag, payload) =>
+        Effect.catchIf(call(tag, "read", payload), isTooLong, () =>
+          Effect.map(call(chunksTag, "read", payload), (chunks: ReadonlyArray<ReadonlyArray<unknown>>) => chunks.flat())
+        ),
       feed: (tag, payload) =>
         open.stream(
           tag,
@@ -115,11 +124,9 @@ export const make = (
     }
   })
 
-/** Whether the server has taken too much for one response. */
-const isTooLong = (exit: Exit.Exit<unknown, StoreError>): boolean => {
-  const reason = Option.getOrUndefined(Exit.findErrorOption(exit))?.reason
-  return reason?._tag === "LimitExceeded" && reason.limit === "maxFrameBytes"
-}
+/** Whether the server has read or taken too much for one response. */
+const isTooLong = ({ reason }: StoreError): boolean =>
+  reason._tag === "LimitExceeded" && reason.limit === "maxFrameBytes"
 
 /** The defect of a remote call inside a transaction, which it can't join. */
 const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>

@@ -29,7 +29,8 @@ import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { maxFrameBytes } from "../protocol/messageSize.ts"
 import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
-import { joinChunks, type ReadResponse } from "../protocol/readChunks.ts"
+import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
+import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { reportContended } from "./reportContended.ts"
 import { hasLostStore, isAnswer, refusalForNow, retryOf, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
@@ -83,14 +84,14 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const headers = identity === undefined ? options.headers : { ...options.headers, [identityHeader]: identity }
   const seen = seenVersions(supported.reads === "local", leaveServer)
 
+  const { sendCommits, sendRead } = callsOf(client, cache, headers)
+
   const commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> =>
     Effect.suspend(() => {
       const bytes = requests.reduce((sum, request) => sum + bytesOf(request), 0)
       if (bytes > maxBatchBytes) return batchTooLarge(requests.length, bytes)
       let wasLost = false
-      const copy = Effect.suspend(() => client("Store.commit", { requests, since: cache.version() }, { headers })).pipe(
-        Effect.tap((response) => Effect.sync(() => cache.addCommits(requests, response.replies, response))),
-        Effect.map(({ replies }) => replies),
+      const copy = Effect.suspend(() => sendCommits(requests)).pipe(
         Effect.tap(seen.noteCommits),
         Effect.tapCause((cause) => Effect.sync(() => void (wasLost ||= !isAnswer(cause) && !wasNotSent(cause))))
       )
@@ -108,16 +109,11 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
       })
     })
 
-  const send = (request: ReadRequest, since: number) => {
-    const copy = Effect.flatMap(client("Store.read", { request, since }, { headers }), (whole) =>
-      whole === null
-        ? Effect.map(Stream.runCollect(client("Store.readInChunks", { request, since }, { headers })), joinChunks)
-        : Effect.succeed(whole)
-    )
-    return orProtocolError("Store.read", ask(seen.refuseOlder(copy)))
-  }
+  const send = (request: ReadRequest, since: number) =>
+    orProtocolError("Store.read", ask(seen.refuseOlder(sendRead(request, since))))
 
-  const open = (request: ChangesRequest) => client("Store.changes", { request }, { headers })
+  const open = (request: ChangesRequest) =>
+    Stream.map(client("Store.changes", { request }, { headers }), (change) => changeCodec.decode<Change>(change))
   const changes = (request: ChangesRequest) => continuing(open, request, { retry, millis, leaveServer })
 
   const capabilities = { ...supported, reach: "network", limits, failoverMillis: failoverMillis() } as const
@@ -139,13 +135,32 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 const longerOf = (own: number | undefined, ofServer: () => number | undefined) => (): number | undefined =>
   own === undefined ? ofServer() : Math.max(own, ofServer() ?? 0)
 
-/** Reads in flight at once. With several, a read need not wait for the round trip of the one before it. */
-const maxReadCalls = 4
-
 const clientWith = (cache: ReadCache) =>
   RpcClient.make(StoreRpcs, { flatten: true, disableTracing: true }).pipe(
     Effect.updateService(RpcClient.Protocol, (connection) => clearingOnLoss(connection, cache))
   )
+
+/** Reads and commits, each sent once. */
+const callsOf = (
+  client: Effect.Success<ReturnType<typeof clientWith>>,
+  cache: ReadCache,
+  headers: Options["headers"]
+) => ({
+  sendRead: (request: ReadRequest, since: number) =>
+    Effect.flatMap(client("Store.read", { request, since }, { headers }), (response) => {
+      if (typeof response !== "string") return Effect.succeed(readCodec.decode<ReadResponse>(response))
+      const sent = client("Store.readInChunks", { request, since, ticket: response }, { headers })
+      return Effect.map(Stream.runCollect(sent), (chunks) => joinChunks(chunks.map(readCodec.decode<ReadChunk>)))
+    }),
+  sendCommits: (requests: ReadonlyArray<CommitRequest>) => {
+    const payload = { requests: requests.map(requestCodec.encode<CommitRequest>), since: cache.version() }
+    return Effect.map(client("Store.commit", payload, { headers }), (response): ReadonlyArray<Reply> => {
+      const replies = response.replies.map(replyCodec.decode<Reply>)
+      cache.addCommits(requests, replies, response)
+      return replies
+    })
+  }
+})
 
 /** Clears the cache whenever the connection breaks. The next server may have another store, with the same versions. */
 const clearingOnLoss = (

@@ -23,7 +23,8 @@ export const noHeaders: Readonly<Record<string, string>> = {}
 export interface Client {
   /**
    * Retries a call until there is a result or the time is over. Then it fails with what `lost` makes of the message of
-   * the last loss. A server that shuts down interrupts its calls, which counts as a loss.
+   * the last loss. A server that shuts down interrupts its calls, which counts as a loss. The result of a stream is the
+   * list of all its elements, and a retry begins it anew.
    */
   readonly ask: (
     tag: string,
@@ -79,7 +80,10 @@ export const make = ({
         const endMillis = waits.has(tag) ? Number.POSITIVE_INFINITY : steadyMillis(clock) + timeoutMillis
         let call: Effect.Effect<unknown, unknown>
         try {
-          call = send(tag, payload, { headers }) as typeof call
+          const sent = send(tag, payload, { headers })
+          call = Stream.isStream(sent)
+            ? Stream.runCollect(sent as Stream.Stream<unknown, unknown>)
+            : (sent as typeof call)
         } catch (error) {
           return Effect.fail(invalidPayload(tag, error))
         }

@@ -90,7 +90,7 @@ export const untilAnswered = <A, E>(
         lastLoss = whyUnanswered(cause)
         return Effect.fail(lastLoss)
       }),
-      (asked) => Effect.retry(asked, retry.pipe(Schedule.upTo({ duration: millis }))),
+      (asked) => Effect.catch(asked, (loss) => retryAfter(loss, asked, Schedule.upTo(retry, { duration: millis }))),
       Effect.timeoutOrElse({
         duration: Number.isFinite(millis) ? millis : Duration.infinity,
         orElse: () => Effect.fail(lastLoss)
@@ -99,6 +99,15 @@ export const untilAnswered = <A, E>(
       Effect.flatten
     )
   })
+
+/** Retries a call that has failed once. Most calls never fail, and need not pay for starting a schedule. */
+const retryAfter = <A>(loss: string, call: Effect.Effect<A, string>, retry: Schedule.Schedule<unknown>) => {
+  let tries = 0
+  return Effect.retry(
+    Effect.suspend(() => (tries++ === 0 ? Effect.fail(loss) : call)),
+    retry
+  )
+}
 
 /**
  * The error of a server that may answer later. After a lost response, it says only that the retried call had no effect.

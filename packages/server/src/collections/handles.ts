@@ -21,6 +21,7 @@ import type { DSet } from "@weft/domain/DSet"
 import type { DStruct } from "@weft/domain/DStruct"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Remote } from "../client/Remote.ts"
+import { inChunks } from "../protocol/readChunks.ts"
 import { mapValues } from "../protocol/Wire.ts"
 import { docHandle } from "./doc.ts"
 import { jobsHandle } from "./jobs.ts"
@@ -253,6 +254,8 @@ export const handleOf = (
   const send: Send = (operation, payload = {}, options) => {
     const label = `${tag}.${operation}`
     const { mode } = operations[operation]!
+    const twin = inChunks(operation)
+    if (twin in operations) return Effect.flatMap(Remote, ({ list }) => list(label, `${tag}.${twin}`, payload))
     return options === undefined
       ? Effect.flatMap(Remote, ({ call }) => call(label, mode, payload))
       : Effect.flatMap(timesInMillis(options), (millis) =>

@@ -5,20 +5,20 @@
  * understand each other get an error that says so.
  */
 import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
-import * as SchemaGetter from "effect/SchemaGetter"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { type Capabilities, type ChangesRequest, type ReadRequest } from "@weft/domain/Backend"
 import type { Cell, Change, CommitRequest, Outcome, Reply, Write } from "@weft/domain/core/commits/Commit"
-import { Value } from "@weft/domain/core/values/Value"
 import { type ContendedTransaction, maxContended, maxContendedKeys } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
 import { limitMessages, maxFrameBytes } from "./messageSize.ts"
 import type { ReadChunk, ReadResponse } from "./readChunks.ts"
 import { wire } from "./Wire.ts"
+import type { OnWire } from "./wireValues.ts"
 
 /** Number of the protocol of this group. It rises when an older client or server would misunderstand a message. */
 export const protocol = 1
@@ -42,19 +42,10 @@ export const layerSerialization: Layer.Layer<RpcSerialization.RpcSerialization> 
 const Key = Schema.String
 const Version = Schema.Number
 
-const StoredValue = wire<Value>(
-  Schema.Uint8Array.pipe(
-    Schema.decodeTo(
-      Schema.declare((input): input is Value => input instanceof Value, { identifier: "StoredValue" }),
-      {
-        decode: SchemaGetter.transform((bytes: Uint8Array) => new Value(bytes)),
-        encode: SchemaGetter.transform((value: Value) => value.bytes)
-      }
-    )
-  )
-)
+/** The Schemas of reads, commits and changes have no transformations and no checks. `wireValues.ts` says why. */
+const StoredValue = Schema.Uint8Array
 
-const StoredCell = wire<Cell>(Schema.Struct({ value: StoredValue, version: Version }))
+const StoredCell = wire<OnWire<Cell>>(Schema.Struct({ value: StoredValue, version: Version }))
 const EntryLists = Schema.Array(Schema.Array(Schema.Struct({ key: Key, cell: StoredCell })))
 const Bounds = { start: Key, end: Key }
 const Id = Schema.Struct({ session: Schema.String, sequence: Schema.Number })
@@ -84,7 +75,7 @@ const readResponse = {
   changed: Schema.optional(Schema.Union([Schema.Array(Key), Schema.Literal("unknown")]))
 }
 
-const AnyWrite = wire<Write>(
+const AnyWrite = wire<OnWire<Write>>(
   Schema.Union([
     Schema.TaggedStruct("Set", { key: Key, value: StoredValue }),
     Schema.TaggedStruct("Delete", { key: Key }),
@@ -98,7 +89,7 @@ const AnyWrite = wire<Write>(
   ])
 )
 
-const CommitRequestWire = wire<CommitRequest>(
+const CommitRequestWire = wire<OnWire<CommitRequest>>(
   Schema.Struct({
     id: Schema.UndefinedOr(Id),
     resolvedBelow: Schema.Number,
@@ -119,7 +110,7 @@ const CommitRequestWire = wire<CommitRequest>(
   })
 )
 
-const CommitReply = wire<Reply>(
+const CommitReply = wire<OnWire<Reply>>(
   Schema.Union([
     Schema.TaggedStruct("Committed", { version: Version, taken: Schema.optional(EntryLists) }),
     Schema.TaggedStruct("Conflict", {
@@ -155,7 +146,7 @@ const Changes = wire<ChangesRequest>(
   })
 )
 
-const AnyChange = wire<Change>(
+const AnyChange = wire<OnWire<Change>>(
   Schema.Union([
     Schema.TaggedStruct("Commit", {
       version: Version,
@@ -203,23 +194,27 @@ const Contended = wire<ContendedTransaction>(
   })
 )
 
+/** The payload of a frequent call. `RpcClient` would validate it in `make`, and again when it encodes it. */
+const validatedOnce = <Fields extends Schema.Struct.Fields>(fields: Fields): Schema.Struct<Fields> =>
+  Object.defineProperty(Schema.Struct(fields), "make", { value: identity })
+
 /** The RPCs of a store. `open` comes first and returns what the store supports. */
 export class StoreRpcs extends RpcGroup.make(
   Rpc.make("Store.open", { payload: { protocol: Schema.Number }, success: StoreCapabilities, error: StoreError }),
-  // The response is `null` if it would be longer than one chunk.
+  // If the response would be longer than one chunk, it is a ticket for `readInChunks`.
   Rpc.make("Store.read", {
-    payload: { request: Read, since },
-    success: wire<ReadResponse | null>(Schema.NullOr(Schema.Struct(readResponse))),
+    payload: validatedOnce({ request: Read, since }),
+    success: wire<OnWire<ReadResponse> | string>(Schema.Union([Schema.Struct(readResponse), Schema.String])),
     error: StoreError
   }),
   Rpc.make("Store.readInChunks", {
-    payload: { request: Read, since },
-    success: wire<ReadChunk>(Schema.Struct({ ...readResponse, firstRange: Schema.Number })),
+    payload: { request: Read, since, ticket: Schema.String },
+    success: wire<OnWire<ReadChunk>>(Schema.Struct({ ...readResponse, firstRange: Schema.Number })),
     error: StoreError,
     stream: true
   }),
   Rpc.make("Store.commit", {
-    payload: { requests: Schema.Array(CommitRequestWire), since },
+    payload: validatedOnce({ requests: Schema.Array(CommitRequestWire), since }),
     success: Schema.Struct({ ...cacheUpdate, replies: Schema.Array(CommitReply) }),
     error: StoreError
   }),

@@ -34,7 +34,7 @@ export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArra
 const tooLong = (bytes: number): StoreError =>
   storeError(
     new LimitExceeded({
-      message: `The call or its response would have ${bytes} bytes, more than the ${maxFrameBytes} of one message. It was not sent. Write less at once. To read a large map, use \`stream()\` instead of \`entries()\` or \`values()\`. To read others, set a limit`,
+      message: `The call or its response would have ${bytes} bytes, more than the ${maxFrameBytes} of one message. It was not sent. Write or take less at once, or read with a limit`,
       limit: "maxFrameBytes",
       max: maxFrameBytes,
       actual: bytes

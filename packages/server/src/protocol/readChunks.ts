@@ -9,6 +9,12 @@ import { sizeOf } from "./messageSize.ts"
 /** A chunk ends after the cell that fills it. In bytes. */
 export const chunkBytes = 4 * 1024 * 1024
 
+/** Reads that a client has in flight at once. With several, a read need not wait for the round trip of the one before it. */
+export const maxReadCalls = 4
+
+/** The name of the stream that sends the list of a collection's operation in chunks. No index can have it. */
+export const inChunks = (operation: string): string => `inChunks:${operation}`
+
 export type ReadResponse = ReadReply & CacheUpdate
 
 /** The next cells and entries of a response. Only the last chunk has `changed` and `recentKeys`. */

@@ -15,8 +15,10 @@ import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
 import { chunksOf, fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../protocol/wellFormed.ts"
+import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
+import * as HeldResponses from "./HeldResponses.ts"
 import { share } from "./idempotency.ts"
 
 /** The store as the client of this connection may use it. Default: the one that `layerHandlers` got. */
@@ -30,7 +32,7 @@ export const layerHandlers: Layer.Layer<
   never,
   Backend
 > = StoreRpcs.toLayer(
-  Effect.map(Backend, (shared) => {
+  Effect.map(Effect.all([Backend, HeldResponses.make]), ([shared, held]) => {
     share(shared)
     const contended = contendedOn(shared.capabilities)
     const storeFor = ({ headers }: { readonly headers: Headers }, isWellFormed: boolean) => {
@@ -47,24 +49,34 @@ export const layerHandlers: Layer.Layer<
         withoutDefects(
           "Store.read",
           Effect.flatMap(storeFor(call, isRead(request)), (own) =>
-            answerWhenRead(Effect.map(read(own, request, since), (whole) => (fitsOneChunk(whole) ? whole : null)))
+            answerWhenRead(
+              Effect.map(read(own, request, since), (whole) =>
+                fitsOneChunk(whole) ? readCodec.encode(whole) : held.hold(call.client, whole)
+              )
+            )
           )
         ),
-      "Store.readInChunks": ({ request, since }, call) =>
+      "Store.readInChunks": ({ request, since, ticket }, call) =>
         streamWithoutDefects(
           "Store.readInChunks",
-          Effect.flatMap(storeFor(call, isRead(request)), (own) => read(own, request, since)).pipe(
+          Effect.flatMap(storeFor(call, isRead(request)), (own) => {
+            const whole = held.take(call.client, ticket)
+            return whole === undefined ? read(own, request, since) : Effect.succeed(whole)
+          }).pipe(
             Effect.map((whole) => Stream.fromIterable(chunksOf(whole), { chunkSize: 1 })),
             Stream.unwrap,
+            Stream.map((chunk) => readCodec.encode(chunk)),
             partsWhenRead
           )
         ),
-      "Store.commit": ({ requests, since }, call) =>
-        withoutDefects(
+      "Store.commit": ({ requests: sent, since }, call) => {
+        const requests = sent.map((request) => requestCodec.decode<CommitRequest>(request))
+        return withoutDefects(
           "Store.commit",
           Effect.flatMap(storeFor(call, requests.every(isCommit)), (own) => commit(own, requests, since)),
           requests.find(({ id }) => id !== undefined)?.id
-        ),
+        )
+      },
       "Store.outcome": ({ id }, call) =>
         withoutDefects(
           "Store.outcome",
@@ -80,7 +92,7 @@ export const layerHandlers: Layer.Layer<
           "Store.changes",
           inMessages(
             partsWhenRead(Stream.unwrap(Effect.map(storeFor(call, isChanges(request)), (own) => own.changes(request))))
-          )
+          ).pipe(Stream.map((change) => changeCodec.encode(change)))
         ),
       "Store.contended": ({ transactions }) => Effect.sync(() => transactions.forEach((each) => contended.add(each)))
     })
@@ -104,7 +116,8 @@ const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest
       (last, reply) => (reply._tag === "Refused" ? last : Math.max(last, reply.version)),
       -1
     )
-    return { replies: repliesInOneMessage(replies), version, recentKeys: recentKeysOf(store, since, version) }
+    const sent = repliesInOneMessage(replies).map((reply) => replyCodec.encode(reply))
+    return { replies: sent, version, recentKeys: recentKeysOf(store, since, version) }
   })
 
 const malformed = storeError(

@@ -4,9 +4,13 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
+import { DMap, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { ReadCheck, ReadReply, ReadRequest } from "@weft/domain/core/commits/Commit"
+import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
@@ -79,7 +83,7 @@ it("a read does not join a call that was sent, and a late response does not outd
   run(
     Effect.gen(function* () {
       const [hasRead, mayRespond] = [yield* Latch.make(), yield* Latch.make()]
-      const { calls, port, store } = yield* serve(() =>
+      const { calls, port, store } = yield* serve((): Effect.Effect<void> =>
         calls.length === 2 ? Effect.andThen(hasRead.open, mayRespond.await) : Effect.void
       )
       const client = yield* connect(port)
@@ -98,7 +102,7 @@ it("a read that the server denies fails alone", () =>
   run(
     Effect.gen(function* () {
       const denied = StoreError.make(new StoreError.Denied({ message: "no right" }))
-      const { port } = yield* serve(({ keys }) => (keys.includes("c") ? Effect.fail(denied) : Effect.void))
+      const { port } = yield* serve(({ keys }: ReadRequest) => (keys.includes("c") ? Effect.fail(denied) : Effect.void))
       const client = yield* connect(port)
       const keys = ["a", "b", "c", "d", "e"]
       const failed = yield* Effect.forEach(keys, (key) => Effect.isFailure(get(client, key)), { concurrency: 5 })
@@ -126,10 +130,33 @@ it("the cache survives neither a switch to another store with the same versions,
     })
   ))
 
+it("a cached get takes one round trip beside other commits, and never returns what they have replaced", () =>
+  run(
+    Effect.gen(function* () {
+      const { calls, port, store } = yield* serve()
+      const notes = DMap.make("notes", { key: Schema.String, value: Schema.Int })
+      const here = yield* Layer.build(Store.layer(Layer.succeed(Backend, yield* connect(port))))
+      const there = yield* Layer.build(Store.layer(Layer.succeed(Backend, store)))
+      const getAfter = Effect.fnUntraced(function* (write: Effect.Effect<unknown, StoreError.StoreError, Store>) {
+        yield* Effect.provide(write, there)
+        calls.length = 0
+        return [Option.getOrUndefined(yield* Effect.provide(notes.get("a"), here)), calls.length]
+      })
+      yield* getAfter(notes.set("a", 1))
+      expect(yield* getAfter(notes.set("b", 1))).toEqual([1, 1])
+      expect(yield* getAfter(notes.set("a", 2))).toEqual([2, 2])
+      expect(yield* getAfter(notes.remove("a"))).toEqual([undefined, 2])
+      expect(yield* getAfter(notes.set("a", 3))).toEqual([3, 2])
+      // More commits than a response lists.
+      const many = Effect.forEach(Array.from({ length: maxRecentCommits }), (_, i) => notes.set("b", i))
+      expect((yield* getAfter(Effect.andThen(notes.set("a", 4), many)))[0]).toBe(4)
+    })
+  ))
+
 it("the chunks of a large reply are joined to the same cells and ranges", () =>
   run(
     Effect.gen(function* () {
-      const { port, store } = yield* serve()
+      const { calls, port, store } = yield* serve()
       const client = yield* connect(port)
       for (const key of "abcd") yield* set(store, key, chunkBytes / 2)
       const all = { start: "a", end: "z" }
@@ -140,5 +167,6 @@ it("the chunks of a large reply are joined to the same cells and ranges", () =>
         ranges.map((range) => range.map(({ cell, key }) => [key, cell.value.size]))
       ]
       expect(outline(yield* client.read(request))).toEqual(outline(yield* store.read(request)))
+      expect(calls).toHaveLength(1)
     })
   ))

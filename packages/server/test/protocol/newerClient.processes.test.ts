@@ -26,7 +26,7 @@ const changes: Readonly<Record<string, ReadonlyArray<readonly [find: RegExp, rep
     [/    writes: Schema\.Array\(/, "    urgency: Schema.Number,\n$&"]
   ],
   "client/RemoteBackend.ts": [
-    [/(client\("Store\.commit", \{ requests)/, "$1: requests.map((each) => ({ ...each, urgency: 3 }))"],
+    [/(payload = \{ requests: requests)/, "$1.map((each) => ({ ...each, urgency: 3 }))"],
     [/    outcome: \(id\) => (.*)"Store\.outcome", \{ id \}(.*)/, '$&,\n    describe: $1"Store.describe", undefined$2']
   ],
   "collections/operations.ts": [

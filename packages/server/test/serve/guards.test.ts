@@ -237,7 +237,6 @@ it("a call or a response that is too long fails, and nothing is lost", () =>
         expect((yield* Effect.flip(client.photos.offerAll(all))).reason).toMatchObject(limit)
         expect(yield* client.photos.size).toBe(0)
         yield* Effect.forEach(all, (photo) => client.photos.offer(photo))
-        expect((yield* Effect.flip(client.photos.values())).reason).toMatchObject(limit)
         // A queue gives no more than one commit could requeue. A tuple space in memory gives all.
         const taken = yield* client.photos.pollUpTo(all.length)
         expect(yield* client.photos.size).toBe(all.length - taken.length)
@@ -248,6 +247,37 @@ it("a call or a response that is too long fails, and nothing is lost", () =>
         expect(yield* Fiber.join(waits)).toBe(7)
       })
       yield* connect(program)
+    })
+  ))
+
+it("a list that is too long for one message arrives whole, as of one version", () =>
+  inMemory(
+    Effect.gen(function* () {
+      const connect = yield* served()
+      const keys = [..."abcdefghi"]
+      const length = 15 * 1024 * 1024
+      for (const key of keys) yield* notes.set(key, key.repeat(length))
+      // The first and the last entry always change together.
+      const writer = yield* Effect.forkChild(
+        Effect.forEach(
+          Array.from({ length: 10_000 }, (_, i) => `${i}`),
+          (turn) =>
+            Effect.andThen(
+              notes.setMany([
+                ["A", turn],
+                ["z", turn]
+              ]),
+              Effect.yieldNow
+            )
+        ),
+        { startImmediately: true }
+      )
+      const entries = yield* connect(client.notes.entries())
+      yield* Fiber.interrupt(writer)
+      expect(entries.slice(1, -1).map(([key, value]) => [key, value[0], value.length])).toEqual(
+        keys.map((key) => [key, key, length])
+      )
+      expect(entries.at(-1)).toEqual(["z", entries[0]![1]])
     })
   ))
 

@@ -1,0 +1,52 @@
+/**
+ * Converts between the `Value`s of a store and the bytes in its messages.
+ *
+ * A Schema could do that. But `SchemaBinary` then runs Schema's interpreter over the whole message, in addition to its own
+ * pass. It skips that only for Schemas without transformations and checks.
+ */
+import type { Cell, Change, CommitRequest, Entry, ReadReply, Reply } from "@weft/domain/core/commits/Commit"
+import { Value } from "@weft/domain/core/values/Value"
+
+/** `T` with bytes in place of each `Value`. */
+export type OnWire<T> = T extends Value ? Uint8Array : T extends object ? { readonly [K in keyof T]: OnWire<T[K]> } : T
+
+type Convert = (value: Value) => Value
+
+const toBytes = (value: Value): unknown => value.bytes
+const toValue = (bytes: unknown): Value => new Value(bytes as Uint8Array)
+
+/** Makes both directions from a function that replaces each value of a message. It never looks at one, so casts are safe. */
+const codecOf = <T>(mapValues: (message: T, convert: Convert) => T) => ({
+  encode: <M extends T>(message: M) => mapValues(message, toBytes as Convert) as OnWire<M>,
+  decode: <M extends T = T>(message: OnWire<M>) => mapValues(message as T, toValue) as M
+})
+
+const mapCell = ({ value, version }: Cell, convert: Convert): Cell => ({ value: convert(value), version })
+
+const mapLists = (lists: ReadonlyArray<ReadonlyArray<Entry>>, convert: Convert) =>
+  lists.map((entries) => entries.map(({ cell, key }) => ({ key, cell: mapCell(cell, convert) })))
+
+export const readCodec = codecOf<ReadReply>((reply, convert) => ({
+  ...reply,
+  cells: reply.cells.map((cell) => cell && mapCell(cell, convert)),
+  ranges: mapLists(reply.ranges, convert)
+}))
+
+export const requestCodec = codecOf<CommitRequest>((request, convert) => ({
+  ...request,
+  writes: request.writes.map((write) => ("value" in write ? { ...write, value: convert(write.value) } : write))
+}))
+
+export const replyCodec = codecOf<Reply>((reply, convert) =>
+  reply._tag === "Committed" && reply.taken !== undefined ? { ...reply, taken: mapLists(reply.taken, convert) } : reply
+)
+
+export const changeCodec = codecOf<Change>((change, convert) => {
+  if (change._tag !== "Commit") return change
+  const changes = change.changes.map(({ after, before, key }) => ({
+    key,
+    before: before && mapCell(before, convert),
+    after: after && mapCell(after, convert)
+  }))
+  return { ...change, changes }
+})
