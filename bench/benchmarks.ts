@@ -1,6 +1,7 @@
 /** All benchmarks. Each is loaded only when it runs, so that a broken one does not affect the others. */
 import type { Needed } from "../packages/backends/test/services/kit.ts"
 import type { Workload } from "./lib.ts"
+import { postgres } from "./support/postgres.ts"
 
 export interface Benchmark {
   readonly title: string
@@ -24,6 +25,33 @@ const workloadsOf = async (...modules: ReadonlyArray<Promise<{ readonly workload
   (await Promise.all(modules)).flatMap(({ workloads }) => workloads)
 
 export const benchmarks: Readonly<Record<string, Benchmark>> = {
+  orders: {
+    title: "TPC-C's orders and payments, beside PostgreSQL and SQLite",
+    needs: [postgres, redis],
+    load: () => workloadsOf(import("./applications/orders.ts"))
+  },
+  jobs: {
+    title: "a backlog and a light load of jobs, beside BullMQ",
+    needs: [redis],
+    load: () => workloadsOf(import("./applications/jobs.ts"))
+  },
+  ycsb: {
+    title: "YCSB's reads, updates and scans, beside SQLite and ioredis",
+    needs: [redis],
+    load: () => workloadsOf(import("./applications/ycsb.ts"))
+  },
+  "bulk-load": {
+    title: "CPU time, memory and file size of a large load, beside SQLite",
+    load: () => workloadsOf(import("./applications/bulk.ts"))
+  },
+  "orders-simulated": {
+    title: "orders in simulated time, with 1 to 16 processes",
+    load: async () => (await import("./applications/simulated.ts")).orderWorkloads
+  },
+  "jobs-simulated": {
+    title: "jobs in simulated time, with 1 to 16 workers",
+    load: async () => (await import("./applications/simulated.ts")).jobWorkloads
+  },
   transactions: {
     title: "transactions in memory, beside TxRef",
     load: () => workloadsOf(import("./memory/uncontended.ts"), import("./memory/contended.ts"))
@@ -54,7 +82,6 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "many fibers take from one queue, tuple space or semaphore",
     load: () => workloadsOf(import("./file/consumers.ts"))
   },
-  jobs: { title: "durable jobs, beside BullMQ", needs: [redis], load: () => workloadsOf(import("./file/jobs.ts")) },
   redis: {
     title: "transactions on Redis, beside a loop by hand",
     needs: [redis],

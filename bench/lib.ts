@@ -6,8 +6,8 @@
  */
 import * as Effect from "effect/Effect"
 
-/** `perSecond`: higher is better. `micros`, a median, and `bytes`: lower is better. */
-export type Unit = "perSecond" | "micros" | "bytes"
+/** `perSecond`: higher is better. `micros`, a latency, `cpuSeconds` and `bytes`: lower is better. */
+export type Unit = "perSecond" | "micros" | "cpuSeconds" | "bytes"
 
 export interface Measure {
   readonly value: number
@@ -19,11 +19,14 @@ export interface Measure {
 
 export interface Subject {
   readonly name: string
-  /** Warms up, then measures for about `seconds`. Throws if the results of the work are wrong. */
-  readonly run: (seconds: number) => Promise<Measure>
+  /**
+   * Warms up, then measures for about `seconds`. Throws if the results of the work are wrong. The applications multiply
+   * their data and their warm-up by `scale`.
+   */
+  readonly run: (seconds: number, scale: number) => Promise<Measure>
 }
 
-/** A bound on a count that the speed of the machine does not decide: `attempts`, or a name from `details`. */
+/** A bound on a count that the speed of the machine does not decide: `attempts`, `ratioLimit`, or a name from `details`. */
 export interface Bound {
   readonly of: string
   readonly max?: number

@@ -1,6 +1,7 @@
 /**
- * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--workload TEXT]`: runs benchmarks (`all` runs every one) and
- * prints a table, or one JSON object per line. The exit code is 1 if a result misses its floor or bound. `--list` lists them.
+ * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]`: runs benchmarks (`all` runs
+ * every one) and prints a table, or one JSON object per line.
+ * The exit code is 1 if a result misses its floor or bound. `--list` lists them.
  *
  * Each figure is the median of the repetitions, with its range. Each subject of a repetition runs in its own process.
  */
@@ -24,6 +25,7 @@ const { positionals, values: options } = parseArgs({
     list: { type: "boolean", default: false },
     reps: { type: "string", default: "3" },
     seconds: { type: "string", default: "1" },
+    scale: { type: "string", default: "1" },
     /** Internal: `benchmark/workload/subject` to measure in this process. */
     subject: { type: "string" }
   },
@@ -62,7 +64,7 @@ const measureHere = async (address: string): Promise<void> => {
   const subject: Subject | undefined = (await load())[workload]?.[role]
   if (subject === undefined) return fail(`no subject ${address}`)
   if (onOneProcessor === true) stayOnOneProcessor()
-  process.stdout.write(`${JSON.stringify(await subject.run(Number(options.seconds)))}\n`)
+  process.stdout.write(`${JSON.stringify(await subject.run(Number(options.seconds), Number(options.scale)))}\n`)
   // Exit explicitly, because a layer may keep the process alive.
   process.exit(0)
 }
@@ -72,7 +74,7 @@ const measureApart = (id: string, workload: number, role: Role): Measure => {
   const address = JSON.stringify([id, workload, role])
   const { signal, status, stderr, stdout } = spawnSync(
     process.execPath,
-    ["--expose-gc", import.meta.filename, "--subject", address, "--seconds", options.seconds],
+    ["--expose-gc", import.meta.filename, "--subject", address, "--seconds", options.seconds, "--scale", options.scale],
     { encoding: "utf8", timeout: MAX_SUBJECT_SECONDS * 1000, maxBuffer: 1 << 26 }
   )
   if (status !== 0)
@@ -103,14 +105,17 @@ const runBenchmark = async (name: string): Promise<boolean> => {
     console.log(options.json ? JSON.stringify(result) : table(result))
   }
   if (results.length === 0) fail(`No workload of ${name} has "${options.workload}" in its name.`)
-  if (options.workload === undefined) keep(name, results)
+  if (options.workload === undefined && Number(options.scale) === 1) keep(name, results)
   return results.every(passes)
 }
 
 if (options.subject !== undefined) await measureHere(options.subject)
 if (options.list || positionals.length === 0) {
-  console.log(`npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--workload TEXT]\n${list}`)
+  console.log(`npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]\n${list}`)
   process.exit(0)
+}
+for (const name of ["reps", "seconds", "scale"] as const) {
+  if (!(Number(options[name]) > 0)) fail(`--${name} must be a number above 0, but is "${options[name]}".`)
 }
 const names = positionals.includes("all") ? Object.keys(benchmarks) : positionals
 const lacking = names.flatMap((name) =>

@@ -36,6 +36,8 @@ export interface Result {
   readonly ratioLimit: Figure | null
   readonly attempts: Figure | null
   readonly details: Readonly<Record<string, Figure>>
+  /** The attempts and details of the peer. */
+  readonly peerDetails: Readonly<Record<string, Figure>>
   readonly verdicts: ReadonlyArray<Verdict>
   readonly reps: number
   readonly seconds: number
@@ -70,10 +72,11 @@ const ratioOf = (workload: Workload, repetitions: ReadonlyArray<Repetition>, riv
   return figure(speeds)
 }
 
-const detailsOf = (repetitions: ReadonlyArray<Repetition>): Readonly<Record<string, Figure>> => {
-  const names = Object.keys(repetitions[0]?.ours.details ?? {})
-  return Object.fromEntries(names.map((name) => [name, figure(repetitions.map(({ ours }) => ours.details![name]!))]))
-}
+const figuresOf = (all: ReadonlyArray<Measure["details"]>): Readonly<Record<string, Figure>> =>
+  Object.fromEntries(Object.keys(all[0] ?? {}).map((name) => [name, figure(all.map((details) => details![name]!))]))
+
+const withAttempts = (measure: Measure | undefined): Measure["details"] =>
+  measure?.attempts === undefined ? measure?.details : { attempts: measure.attempts, ...measure.details }
 
 const verdictsOf = (workload: Workload, result: Omit<Result, "verdicts">): ReadonlyArray<Verdict> => {
   const { floor } = workload
@@ -82,7 +85,8 @@ const verdictsOf = (workload: Workload, result: Omit<Result, "verdicts">): Reado
   const bounds = (workload.bounds ?? []).map((bound): Verdict => {
     const figures: Readonly<Record<string, Figure | null>> = {
       ...result.details,
-      attempts: result.attempts
+      attempts: result.attempts,
+      ratioLimit: result.ratioLimit
     }
     const value = figures[bound.of]?.median ?? Number.NaN
     const isMax = bound.max !== undefined
@@ -110,7 +114,8 @@ export const collect = (
     ratioPeer: ratioOf(workload, repetitions, "peer"),
     ratioLimit: ratioOf(workload, repetitions, "limit"),
     attempts: attempts.length === 0 ? null : figure(attempts),
-    details: detailsOf(repetitions),
+    details: figuresOf(repetitions.map(({ ours }) => ours.details)),
+    peerDetails: figuresOf(repetitions.map(({ peer }) => withAttempts(peer))),
     reps: repetitions.length,
     ...run,
     versions
@@ -129,21 +134,25 @@ export const number = (value: number): string =>
 
 const range = (one: Figure): string => `${number(one.median)} (${number(one.min)} to ${number(one.max)})`
 
-export const units = { perSecond: "/s", micros: " µs", bytes: " bytes" }
+export const units = { perSecond: "/s", micros: " µs", cpuSeconds: " s of CPU", bytes: " bytes" }
 
 /** Formats a result as a few lines of text. */
 export const table = (result: Result): string => {
   const unit = units[result.unit]
-  const line = (name: string, text: string): string => `    ${name.padEnd(10)} ${text}`
+  const line = (name: string, text: string): string => `    ${name.padEnd(21)} ${text}`
   const rival = (name: string, one: (Figure & { readonly name: string }) | null, ratio: Figure | null) =>
     one === null || ratio === null ? [] : [line(name, `${range(one)}${unit}  [${one.name}]  ratio ${range(ratio)}`)]
+  const count = (name: string, ours: Figure) => {
+    const peer = result.peerDetails[name]
+    return line(name, peer === undefined ? range(ours) : `${range(ours)}  [peer: ${number(peer.median)}]`)
+  }
   return [
     `  ${result.workload}`,
     line("ours", `${range(result.ours)}${unit}`),
     ...rival("peer", result.peer, result.ratioPeer),
     ...rival("limit", result.limit, result.ratioLimit),
-    ...(result.attempts === null ? [] : [line("attempts", `${range(result.attempts)} per commit`)]),
-    ...Object.entries(result.details).map(([name, one]) => line(name, range(one))),
+    ...(result.attempts === null ? [] : [count("attempts", result.attempts)]),
+    ...Object.entries(result.details).map(([name, one]) => count(name, one)),
     ...result.verdicts.map(({ figure: value, floor, ok, what }) =>
       line(ok ? "ok" : "MISSED", `${what}: ${number(value)}, floor ${floor}`)
     )

@@ -2,6 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { latencies, median, percentile, type Subject, type Workload } from "../bench/lib.ts"
 import { collect, passes, table, type Repetition } from "../bench/report.ts"
+import { checkConsistency } from "../bench/applications/ordersModel.ts"
 import { benchmarks } from "../bench/benchmarks.ts"
 
 const subject: Subject = { name: "s", run: () => Promise.resolve({ value: 0 }) }
@@ -44,6 +45,21 @@ describe("bench", () => {
   it("the table names what was missed", () => {
     const missed = workload({ peer: subject, floor: 2 })
     assert.match(table(collect("r", missed, [rep(1, 1)], run)), /MISSED +speed over the peer: 1\.00, floor 2/)
+  })
+
+  it("the table shows the peer's counts beside ours", () => {
+    const measure = (attempts: number, roundTrips: number) => ({ value: 1, attempts, details: { roundTrips } })
+    const text = table(collect("r", workload({ peer: subject }), [{ ours: measure(1, 2), peer: measure(3, 6) }], run))
+    assert.match(text, /attempts +1\.00 .*\[peer: 3\.00]/)
+    assert.match(text, /roundTrips +2\.00 .*\[peer: 6\.00]/)
+  })
+
+  it("orders fail their check if tables disagree, or an acknowledged payment is missing", () => {
+    const totals = { money: [5, 5], orders: [2, 2], lines: [9, 9] }
+    const first = { money: 3, orders: 1 }
+    checkConsistency(totals, [first, { money: 2, orders: 1 }])
+    assert.throws(() => checkConsistency(totals, [first, { money: 4, orders: 1 }]), /money differ: 5, 5, 7/)
+    assert.throws(() => checkConsistency({ ...totals, lines: [9, 8] }, [{ money: 5, orders: 2 }]), /lines differ/)
   })
 
   for (const [name, { load }] of Object.entries(benchmarks)) {

@@ -1,12 +1,12 @@
 /** Helpers for the benchmarks over TCP: a server in a process of its own, and clients of it. */
 import { fork } from "node:child_process"
-import { readFileSync } from "node:fs"
 import { join } from "node:path"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Collections from "@weft/server/Collections"
 import * as Tcp from "@weft/server/Tcp"
 import { warmUp } from "../lib.ts"
+import { cpuMicrosOf, ownCpuMicros } from "../support/counts.ts"
 import { collections } from "./remoteChild.ts"
 
 /** Seconds of CPU time that a server has used. */
@@ -23,16 +23,10 @@ export const besideServer = async <A>(
       child.once("message", (message) => done(Number(message)))
       child.once("exit", (code) => fail(new Error(`the server ended with ${code}`)))
     })
-    return await use(await port, async () => cpuOf(child.pid!))
+    return await use(await port, async () => cpuMicrosOf(child.pid!) / 1e6)
   } finally {
     child.kill("SIGKILL")
   }
-}
-
-/** Seconds of CPU time of a process of this machine. `/proc` counts in hundredths. */
-const cpuOf = (pid: number): number => {
-  const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ").at(-1)!.split(" ")
-  return (Number(fields[11]) + Number(fields[12])) / 100
 }
 
 /**
@@ -45,10 +39,7 @@ export const rateOfBoth = <E, R>(
   seconds: number,
   serverCpu: ServerCpu
 ): Effect.Effect<number, E, R> => {
-  const own = () => {
-    const { system, user } = process.cpuUsage()
-    return (system + user) / 1e6
-  }
+  const own = () => ownCpuMicros() / 1e6
   /** Works until this process has used `cpuSeconds`. */
   const work = (cpuSeconds: number) =>
     Effect.suspend(() => {

@@ -46,10 +46,10 @@ export class Running {
   private readonly child: ChildProcess
   private readonly ended: Promise<void>
 
-  constructor(program: string, args: ReadonlyArray<string>, directory: string) {
+  constructor(program: string, args: ReadonlyArray<string>, directory: string, user?: { uid: number; gid: number }) {
     this.log = path.join(directory, `${path.basename(program)}.log`)
     const out = fs.openSync(this.log, "a")
-    this.child = spawn(program, args, { cwd: directory, stdio: ["ignore", out, out] })
+    this.child = spawn(program, args, { ...user, cwd: directory, stdio: ["ignore", out, out] })
     fs.closeSync(out)
     all.add(this)
     this.ended = new Promise((resolve) => {
@@ -59,6 +59,10 @@ export class Running {
       }
       this.child.once("exit", done).once("error", done)
     })
+  }
+
+  get pid(): number {
+    return this.child.pid!
   }
 
   get isRunning(): boolean {

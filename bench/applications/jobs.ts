@@ -1,0 +1,120 @@
+/**
+ * `DJobs` beside BullMQ. One process adds jobs, and each worker process has 16 handlers that do nothing. Every job must
+ * run exactly once. Redis syncs its file once a second, as is usual for BullMQ.
+ */
+import { strict as assert } from "node:assert"
+import { join } from "node:path"
+import { setTimeout as sleep } from "node:timers/promises"
+import { until } from "../../packages/backends/test/services/kit.ts"
+import { latencies, type Measure, type Workload } from "../lib.ts"
+import { rateOfCallers, withCounts } from "../support/callers.ts"
+import { type Child, withChildren } from "../support/children.ts"
+import { type Counts, growth, now, sum } from "../support/counts.ts"
+import { onSystem, type Options } from "../support/systems.ts"
+import type { Api } from "./jobsChild.ts"
+
+const BACKLOG = 30_000
+const LIGHT_JOBS_PER_SECOND = 10
+const IDLE_SECONDS = 2
+
+interface Processes {
+  readonly producer: Child<Api>
+  readonly workers: ReadonlyArray<Child<Api>>
+  readonly serverCounts: () => Promise<Counts>
+}
+
+type Scenario = (processes: Processes, seconds: number, scale: number) => Promise<Measure>
+
+const startWork = ({ workers }: Processes) => Promise.all(workers.map((worker) => worker.call("work")))
+
+/** The counts of the server and of all processes. */
+const countsOf = async ({ producer, serverCounts, workers }: Processes): Promise<Counts> =>
+  sum(await Promise.all([...[producer, ...workers].map((child) => child.call("counts")), serverCounts()]))
+
+/** Waits until at least `count` jobs have started. Returns how many have, and when. */
+const untilStarted = ({ workers }: Processes, count: number) =>
+  until(`the start of ${count} jobs`, async () => {
+    const each = await Promise.all(workers.map((worker) => worker.call("startedCount")))
+    const jobs = each.reduce((a, b) => a + b)
+    return jobs >= count ? { jobs, at: now() } : undefined
+  })
+
+/** Waits for the last job, and checks that each ran once. Returns the jobs in the order in which they were added. */
+const finish = async ({ producer, workers }: Processes) => {
+  await until("the end of all jobs", async () => ((await producer.call("unfinished")) === 0 ? true : undefined))
+  const started = (await Promise.all(workers.map((worker) => worker.call("started")))).flat()
+  const added = await producer.call("added")
+  const runs = Map.groupBy(started, ({ id }) => id)
+  assert.equal(runs.size, added, "A job was lost")
+  const repeated = [...runs.values()].filter(({ length }) => length > 1).slice(0, 5)
+  assert.equal(started.length, added, `Jobs ran twice: ${JSON.stringify(repeated)}`)
+  return started.toSorted((a, b) => a.id - b.id)
+}
+
+/** Jobs per second. The first third of the backlog is the warm-up. */
+const backlog: Scenario = async (processes, _seconds, scale) => {
+  const count = Math.ceil(BACKLOG * scale)
+  await processes.producer.call("fill", count)
+  await startWork(processes)
+  const first = await untilStarted(processes, count / 3)
+  const before = await countsOf(processes)
+  const last = await untilStarted(processes, count * 0.9)
+  const jobs = last.jobs - first.jobs
+  assert.ok(jobs > 0, "The backlog was gone before the measurement began. Raise --scale.")
+  const perJob = growth(before, await countsOf(processes), jobs)
+  await finish(processes)
+  return withCounts((jobs / (last.at - first.at)) * 1000, perJob)
+}
+
+/** The median time from `add` to the start of the handler, while most workers are idle. */
+const lightLoad: Scenario = async (processes, seconds, scale) => {
+  const warm = Math.ceil(2 * scale * LIGHT_JOBS_PER_SECOND)
+  const count = Math.ceil(5 * seconds * LIGHT_JOBS_PER_SECOND)
+  const trickle = async (jobs: number, total: number): Promise<Counts> => {
+    await processes.producer.call("trickle", jobs, LIGHT_JOBS_PER_SECOND)
+    await untilStarted(processes, total)
+    // The last job gets as much time for its acknowledgement as the others.
+    await sleep(1000 / LIGHT_JOBS_PER_SECOND)
+    return countsOf(processes)
+  }
+  await startWork(processes)
+  const before = await trickle(warm, warm)
+  const after = await trickle(count, warm + count)
+  await sleep(IDLE_SECONDS * 1000)
+  const idle = growth(after, await countsOf(processes), IDLE_SECONDS * processes.workers.length)
+  const { details, value } = latencies((await finish(processes)).slice(warm).map((job) => job.waitedMillis))
+  const p99Micros = details!["p99Micros"]!
+  return withCounts(value, { ...growth(before, after, count), p99Micros, idleMessagesPerSecond: idle["messages"]! })
+}
+
+/** Jobs per second that 16 callers add, without workers. */
+const adding: Scenario = async ({ producer, serverCounts }, seconds, scale) => {
+  const measure = await rateOfCallers([(plan) => producer.call("addByCallers", plan)], serverCounts, { seconds, scale })
+  assert.equal(await producer.call("unfinished"), await producer.call("added"), "A job was lost")
+  return measure
+}
+
+const program = join(import.meta.dirname, "jobsChild.ts")
+
+const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" = "Redis") => {
+  // A file syncs each commit, so its peer must, too.
+  const appendfsync = system === "file" ? "always" : "everysec"
+  const on = (options: Options) => (seconds: number, scale: number) =>
+    onSystem(options, ({ address, counts }) =>
+      withChildren<Api, Measure>({ program, settings: address, count: 1 + workers }, ([producer, ...others]) =>
+        scenario({ producer: producer!, workers: others, serverCounts: counts }, seconds, scale)
+      )
+    )
+  return {
+    ours: { name: "DJobs", run: on({ system, appendfsync }) },
+    peer: { name: `BullMQ, appendfsync ${appendfsync}`, run: on({ system: "BullMQ", appendfsync }) }
+  }
+}
+
+export const workloads: ReadonlyArray<Workload> = [
+  { name: "Redis, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1) },
+  { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4) },
+  { name: "Redis, 10 jobs a second, 8 workers: from add to start", unit: "micros", ...subjects(lightLoad, 8) },
+  { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(adding, 0) },
+  { name: "file, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1, "file") }
+]

@@ -1,0 +1,114 @@
+/** Starts what a system needs for one measurement: a directory, a server, and a network with a delay. */
+import { once } from "node:events"
+import { connect } from "node:net"
+import { join } from "node:path"
+import { Client } from "pg"
+import { freePort, Running, until } from "../../packages/backends/test/services/kit.ts"
+import { onServer as onRedis } from "../servers/redis.ts"
+import { type Counts, cpuMicrosOf } from "./counts.ts"
+import { inDirectory } from "./disk.ts"
+import { POSTGRES_USER, startPostgres } from "./postgres.ts"
+import { withProxy } from "./proxy.ts"
+
+/** Weft's stores. `served` is a file behind `weft serve`. */
+export type WeftSystem = "file" | "Redis" | "served"
+export type System = WeftSystem | "SQLite" | "PostgreSQL" | "ioredis" | "BullMQ"
+
+/** Where a child process finds its system: in a file or at a port of loopback. */
+export interface Address {
+  readonly system: System
+  readonly path: string
+  readonly port: number
+}
+
+export interface Started {
+  readonly address: Address
+  /** The server's CPU time, and what the server or the network counts. */
+  readonly counts: () => Promise<Counts>
+}
+
+export interface Options {
+  readonly system: System
+  /** The delay each way. Without it, clients connect to the server directly. */
+  readonly delayMillis?: number | undefined
+  /** When Redis syncs its file. The default is before each response, as the other systems do. */
+  readonly appendfsync?: "always" | "everysec" | undefined
+  /** Fills the file before `weft serve` opens it. */
+  readonly prepare?: ((path: string) => Promise<unknown>) | undefined
+}
+
+type Use<A> = (port: number, counts: Started["counts"]) => Promise<A>
+
+const redis = <A>(appendfsync: string, use: Use<A>): Promise<A> =>
+  onRedis({ appendonly: "yes", appendfsync }, (server) => {
+    const own = { messages: 0, wireBytes: 0 }
+    return use(server.port, async () => {
+      const info = await server.ask("INFO")
+      const field = (name: string) => Number(new RegExp(`^${name}:(\\d+)`, "m").exec(info)![1])
+      const counts = {
+        cpuMicros: cpuMicrosOf(field("process_id")),
+        // A message is one read of the server from a socket, whatever the number of commands in it.
+        messages: field("total_reads_processed") - own.messages,
+        wireBytes: field("total_net_input_bytes") + field("total_net_output_bytes") - own.wireBytes
+      }
+      // Redis also counts this request, and the end of its connection.
+      own.messages += 2
+      own.wireBytes += info.length
+      return counts
+    })
+  })
+
+const accepts = async (port: number): Promise<true> => {
+  const socket = connect(port, "127.0.0.1")
+  await once(socket, "connect")
+  socket.destroy()
+  return true
+}
+
+/** PostgreSQL listens before it lets clients in. */
+const admits = async (port: number): Promise<true> => {
+  const client = new Client({ host: "127.0.0.1", port, user: POSTGRES_USER, database: "postgres" })
+  await client.connect()
+  await client.end()
+  return true
+}
+
+const weftCommand = join(import.meta.dirname, "../../packages/server/src/weft.ts")
+
+const withServer = async <A>(options: Options, directory: string, path: string, use: Use<A>): Promise<A> => {
+  const { appendfsync = "always", system } = options
+  if (system === "file" || system === "SQLite") return use(0, async () => ({}))
+  if (system !== "served" && system !== "PostgreSQL") return redis(appendfsync, use)
+  await options.prepare?.(path)
+  const port = await freePort()
+  const server =
+    system === "served"
+      ? new Running(process.execPath, [weftCommand, "serve", `file:${path}`, "--port", `${port}`], directory)
+      : startPostgres(directory, port)
+  try {
+    await until(`the server (${system})`, () => (system === "served" ? accepts : admits)(port), 60, server.log)
+    return await use(port, async () => ({ cpuMicros: cpuMicrosOf(server.pid) }))
+  } finally {
+    // On SIGQUIT, PostgreSQL ends its children at once and frees its shared memory.
+    await server.end(system === "served" ? "SIGKILL" : "SIGQUIT")
+  }
+}
+
+/** Runs `use` beside a new, empty system. */
+export const onSystem = <A>(options: Options, use: (started: Started) => Promise<A>): Promise<A> =>
+  inDirectory((directory) => {
+    const { delayMillis, system } = options
+    const path = join(directory, "data")
+    // At the time limit of a subject, exit normally. Only then are the servers ended.
+    process.once("SIGTERM", () => process.exit(1))
+    return withServer(options, directory, path, (port, counts) =>
+      delayMillis === undefined
+        ? use({ address: { system, path, port }, counts })
+        : withProxy(port, delayMillis, (proxy) =>
+            use({
+              address: { system, path, port: proxy.port },
+              counts: async () => ({ ...(await counts()), ...proxy.counts })
+            })
+          )
+    )
+  })
