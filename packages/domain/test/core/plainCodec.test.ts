@@ -20,7 +20,7 @@ interface Drawn {
   readonly value: () => unknown
 }
 
-const texts = ["", "a", "ada", "é", "\u{1f600}", "a\0b", "long ".repeat(30), "x".repeat(200)]
+const texts = ["", "a", "ada", "é", "\u{1f600}", "a\0b", "\ufeffa", "long ".repeat(30), "x".repeat(200)]
 const numbers = [0, -0, 1, -1, 127, 128, 2 ** 31, -(2 ** 32), 2 ** 48 - 1, 2 ** 48, 2 ** 53, 0.1, -12.5, 1e300, 5e-324]
 
 const leaf = (random: Prng.Prng): Drawn => {
@@ -59,6 +59,11 @@ const shortOf = (schema: Schema.Constraint) => {
   if (encoder === undefined) return undefined
   return (input: unknown, number: number) => {
     const value = encoder.encode(input, number, encoder)
+    if (value !== undefined) {
+      const copied = new Uint8Array(1 + value.size)
+      value.copyTo(copied, 1)
+      expect(Buffer.compare(copied.subarray(1), value.bytes), replay).toBe(0)
+    }
     const read = value && encoder.decode(value.bytes)
     if (read !== undefined) {
       expect(read, replay).toStrictEqual(value!.decoded)
@@ -231,4 +236,24 @@ it("the fast decoder reads a struct, and declines one that the Schema does not d
   expect(read(Schema.Struct({ name: fields.name }))).toBeUndefined()
   expect(read(Schema.Struct({ ...fields, more: Schema.Int }))).toBeUndefined()
   expect(read(Schema.Struct({ ...fields, age: Schema.Int.check(Schema.isGreaterThan(0)) }))).toBeUndefined()
+})
+
+it("whatever changed bytes the fast decoder accepts, SchemaBinary reads as the same value", () => {
+  const random = Prng.make(seed)
+  let accepted = 0
+  for (let s = 0; s < schemas; s++) {
+    const { schema, value } = struct(random, 1)
+    const encoder = encoderOf(schema.ast)!
+    const fromBytes = Schema.decodeUnknownExit(SchemaBinary.toCodec(schema) as Schema.Codec<unknown, Uint8Array>)
+    const written = encoder.encode(value(), 1, encoder)?.bytes
+    for (let v = 0; written !== undefined && v < valuesOfEach; v++) {
+      const bytes = written.slice()
+      bytes[random.between(headerBytes, bytes.length - 1)] = random.pick([0, 1, 0x80, 0xff, random.below(256)])
+      const read = encoder.decode(bytes)
+      if (read === undefined) continue
+      accepted++
+      expect(fromBytes(bytes.subarray(headerBytes)), replay).toStrictEqual(Exit.succeed(read))
+    }
+  }
+  expect(accepted, replay).toBeGreaterThan(schemas / 4)
 })

@@ -6,6 +6,7 @@
  * If the version is that of the cell before, it is left out, and 1 is added to the doubled length.
  */
 import type { Cell, Entry } from "@weft/domain/core/commits/Commit"
+import { makeCell, makeEntry } from "@weft/domain/core/commits/shortLived"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { Value } from "@weft/domain/core/values/Value"
 import { asBuffer, ByteReader, ByteWriter, sharedLength, varintBytes } from "../shared/bytes.ts"
@@ -81,7 +82,7 @@ export class Block {
       const key = from.key()
       const head = from.varint()
       if ((head & 1) === 0) version = from.varint()
-      entries.push({ key, cell: { value: new Value(from.view(head >>> 1)), version } })
+      entries.push(makeEntry(key, makeCell(new Value(from.view(head >>> 1)), version)))
     }
     return entries
   }
@@ -101,7 +102,7 @@ export const encodeBlock = ({ end, entries, start }: Span): Buffer => {
     writer.key(key, previous)
     writer.varint(2 * cell.value.size + (cell.version === previousVersion ? 1 : 0))
     if (cell.version !== previousVersion) writer.varint(cell.version)
-    writer.value(cell.value)
+    writer.value(cell.value, true)
     previous = key
     previousVersion = cell.version
   }

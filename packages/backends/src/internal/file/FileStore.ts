@@ -40,7 +40,7 @@ const rowsPerQuery = 256
 /** Log rows that one query reads when the store is opened. All rows are read then, and some may be large. */
 const rowsPerQueryWhenOpening = 32
 
-/** Memory for the keys of recent commits, in bytes of key. They take about five times as much. */
+/** Memory for the keys of recent commits, in bytes. With more, the keys of a bulk load would reach V8's old generation. */
 const maxRecentKeyBytes = 1024 * 1024
 
 /** How much of the log to read changed keys from when the store is opened, in bytes. */

@@ -20,11 +20,11 @@ export class ReadCacheUndo {
   /** Call it before the read cache gets the changes and outcomes of a batch. */
   save({ commits, outcomes }: Delta): void {
     for (const { changes } of commits) {
-      for (const { key } of changes) {
-        const cell = this.unflushed.get(key)
+      const cells = changes.map(({ key }) => this.unflushed.get(key))
+      this.steps.push(() => {
         // If the table has no row of this key, a later deletion finds none. That does no harm.
-        this.steps.push(() => this.unflushed.apply({ key, before: cell, after: cell }))
-      }
+        changes.forEach(({ key }, i) => this.unflushed.apply({ key, before: cells[i], after: cells[i] }))
+      })
     }
     for (const { id } of outcomes) {
       if (this.clients.has(id.session)) continue

@@ -18,9 +18,17 @@ export const flushCellsDefault = 1024
 /** Maximum size of the unflushed log rows, in bytes: 8 MiB. A process reads all of them when it opens the file. */
 export const maxUnflushedBytes = 8 * 1024 * 1024
 
-interface UnflushedCell extends Entry {
+/** `shortLived.ts` says why this is a class. */
+class UnflushedCell implements Entry {
+  readonly key: Key
   cell: Cell
   readonly isInTable: boolean
+
+  constructor(key: Key, cell: Cell, isInTable: boolean) {
+    this.key = key
+    this.cell = cell
+    this.isInTable = isInTable
+  }
 }
 
 export class UnflushedCells {
@@ -57,7 +65,7 @@ export class UnflushedCells {
       return unflushed.isInTable
     }
     if (unflushed === undefined) {
-      const made: UnflushedCell = { key, cell: after, isInTable: before !== undefined }
+      const made = new UnflushedCell(key, after, before !== undefined)
       this.cells.set(key, made)
       this.order.insert(key, made)
     } else unflushed.cell = after

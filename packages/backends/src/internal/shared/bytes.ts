@@ -83,12 +83,13 @@ export class ByteWriter {
     this.at += length
   }
 
-  /** Writes the bytes of a value, without their length. */
-  value(value: Value): void {
+  /** Writes the bytes of a value, without their length. `isLastUse`: the value need not keep them. */
+  value(value: Value, isLastUse = false): void {
     const { ascii, size } = value
     this.reserve(size)
     if (ascii === undefined) {
-      this.bytes.set(value.bytes, this.at)
+      if (isLastUse) value.copyTo(this.bytes, this.at)
+      else this.bytes.set(value.bytes, this.at)
       this.at += size
       return
     }

@@ -140,6 +140,10 @@ export class Codec<A> implements LateEncoder {
     return this.#structEncoder!.bytesOf(decoded, schemaNumber)
   }
 
+  writeTo(decoded: unknown, schemaNumber: number, target: Uint8Array, at: number): void {
+    this.#structEncoder!.writeTo(decoded, schemaNumber, target, at)
+  }
+
   /** Finishes `encode` with the result of a `NeedsEffect`. */
   finishEncode(input: unknown, encoded: unknown, schemaNumber: number, key: Key): Value {
     return this.#toValue(input, encoded, schemaNumber, key)

@@ -59,7 +59,7 @@ export class KeyOf<K> {
   readonly #primitiveType: string | undefined
   readonly #encode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
   readonly #decode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
-  readonly #cache = new Map<unknown, Key>()
+  #cache = new Map<unknown, Key>()
   readonly #label: string
   readonly #ast: SchemaAST.AST
 
@@ -83,7 +83,8 @@ export class KeyOf<K> {
     if (memo !== undefined) return memo
     const encoded = this.#encodeUncached(prefix, key)
     if (typeof key === "string" || typeof key === "number") {
-      if (this.#cache.size >= maxCachedKeys) this.#cache.clear()
+      // Not `clear`: V8 links a map's old table to the next one, so all of them would stay until a full collection.
+      if (this.#cache.size >= maxCachedKeys) this.#cache = new Map()
       this.#cache.set(key, encoded)
     }
     return encoded

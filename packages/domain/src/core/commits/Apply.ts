@@ -43,6 +43,7 @@ import { type Known, Client, type ClientView } from "./ClientInBatch.ts"
 import type { Value } from "../values/Value.ts"
 import * as Version from "./Version.ts"
 import { plan, Takes } from "./Plan.ts"
+import { makeCell, makeChange } from "./shortLived.ts"
 import * as Writes from "./Writes.ts"
 
 /**
@@ -348,11 +349,7 @@ const changesOf = (state: BatchState, writes: ReadonlyArray<Write>, takes: Takes
 const addChange = (state: BatchState, changes: Array<KeyChange>, key: Key, value: Value | undefined): void => {
   const before = state.cell(key)
   if (before === undefined && value === undefined) return
-  changes.push({
-    key,
-    before,
-    after: value === undefined ? undefined : { value, version: Version.next(state.version) }
-  })
+  changes.push(makeChange(key, before, value && makeCell(value, Version.next(state.version))))
 }
 
 /** Applies a validated request to the pending state. */

@@ -3,6 +3,7 @@
  * key.
  */
 import type { Cell, Write } from "./Commit.ts"
+import { makeSet } from "./shortLived.ts"
 import type { Key } from "../keys/Key.ts"
 import { placeholderStamp } from "../keys/KeyCodec.ts"
 import type { Value } from "../values/Value.ts"
@@ -72,7 +73,7 @@ export const isUncounted = ({ counter, delta, kind }: JournalEntry): boolean =>
 export const writeOf = ({ appendedKey, delta, key, kind, value }: JournalEntry): Write => {
   switch (kind) {
     case WriteKind.set:
-      return { _tag: "Set", key, value: value! }
+      return makeSet(key, value!)
     case WriteKind.add:
       return { _tag: "Add", key, delta }
     case WriteKind.append:

@@ -37,6 +37,7 @@ const TUPLE = "\x38"
 export const stampLength = 11
 
 const chr = String.fromCharCode
+const numberTag = NUMBER.charCodeAt(0)
 const numberView = new DataView(new ArrayBuffer(8))
 
 /** Encodes one part. Throws `KeyError` for a value that can't be one. */
@@ -121,7 +122,13 @@ const encodeNumber = (n: number): Key => {
     high = ~high
     low = ~low
   } else high ^= 0x80000000
-  return NUMBER + bytesOf32(high) + bytesOf32(low)
+  // One call makes one string, instead of four.
+  // oxfmt-ignore
+  return chr(
+    numberTag,
+    high >>> 24, (high >>> 16) & 255, (high >>> 8) & 255, high & 255,
+    low >>> 24, (low >>> 16) & 255, (low >>> 8) & 255, low & 255
+  )
 }
 
 const bytesOf32 = (n: number): string => chr((n >>> 24) & 255, (n >>> 16) & 255, (n >>> 8) & 255, n & 255)

@@ -24,6 +24,9 @@ export const recentBytesDefault = 64 * 1024 * 1024
 export type Changes = ReadonlyArray<Key | Version | Value | undefined>
 export const changeWidth = 4
 
+/** Estimated memory of a key in `Changes` besides its characters, in bytes. */
+const listedKeyBytes = 64
+
 /** Most changed keys that a list has. */
 const maxChangedKeys = 10_000
 
@@ -115,16 +118,18 @@ export class RecentCommits {
 
   /** Like `push`, for a commit of which only the keys matter. `deleted` ignores it. */
   pushKeys(id: CommitId, atMillis: number, changes: ReadonlyArray<KeyChange>): void {
+    if (changes.length === 1) {
+      const { key } = changes[0]!
+      return this.setRow(this.addRow(id, atMillis, key.length), key, undefined, undefined)
+    }
+    const many: Array<Changes[number]> = new Array(changes.length * changeWidth)
     let bytes = 0
-    for (let c = 0; c < changes.length; c++) bytes += changes[c]!.key.length
-    if (changes.length === 1) this.setRow(this.addRow(id, atMillis, bytes), changes[0]!.key, undefined, undefined)
-    else
-      this.pushSeveral(
-        id,
-        atMillis,
-        bytes,
-        changes.flatMap(({ key }) => [key, undefined, 0, undefined])
-      )
+    for (let c = 0; c < changes.length; c++) {
+      const { key } = changes[c]!
+      many[c * changeWidth] = key
+      bytes += listedKeyBytes + key.length
+    }
+    this.pushSeveral(id, atMillis, bytes, many)
   }
 
   private pushSeveral(id: CommitId, atMillis: number, bytes: number, many: Changes): void {

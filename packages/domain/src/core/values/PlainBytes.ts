@@ -28,13 +28,26 @@ export const sizeOf = (node: Node, value: unknown): number => {
 }
 
 /** Encodes a value that is not too large, with its header. */
-export const bytesOf = (node: Node, value: unknown, schema: number): Uint8Array => {
+export const bytesOf = (node: Node, value: unknown, schema: number): Uint8Array =>
+  buffer.slice(0, putValue(node, value, schema))
+
+/** The same, into `target`. */
+export const writeTo = (node: Node, value: unknown, schema: number, target: Uint8Array, at: number): void => {
+  const end = putValue(node, value, schema)
+  if (end > maxLoopBytes) target.set(buffer.subarray(0, end), at)
+  else for (let i = 0; i < end; i++) target[at + i] = buffer[i]!
+}
+
+/** For up to so many bytes, a loop is faster than making a view. */
+const maxLoopBytes = 96
+
+const putValue = (node: Node, value: unknown, schema: number): number => {
   buffer[headerBytes + 1] = envelopeByte
   const end = sizeOf(node, value)
   buffer[0] = codecBytes.binary
   buffer[1] = schema >> 8
   buffer[2] = schema & 255
-  return buffer.slice(0, end)
+  return end
 }
 
 /**

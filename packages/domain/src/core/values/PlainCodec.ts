@@ -13,12 +13,12 @@
  * - Numbers are `2 * magnitude + sign`. Sizes, tags and numbers are little-endian base 128.
  */
 import type * as SchemaAST from "effect/SchemaAST"
-import { bytesOf, sizeOf } from "./PlainBytes.ts"
+import { bytesOf, sizeOf, writeTo } from "./PlainBytes.ts"
 import { Kind, type Node, nodeOf } from "./PlainNode.ts"
 import { readStruct } from "./PlainRead.ts"
 import { type LateEncoder, Value } from "./Value.ts"
 
-export interface Encoder extends LateEncoder {
+export interface Encoder extends Required<LateEncoder> {
   /**
    * Returns a value with a deeply frozen copy of `input`. Its bytes are made later, by `codec`. Returns `undefined` if
    * it declines. Then use `SchemaBinary`.
@@ -35,7 +35,8 @@ export const encoderOf = (ast: SchemaAST.AST): Encoder | undefined => {
   return {
     encode: (input, schema, codec) => encode(node, input, schema, codec),
     decode: (bytes) => decode(node, bytes),
-    bytesOf: (copy, schema) => bytesOf(node, copy, schema)
+    bytesOf: (copy, schema) => bytesOf(node, copy, schema),
+    writeTo: (copy, schema, target, at) => writeTo(node, copy, schema, target, at)
   }
 }
 

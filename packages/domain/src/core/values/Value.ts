@@ -14,6 +14,8 @@ import { encodeNumber, encodeString, headerBytes, maxSchemaNumber } from "./Valu
 /** A codec whose values can be encoded later. */
 export interface LateEncoder {
   readonly bytesOf: (decoded: unknown, schema: number) => Uint8Array
+  /** Writes the same bytes into `target`, without allocating. */
+  readonly writeTo?: (decoded: unknown, schema: number, target: Uint8Array, at: number) => void
 }
 
 /** Most bytes of an object whose bytes are made later. */
@@ -61,6 +63,14 @@ export class Value {
   get ascii(): { readonly text: string; readonly schema: number } | undefined {
     if (this.encoded !== undefined || typeof this.decoded !== "string") return undefined
     return { text: this.decoded, schema: this.header }
+  }
+
+  /** Copies the bytes into `target`. If they are not made yet, it may not keep them. So use it for their last use. */
+  copyTo(target: Uint8Array, at: number): void {
+    const late =
+      this.encoded === undefined && typeof this.decoded === "object" ? (this.codec as LateEncoder) : undefined
+    if (late?.writeTo === undefined) target.set(this.bytes, at)
+    else late.writeTo(this.decoded, this.header & maxSchemaNumber, target, at)
   }
 
   private encode(): Uint8Array {

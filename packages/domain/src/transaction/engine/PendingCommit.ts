@@ -14,6 +14,7 @@ import type {
 } from "../../core/commits/Commit.ts"
 import type { Journal, JournalEntry, RangeRead } from "../../core/commits/Journal.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
+import { makeCell } from "../../core/commits/shortLived.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -115,7 +116,7 @@ export class PendingCommit {
 
   /** Returns a cell with a value that this commit will write. */
   cellOf(value: Value): Cell {
-    const cell = { value, version: 0 }
+    const cell = makeCell(value, 0)
     if (this.cells === undefined) this.cells = [cell]
     else this.cells.push(cell)
     return cell

@@ -14,8 +14,8 @@ import type { Version } from "../../core/commits/Version.ts"
 import { rangesOfTake } from "../../core/commits/Writes.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
-/** The newest pending write of a key. */
-export interface UnacknowledgedWrite {
+/** The newest pending write of a key. `shortLived.ts` says why this and `WrittenKey` are classes. */
+export class UnacknowledgedWrite {
   readonly pending: PendingCommit
   /** Whether `cell` is what the key will hold. `false` after an addition to a value that nobody has read yet. */
   isKnown: boolean
@@ -24,15 +24,33 @@ export interface UnacknowledgedWrite {
   /** The amount, if this is an addition. The sum also depends on the writes below. */
   readonly delta: number | undefined
   /** The commit to wait for, if the sum of an addition can't be computed. */
-  obstacle: PendingCommit | undefined
+  obstacle: PendingCommit | undefined = undefined
   /** The earlier pending write of the key. It applies again if this one is withdrawn or rejected. */
   earlier: UnacknowledgedWrite | undefined
+
+  constructor(
+    pending: PendingCommit,
+    delta: number | undefined,
+    cell: Cell | undefined,
+    earlier: UnacknowledgedWrite | undefined
+  ) {
+    this.pending = pending
+    this.isKnown = delta === undefined
+    this.cell = cell
+    this.delta = delta
+    this.earlier = earlier
+  }
 }
 
 /** A key with pending writes. */
-interface WrittenKey {
+class WrittenKey {
   readonly key: Key
   newest: UnacknowledgedWrite
+
+  constructor(key: Key, newest: UnacknowledgedWrite) {
+    this.key = key
+    this.newest = newest
+  }
 }
 
 /** Keys that are not known yet: those of appends with one prefix, of a take, or of a deleted range. */
@@ -66,17 +84,17 @@ export class UnacknowledgedWrites {
     for (const write of pending.writes) {
       switch (write._tag) {
         case "Set":
-          this.addWrite(write.key, pending, undefined, true, pending.cellOf(write.value))
+          this.addWrite(write.key, pending, undefined, pending.cellOf(write.value))
           break
         case "Delete":
-          this.addWrite(write.key, pending, undefined, true, undefined)
+          this.addWrite(write.key, pending, undefined, undefined)
           break
         case "Add":
-          this.addWrite(write.key, pending, write.delta, false, undefined)
+          this.addWrite(write.key, pending, write.delta, undefined)
           break
         case "Count":
           // Only the store knows the amount, so readers of the counter wait for the outcome.
-          this.addWrite(write.key, pending, Number.NaN, false, undefined)
+          this.addWrite(write.key, pending, Number.NaN, undefined)
           break
         case "Append":
           this.addAppend(write.prefix, pending)
@@ -115,20 +133,14 @@ export class UnacknowledgedWrites {
     this.appendsByRange.remove(prefix, end, known)
   }
 
-  private addWrite(
-    key: Key,
-    pending: PendingCommit,
-    delta: number | undefined,
-    isKnown: boolean,
-    cell: Cell | undefined
-  ): void {
+  private addWrite(key: Key, pending: PendingCommit, delta: number | undefined, cell: Cell | undefined): void {
     const writtenKey = this.writtenKeys.get(key)
     const earlier = writtenKey?.newest
-    const newest: UnacknowledgedWrite = { pending, isKnown, cell, delta, obstacle: undefined, earlier }
-    if (writtenKey === undefined) this.writtenKeys.insert(key, { key, newest })
+    const newest = new UnacknowledgedWrite(pending, delta, cell, earlier)
+    if (writtenKey === undefined) this.writtenKeys.insert(key, new WrittenKey(key, newest))
     else writtenKey.newest = newest
     // An addition to a known value has a known sum.
-    if (!isKnown && earlier?.isKnown === true && earlier.pending.lineage === pending.lineage)
+    if (!newest.isKnown && earlier?.isKnown === true && earlier.pending.lineage === pending.lineage)
       addDelta(newest, earlier.cell)
     if (earlier === undefined || pending.position % additionsPerCleanup !== 0) return
     for (let at: UnacknowledgedWrite | undefined = earlier; at !== undefined; at = at.earlier) {

@@ -1,0 +1,34 @@
+/**
+ * Makes the objects of which a large commit has one for each key. Pure.
+ *
+ * They are copies of a template, not literals. If V8 once finds most objects of a literal alive in a collection, it
+ * allocates all later ones in the old generation ("pretenuring"). A commit in progress looks just like that. Its dead
+ * objects then keep their keys and values until a full collection, which adds 150 MB to the peak of a bulk load. V8
+ * does not track copies, nor instances of classes.
+ */
+import type { Key } from "../keys/Key.ts"
+import type { Value } from "../values/Value.ts"
+import type { Cell, Entry, KeyChange, Set } from "./Commit.ts"
+import type { Version } from "./Version.ts"
+
+const cellTemplate = { value: undefined, version: 0 }
+const entryTemplate = { key: "", cell: undefined }
+const changeTemplate = { key: "", before: undefined, after: undefined }
+const setTemplate = { _tag: "Set", key: "", value: undefined } as const
+
+export const makeCell = (value: Value, version: Version): { -readonly [K in keyof Cell]: Cell[K] } => ({
+  ...cellTemplate,
+  value,
+  version
+})
+
+export const makeEntry = (key: Key, cell: Cell): Entry => ({ ...entryTemplate, key, cell })
+
+export const makeChange = (key: Key, before: Cell | undefined, after: Cell | undefined): KeyChange => ({
+  ...changeTemplate,
+  key,
+  before,
+  after
+})
+
+export const makeSet = (key: Key, value: Value): Set => ({ ...setTemplate, key, value })
