@@ -3,8 +3,9 @@ import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import type { Entry, Write } from "@weft/domain/core/commits/Commit"
+import type { Entry, KeyChange, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
+import { toCounter } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
 import { Database } from "../../src/internal/file/Database.ts"
 import { FileStore } from "../../src/internal/file/FileStore.ts"
@@ -81,6 +82,87 @@ withFile("two processes read what a map has, and stream each value that was writ
   assert.deepStrictEqual(store.database.firstRow("SELECT count(*) FROM blocks"), [1])
   for (const each of stores) each.close()
 })
+
+withFile("a corrupted block with unflushed cells stops no other write, and keeps those cells", (file) => {
+  const first = open(file)
+  const keys = Array.from({ length: 300 }, (_, i) => `k${100 + i}`)
+  commit(
+    first,
+    keys.map((key) => set(key, "loaded".padEnd(30)))
+  )
+  commit(
+    first,
+    ["k250", "k251", "k252"].map((key) => set(key, "unflushed"))
+  )
+  const { end, start } = first.database.blockAt("k250")
+  assert.isTrue(start < "k249" && "k253" < end)
+  first.database.prepare("UPDATE blocks SET sum = sum + 1 WHERE start = ?").run(Buffer.from(start, "latin1"))
+  const second = open(file)
+  commit(second, [{ _tag: "Delete", key: "k252" }])
+  for (let i = 0; i < 50; i++) commit(second, [set(`other${i}`, "x")])
+  commit(second, [set("k251", "later")])
+  first.close()
+  second.close()
+  const store = open(file)
+  const read = (key: string) => textOf(store.read({ keys: [key], ranges: [] }).cells[0]?.value)?.trim()
+  assert.deepStrictEqual(["k100", "k250", "k251", "k252", "k399", "other49"].map(read), [
+    "loaded",
+    "unflushed",
+    "later",
+    undefined,
+    "loaded",
+    "x"
+  ])
+  for (const key of ["k249", "k250a", "k253"]) assert.throws(() => read(key), /corrupted/)
+  for (const reverse of [false, true])
+    assert.throws(() => store.read({ keys: [], ranges: [{ start: "k250", end: "k252", reverse }] }), /corrupted/)
+  assert.isNotEmpty(integrity(store.database).corruptions)
+  store.close()
+})
+
+withFile("blocks of keys that are longer than a page are joined when they become empty", (file) => {
+  const store = open(file, 512)
+  const keys = Array.from({ length: 40 }, (_, i) => `${100 + i}`.padStart(4096, "k"))
+  commit(
+    store,
+    keys.map((key, i) => set(key, "x".repeat(i % 2 === 0 ? 200 : 3000)))
+  )
+  const [found] = store.read({ keys: [], ranges: [{ start: "", end: "\xff", reverse: true }] }).ranges
+  assert.deepStrictEqual(
+    found!.map(({ key }) => key),
+    keys.toReversed()
+  )
+  for (const key of keys) commit(store, [{ _tag: "Delete", key }])
+  assert.deepStrictEqual(store.database.firstRow("SELECT count(*) FROM blocks"), [1])
+  store.close()
+})
+
+withFile(
+  "after reopening, a bulk load that is sent again takes no second effect, and streams the values it wrote",
+  (file) => {
+    const keys = Array.from({ length: 10 }, (_, i) => `ready${i}`)
+    const load = request([
+      { _tag: "Count", key: "size", delta: 0, length: keys.length },
+      ...keys.map((key) => set(key, key.padEnd(500)))
+    ])
+    const first = open(file)
+    // The take shares the log row of the load, which omits the values of both.
+    const take = request([{ _tag: "Take", from: "ready", limit: 3, to: "taken", suffix: "" }])
+    first.commit([[load, { ...take, resolvedBelow: 0 }]])
+    first.close()
+    const store = open(file)
+    const { version } = store
+    assert.deepInclude(store.commit([[load]])[0]![0], { _tag: "Committed", version: version - 1 })
+    assert.strictEqual(store.version, version)
+    commit(store, [{ _tag: "DeleteRange", start: "", end: "\xff" }])
+    const [loaded, taken] = store.commitsAfter(0, { from: 0, values: true }).records
+    const after = (changes: ReadonlyArray<KeyChange>) => changes.map(({ after }) => textOf(after?.value)?.trim())
+    assert.deepStrictEqual(after(loaded!.changes.slice(0, -1)), keys)
+    assert.strictEqual(toCounter(loaded!.changes.at(-1)!.after!.value), keys.length)
+    assert.deepStrictEqual(after(taken!.changes), [undefined, undefined, undefined, ...keys.slice(0, 3)])
+    store.close()
+  }
+)
 
 for (const [valueBytes, count, maxBytes, maxStatements] of [
   [50, 20_000, 75, 0.05],

@@ -14,7 +14,7 @@ import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as StoreError from "@weft/domain/StoreError"
 import { asBuffer } from "../shared/bytes.ts"
-import { Block, encodeBlock, type Span } from "./Block.ts"
+import { afterAllKeys, Block, encodeBlock, type Span } from "./Block.ts"
 import { rowSum } from "./rowChecksums.ts"
 import { LogCheckpoint } from "./LogCheckpoint.ts"
 import { open, type OpenOptions, locate, pragma } from "./openFile.ts"
@@ -53,6 +53,17 @@ const selectBlockBefore = `SELECT sum, body ${fromBlockBefore}`
 /** The block of a row that begins with `sum` and `body`, if the checksum is right. */
 const soundBlock = (row: Row | undefined): Block | undefined =>
   row?.[1] instanceof Uint8Array && crc32(row[1]) === row[0] ? new Block(row[1]) : undefined
+
+/** A block has its range in its body. So a corrupted index cannot hide a key by leading to another block. */
+const blockWith = (key: Key, row: Row | undefined): Block | undefined => {
+  const block = soundBlock(row)
+  return block !== undefined && block.start <= key && key < block.end ? block : undefined
+}
+
+const blockUpTo = (end: Key, row: Row | undefined): Block | undefined => {
+  const block = soundBlock(row)
+  return block !== undefined && block.start < end && end <= block.end ? block : undefined
+}
 
 export class Database {
   readonly path: string
@@ -254,7 +265,12 @@ export class Database {
 
   /** The block whose range has `key`. */
   blockAt(key: Key): Block {
-    return this.blockWith(key, this.firstRow(selectBlockAt, keyBytes(key)))
+    return this.blockIfSound(key) ?? this.refuseBlock(key)
+  }
+
+  /** The same, or `undefined` if it is corrupted or missing. */
+  blockIfSound(key: Key): Block | undefined {
+    return blockWith(key, this.firstRow(selectBlockAt, keyBytes(key)))
   }
 
   /**
@@ -264,7 +280,7 @@ export class Database {
   blockIfLast(seq: number, key: Key): Block | undefined {
     try {
       const row = this.firstRow(selectBlockAndSeq, keyBytes(key))
-      return row?.[2] === seq ? this.blockWith(key, row) : undefined
+      return row?.[2] === seq ? blockWith(key, row) : undefined
     } catch {
       // The next read of the store reports the error.
       return undefined
@@ -273,14 +289,13 @@ export class Database {
 
   /** The block whose range has the keys just before `end`. */
   blockBefore(end: Key): Block {
-    return this.blockUpTo(end, this.firstRow(selectBlockBefore, keyBytes(end)))
+    return blockUpTo(end, this.firstRow(selectBlockBefore, keyBytes(end))) ?? this.refuseBlock(end)
   }
 
-  /** The same, unless its body is larger than a page, or is corrupted. */
+  /** The same, unless it is corrupted, or larger than a page without its bounds. */
   smallBlockBefore(end: Key): Block | undefined {
-    const sql = `SELECT sum, CASE WHEN length(body) <= ${this.pageBytes} THEN body END ${fromBlockBefore}`
-    const block = soundBlock(this.firstRow(sql, keyBytes(end)))
-    return block !== undefined && block.start < end && end <= block.end ? block : undefined
+    const sql = `SELECT sum, CASE WHEN length(body) <= ? + length(start) THEN body END ${fromBlockBefore}`
+    return blockUpTo(end, this.firstRow(sql, this.pageBytes + end.length, keyBytes(end)))
   }
 
   /** The block in a row of the table. For checks of the whole file. */
@@ -303,6 +318,17 @@ export class Database {
     this.prepare(
       "INSERT INTO blocks (start, sum, body) VALUES (?, ?, ?) ON CONFLICT (start) DO UPDATE SET sum = excluded.sum, body = excluded.body"
     ).run(keyBytes(span.start), crc32(body), body)
+  }
+
+  /**
+   * Makes sure that the block of a key stays corrupted if it is now. Otherwise, if only this read of it was faulty, it
+   * would later return cells that were overwritten beside it. Its body stays.
+   */
+  condemnBlockAt(key: Key): void {
+    const row = this.firstRow(`SELECT sum, body, rowid ${fromBlockAt}`, keyBytes(key))
+    // The block before a missing one is sound.
+    if (row === undefined || (soundBlock(row)?.end ?? afterAllKeys) <= key) return
+    this.prepare("UPDATE blocks SET sum = -1 WHERE rowid = ?").run(Number(row[2]))
   }
 
   deleteBlock(start: Key): void {
@@ -358,17 +384,6 @@ export class Database {
     } catch {
       // The connection stays open until the process ends. That is better than a checkpoint of a corrupted log.
     }
-  }
-
-  /** A block has its range in its body. So a corrupted index cannot hide a key by leading to another block. */
-  private blockWith(key: Key, row: Row | undefined): Block {
-    const block = soundBlock(row)
-    return block !== undefined && block.start <= key && key < block.end ? block : this.refuseBlock(key)
-  }
-
-  private blockUpTo(end: Key, row: Row | undefined): Block {
-    const block = soundBlock(row)
-    return block !== undefined && block.start < end && end <= block.end ? block : this.refuseBlock(end)
   }
 
   private refuseBlock(near: Key): never {

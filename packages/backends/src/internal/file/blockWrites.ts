@@ -2,9 +2,11 @@
  * Writes cells (keys with their values) to the table of blocks. Splits blocks that grow too large, and joins those that
  * shrink. Synchronous. Call it within a write transaction.
  *
- * Invariant: each key is in the range of exactly one block. So a block may be empty, such as one between large cells.
+ * Invariant: each key is in the range of exactly one block, unless that is corrupted. So a block may be empty, such
+ * as one between large cells.
  */
 import type { Cell, Entry } from "@weft/domain/core/commits/Commit"
+import { makeEntry } from "@weft/domain/core/commits/shortLived"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
 import { sharedLength } from "../shared/bytes.ts"
 import { afterAllKeys, type Block, cellSizes, type Span } from "./Block.ts"
@@ -26,12 +28,25 @@ const cellOverheadBytes = 8
 /** Writes cells that are in key order. Reads and writes each block that they touch once. */
 export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>): void => {
   for (let from = 0; from < writes.length;) {
-    const block = database.blockAt(writes[from]!.key)
+    const block = database.blockIfSound(writes[from]!.key)
+    if (block === undefined) {
+      writeBesideCorruption(database, writes[from++]!)
+      continue
+    }
     let to = from + 1
     while (to < writes.length && writes[to]!.key < block.end) to++
     rewrite(database, block, writes.slice(from, to))
     from = to
   }
+}
+
+/**
+ * Gives a key of a corrupted block a block of its own, so that a flush never fails because of one. The keys around it
+ * still fail with `Corrupt`: those before it lead to the corrupted block, and those after it to none.
+ */
+const writeBesideCorruption = (database: Database, write: CellWrite): void => {
+  database.condemnBlockAt(write.key)
+  database.putBlock({ start: write.key, end: successor(write.key), entries: withWrites([], [write]) })
 }
 
 const rewrite = (database: Database, block: Block, writes: ReadonlyArray<CellWrite>): void => {
@@ -56,7 +71,7 @@ const withWrites = (old: ReadonlyArray<Entry>, writes: ReadonlyArray<CellWrite>)
   for (const { cell, key } of writes) {
     while (i < old.length && old[i]!.key < key) entries.push(old[i++]!)
     if (i < old.length && old[i]!.key === key) i++
-    if (cell !== undefined) entries.push({ key, cell })
+    if (cell !== undefined) entries.push(makeEntry(key, cell))
   }
   while (i < old.length) entries.push(old[i++]!)
   return entries
