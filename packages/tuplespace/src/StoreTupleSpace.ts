@@ -137,9 +137,21 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   readonly takeIfPresent = <const P>(
     template: P
   ): Effect.Effect<Option.Option<Match<T, P>>, StoreError.StoreError, Id> => {
-    const found = this.takeFound("takeIfPresent", template, (tx, compiled, { templates }) =>
-      [this.cells.oldestUnawaited(tx, compiled, templates, "removeExpired")].filter((first) => first !== undefined)
-    )
+    const found = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) => {
+      const search = (tx: TxView) => {
+        const first = this.cells.oldestUnawaited(tx, compiled, watcher.templates, "removeExpired")
+        return first === undefined ? [] : [first]
+      }
+      const taking = watcher.claims.take({
+        ...blockingTakes.forGood(this.cells),
+        label: "takeIfPresent",
+        compiled,
+        wanted: () => 1,
+        skipsClaimed: true,
+        byRead: (tx) => this.takeFound(tx, search)
+      })
+      return blockingTakes.takeFound(this.cells, taking)
+    })
     return Effect.map(found, ([first]) => Option.map(Option.fromUndefinedOr(first), tupleOf<T, P>))
   }
 
@@ -151,27 +163,18 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
 
   readonly takeAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError.StoreError, Id> => {
-    const found = this.takeFound("takeAll", template, (tx, compiled, watcher) =>
-      this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
-    )
+    const found = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) => {
+      const search = (tx: TxView) => this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
+      const taking = this.base.operation("takeAll", (tx) => this.takeFound(tx, search))
+      return blockingTakes.takeFound(this.cells, taking)
+    })
     return Effect.map(found, (all) => all.map(tupleOf<T, P>))
   }
 
   /** Takes the matches that `search` finds, without waiting. */
-  private takeFound(
-    label: string,
-    template: unknown,
-    search: (tx: TxView, compiled: Compiled, watcher: SpaceWatcher.SpaceWatcher<T>) => ReadonlyArray<Found<T>>
-  ): Effect.Effect<ReadonlyArray<Taken<T>>, StoreError.StoreError, any> {
-    return Effect.flatMap(this.prepare(template), ({ compiled, watcher }) => {
-      const take = (tx: TxView) => {
-        recoverAbandoned(tx, this.base.store)
-        return search(tx, compiled, watcher).map((found) => this.cells.take(tx, found))
-      }
-      return blockingTakes.takeFound(this.cells, label, (tx) =>
-        blockingTakes.catchPredicateErrors(this.name, () => take(tx))
-      )
-    })
+  private takeFound(tx: TxView, search: (tx: TxView) => ReadonlyArray<Found<T>>): ReadonlyArray<Taken<T>> {
+    recoverAbandoned(tx, this.base.store)
+    return blockingTakes.catchPredicateErrors(this.name, () => search(tx).map((found) => this.cells.take(tx, found)))
   }
 
   readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError.StoreError, Id> =>

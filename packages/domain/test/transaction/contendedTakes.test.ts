@@ -1,71 +1,26 @@
 /** Consumers in several processes take from one queue. The store is 1 ms away, in simulated time. */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
-import { Backend } from "../../src/backend/Backend.ts"
-import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
-import * as StoreError from "../../src/backend/StoreError.ts"
+import type * as StoreError from "../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
-import { priorityPrefix } from "../../src/core/commits/Footprint.ts"
 import { DQueue } from "../../src/index.ts"
 import * as Sessions from "../../src/sessions/Sessions.ts"
 import { Store } from "../../src/transaction/Store.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 import * as Sim from "../../testing/Sim.ts"
 
 const queue = DQueue.make("queue", { value: Schema.Int, capacity: 1_000 })
 const items = Array.from({ length: 480 }, (_, i) => i)
 
-const hasTake = (requests: ReadonlyArray<CommitRequest>): boolean =>
-  requests.some(({ writes }) => writes.some(({ _tag }) => _tag === "Take"))
-
-const noReply = StoreError.make(
-  new StoreError.CommitUnknown({ message: "The reply was lost.", session: "", sequence: 0 })
-)
-
-/** Processes on one store. With `dies`, a process reaches the store no more after its first claim. */
-const makeWorld = (loseEvery = Infinity) => {
-  const server = MemoryBackend.make()
-  const counts = { calls: 0, commits: 0, claims: 0, conflicts: 0 }
-  const open = (dies = false) => {
-    let isDead = false
-    const far = <A>(call: () => Effect.Effect<A, StoreError.StoreError>) =>
-      Effect.suspend(() => {
-        return isDead ? Effect.fail(noReply) : Effect.tap(Effect.delay(Effect.suspend(call), 1), Effect.sleep(1))
-      })
-    const commit: typeof server.commit = (requests) =>
-      Effect.flatMap(server.commit(requests), (replies) => {
-        if (hasTake(requests)) counts.claims++
-        isDead ||= dies && hasTake(requests)
-        counts.conflicts += replies.filter(({ _tag }) => _tag === "Conflict").length
-        return ++counts.commits % loseEvery === 0 ? Effect.fail(noReply) : Effect.succeed(replies)
-      })
-    const backend = Layer.succeed(Backend, {
-      capabilities: { ...server.capabilities, reach: "network", history: false },
-      read: (request) => {
-        // After a conflict, a process polls for priorities in the background. No take waits for that.
-        if (request.ranges[0]?.start !== priorityPrefix) counts.calls++
-        return far(() => server.read(request))
-      },
-      commit: (requests) => {
-        counts.calls++
-        return far(() => commit(requests))
-      },
-      outcome: (id) => far(() => server.outcome(id)),
-      changes: server.changes
-    })
-    return Effect.map(Layer.build(Store.layer(backend)), (context) => Context.get(context, Store))
-  }
-  return { counts, open }
-}
+const hasTake = ({ writes }: CommitRequest): boolean => writes.some(({ _tag }) => _tag === "Take")
 
 type Consume = (got: Array<number>, process: number) => Effect.Effect<unknown, StoreError.StoreError, Store>
 
 /** Each process calls `consume` until all items have arrived. Checks that each arrives once, and that the queue is empty. */
 const drain = async (processes: number, consume: Consume, options: { loseEvery?: number; dying?: number } = {}) => {
-  const { counts, open } = makeWorld(options.loseEvery)
+  const { counts, open } = FarStore.make(hasTake, options.loseEvery)
   const got = Array.from({ length: processes }, (): Array<number> => [])
   const sim = Sim.make({ seed: 1 })
   const program = Effect.gen(function* () {

@@ -66,6 +66,16 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return this.#registry.read(tx, arity).masks
   }
 
+  /** Returns what `masks` reads. */
+  masksRange({ arity }: Compiled): Range {
+    return this.#registry.range(arity)
+  }
+
+  /** Returns what `isReady` reads. */
+  maskKey({ arity, mask }: Compiled): Key {
+    return this.#registry.cellKey(arity, mask)
+  }
+
   /** Returns whether the index of a template's mask is complete. If not, use that of mask 0. */
   isReady(tx: TxView, template: Compiled): boolean {
     const { arity, mask } = template
@@ -271,17 +281,24 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     if (!isOpen(tx, session)) return undefined
     const isIndexed = this.masks(tx, template.arity).includes(template.mask)
     const prefix = this.keys.tickets + templateClass(template, isIndexed)
+    return { prefix, index: this.appendTicket(tx, prefix, record) }
+  }
+
+  /** Appends a ticket and its cleanup action without a read. Returns the index of their stamp. */
+  appendTicket(tx: TxView, prefix: Key, record: TicketRecord): number {
     const index = tx.nextIndex()
     const cleanup: Ticket = { kind: "ticket", prefix, nonce: record.nonce }
     tx.append(prefix, index, "", toValue(record))
-    tx.append(takesPrefix(session.id), index, "", cleanupValue(cleanup))
-    return { prefix, index }
+    tx.append(takesPrefix(record.sid), index, "", cleanupValue(cleanup))
+    return index
   }
 
   /** Returns the first ticket that a tuple matches, without `except`. A predicate that throws matches nothing. */
   firstWaiter(tx: TxView, tuple: T, templates: Templates, except: ReadonlySet<Key>): FoundTicket | undefined {
     const classes = this.#registry.classesOf(tx, tuple)
-    const ranges = classes.map((each) => rangeOf(this.keys.tickets + each, except.size + 1))
+    // A longer page serves the next calls, too.
+    const limit = except.size === 0 ? 1 : maxPage * Math.ceil((except.size + 1) / maxPage)
+    const ranges = classes.map((each) => rangeOf(this.keys.tickets + each, limit))
     return firstTicketIn(tx, ranges, tuple, templates, except)
   }
 
@@ -330,9 +347,17 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Returns the oldest match for which no taker waits [9]. */
   oldestUnawaited(tx: TxView, template: Compiled, templates: Templates, expired: ForExpired): Found<T> | undefined {
-    return matchTakers.oldestUnawaited(this.matches(tx, template, expired), (fit) =>
-      this.#isAwaited(tx, fit, templates)
-    )
+    return matchTakers.oldestUnawaited(this.matches(tx, template, expired), this.#awaitedInOrder(tx, templates))
+  }
+
+  /** Returns a test for tuples, oldest first. A claim holds back only one. Otherwise a busy space would seem empty. */
+  #awaitedInOrder(tx: TxView, templates: Templates): (fit: Found<T>) => boolean {
+    const served = new Set<Key>()
+    return ({ tuple }) => {
+      const ticket = this.firstWaiter(tx, tuple, templates, served)
+      if (ticket?.record.isClaim === true) served.add(ticket.stamp)
+      return ticket !== undefined
+    }
   }
 
   #isAwaited(tx: TxView, { tuple }: Found<T>, templates: Templates): boolean {
@@ -342,8 +367,9 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
   /** Returns all matches for which no taker waits, oldest first. */
   allUnawaited(tx: TxView, template: Compiled, templates: Templates, expired: ForExpired): ReadonlyArray<Found<T>> {
     const out: Array<Found<T>> = []
+    const isAwaited = this.#awaitedInOrder(tx, templates)
     for (const found of this.matches(tx, template, expired)) {
-      if (!this.#isAwaited(tx, found, templates)) out.push(found)
+      if (!isAwaited(found)) out.push(found)
     }
     return out
   }

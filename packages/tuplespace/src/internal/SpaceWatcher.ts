@@ -29,6 +29,7 @@ import type { SpaceCells } from "./SpaceCells.ts"
 import type { Taken } from "./SpaceTypes.ts"
 import { stampOf } from "./SpaceKeys.ts"
 import { Templates } from "./TakerTickets.ts"
+import { TupleClaims } from "./TupleClaims.ts"
 
 /** Time that the process of the first taker has before another process acts for it, in milliseconds. */
 const helpMillis = 10
@@ -66,6 +67,7 @@ interface WaitingTake {
 export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   readonly readers = new Set<Reader<T>>()
   readonly templates: Templates
+  readonly claims: TupleClaims<T>
   private takeCount = 0
   private readonly waitingTakes = new Map<string, WaitingTake>()
   private readonly cells: SpaceCells<T>
@@ -88,6 +90,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     this.cells = cells
     this.store = store
     this.templates = new Templates(predicates)
+    this.claims = new TupleClaims(cells, this.templates)
   }
 
   /** Waits until every later tuple will be seen. Call it when the take or reader is registered. */

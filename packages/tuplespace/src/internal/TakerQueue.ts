@@ -42,7 +42,7 @@ export const firstTicketIn = (
         if (except.has(stamp)) return false
         const record = fromValue(value)
         const template = templates.templateOf(record)
-        if (template === undefined || !matches(templates, record.nonce, template, tuple)) return false
+        if (template === undefined || !matchesTicket(templates, record.nonce, template, tuple)) return false
         if (first === undefined || stamp < first.stamp) first = { stamp, key, record, template }
         return true
       })
@@ -54,7 +54,13 @@ export const firstTicketIn = (
   return first
 }
 
-const matches = (templates: Templates, nonce: string, template: Compiled, tuple: ReadonlyArray<unknown>): boolean => {
+/** Returns whether a tuple matches the template of a ticket. A predicate that throws matches nothing. */
+export const matchesTicket = (
+  templates: Templates,
+  nonce: string,
+  template: Compiled,
+  tuple: ReadonlyArray<unknown>
+): boolean => {
   try {
     return doesMatch(template, tuple)
   } catch (error) {

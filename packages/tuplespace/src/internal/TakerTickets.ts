@@ -21,6 +21,8 @@ export interface TicketRecord {
   readonly nonce: string
   /** Missing if only the taker's process can match the template. */
   readonly template?: TemplateData | undefined
+  /** Whether the taker is about to take the tuple at its position itself (`TupleClaims.ts`). */
+  readonly isClaim?: boolean | undefined
   /** The template as text, for `interests`. */
   readonly shown: ReadonlyArray<unknown>
 }

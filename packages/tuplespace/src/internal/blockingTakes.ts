@@ -22,6 +22,7 @@ import type { SpaceCells } from "./SpaceCells.ts"
 import type { Taken } from "./SpaceTypes.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import { makeRecord } from "./TakerTickets.ts"
+import type { TakeRequest } from "./TupleClaims.ts"
 
 /** What a take or read needs. */
 export interface TakeContext<T extends ReadonlyArray<unknown>> {
@@ -67,14 +68,22 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
     const shape = shapeOf(fiber, { store: cells.base.store, mayNeedEffect: false })
     if (name === undefined || shape === undefined) return takeIfUnawaited(context)
     return watcher.takeInGroup(name, {
-      take: (wanted, found) =>
-        cells.base.operation("take", (tx): ReadonlyArray<Taken<T> | undefined> => {
-          const count = wanted()
-          const taken = cells.takeOldest(tx, compiled, watcher.templates, count)
-          found(count)
-          // Those that get nothing wait, each with its own ticket.
-          return Array.from({ length: count }, (_, i) => taken[i])
-        }),
+      take: (wanted, found) => {
+        let count = 0
+        const countWanted = () => {
+          found((count = wanted()))
+          return count
+        }
+        const taking = watcher.claims.take({
+          ...forGood(cells),
+          label: "take",
+          compiled,
+          wanted: countWanted,
+          byRead: (tx, max) => cells.takeOldest(tx, compiled, watcher.templates, max)
+        })
+        // Those that get nothing wait, each with its own ticket.
+        return Effect.map(taking, (taken) => Array.from({ length: Math.max(1, count) }, (_, i) => taken[i]))
+      },
       requeue: (taken) =>
         requeueAll(
           cells,
@@ -82,6 +91,19 @@ const takeInGroup = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>):
         )
     })
   })
+
+/** How a claim removes its tuples permanently. */
+export const forGood = <T extends ReadonlyArray<unknown>>(
+  cells: SpaceCells<T>
+): Pick<TakeRequest<T, Taken<T>>, "accept" | "receive"> => ({
+  accept: (tx, found) => cells.take(tx, found),
+  receive: (tx, { cleanupKey }) => {
+    // The claim has just read it.
+    const received = cells.receivedTuple(tx, cleanupKey) as Taken<T>
+    cells.settle(tx, cleanupKey, "received")
+    return received
+  }
+})
 
 /** Takes the oldest match, unless a taker already waits for it. */
 const takeIfUnawaited = <T extends ReadonlyArray<unknown>>({ name, cells, compiled, watcher }: TakeContext<T>) =>
@@ -92,11 +114,9 @@ const takeIfUnawaited = <T extends ReadonlyArray<unknown>>({ name, cells, compil
 /** Takes without waiting, alone or within a transaction. */
 export const takeFound = <T extends ReadonlyArray<unknown>>(
   cells: SpaceCells<T>,
-  label: string,
-  take: (tx: TxView) => ReadonlyArray<Taken<T>>
+  taken: StoreEffect<ReadonlyArray<Taken<T>>>
 ): StoreEffect<ReadonlyArray<Taken<T>>> =>
   Effect.withFiber(({ context }) => {
-    const taken = cells.base.operation(label, take)
     if (Context.getOrUndefined(context, Transaction) !== undefined) return taken
     return Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(taken, (found) => keepOrRequeue(cells, found, restore))
@@ -247,16 +267,28 @@ const takeUnderLease = <T extends ReadonlyArray<unknown>>(
     const { name, cells, compiled, watcher } = context
     const session = yield* restore(Sessions.current(cells.base.store))
     const cleanupKey = takesPrefix(session.id) + encodePart(session.nextSlot())
-    const first = cells.base.operation("takeLeased", (tx): "taken" | "none" | "gone" => {
-      if (!Sessions.exists(tx, session)) return "gone"
-      const found = catchPredicateErrors(name, () => cells.oldestUnlessAwaited(tx, compiled, watcher.templates))
-      if (found === undefined) return "none"
-      cells.handOver(tx, found, cleanupKey, cleanupKey)
-      return "taken"
+    let isOpen = true
+    const first = watcher.claims.take<Key>({
+      label: "takeLeased",
+      compiled,
+      wanted: () => 1,
+      byRead: (tx) => {
+        isOpen = Sessions.exists(tx, session)
+        if (!isOpen) return []
+        const found = catchPredicateErrors(name, () => cells.oldestUnlessAwaited(tx, compiled, watcher.templates))
+        if (found === undefined) return []
+        cells.handOver(tx, found, cleanupKey, cleanupKey)
+        return [cleanupKey]
+      },
+      accept: (tx, found, ticket) => {
+        cells.handOver(tx, found, ticket.cleanupKey, ticket.nonce)
+        return ticket.cleanupKey
+      },
+      receive: (_, ticket) => ticket.cleanupKey
     })
-    const result = yield* orRequeue(cells, cleanupKey, first)
-    if (result === "taken") return cleanupKey
-    if (result === "none") return yield* waitForDelivery(context, restore)
+    const [leased] = yield* orRequeue(cells, cleanupKey, first)
+    if (leased !== undefined) return leased
+    if (isOpen) return yield* waitForDelivery(context, restore)
     yield* Sessions.renew(cells.base.store, session)
     return yield* takeUnderLease(context, restore)
   })

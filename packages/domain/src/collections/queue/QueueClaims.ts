@@ -15,9 +15,8 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { MoveBack } from "../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { Attempt } from "../../transaction/run/Attempt.ts"
 import { eventually, releaseInBackground } from "../../transaction/run/eventually.ts"
-import { shapeOf } from "../../transaction/run/GroupTake.ts"
+import { hasLostToOtherProcess, shapeOf } from "../../transaction/run/GroupTake.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
@@ -180,7 +179,3 @@ export class QueueClaims<A> {
     })
   }
 }
-
-/** Whether the attempt follows a conflict, and another process has caused one. */
-const hasLostToOtherProcess = (tx: TxView): boolean =>
-  tx instanceof Attempt && tx.transaction.reason === "conflict" && tx.transaction.conflicts!.foreign > 0

@@ -14,6 +14,8 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { WaitList } from "../../core/WaitList.ts"
 import { Transaction } from "../Transaction.ts"
 import type { Engine } from "../engine/Engine.ts"
+import { Attempt } from "./Attempt.ts"
+import type { TxView } from "./TxView.ts"
 import { eventually } from "./eventually.ts"
 import { fencesOf } from "./LockFences.ts"
 import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
@@ -215,6 +217,10 @@ export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, sto
     return undefined
   return Context.get(context, Clock.Clock) === engine.clock ? shape : undefined
 }
+
+/** Whether the attempt follows a conflict, and another process has caused one. */
+export const hasLostToOtherProcess = (tx: TxView): boolean =>
+  tx instanceof Attempt && tx.transaction.reason === "conflict" && tx.transaction.conflicts!.foreign > 0
 
 const oneItem = () => 1
 const ignored = () => {}

@@ -1,0 +1,177 @@
+/**
+ * Lets takers in several processes take from one space without conflicts (step 19 in docs/internals/TUPLES.md).
+ *
+ * A take normally reads the oldest matches and deletes them. Once another process has beaten it to them, it makes a
+ * *claim* instead: it appends tickets, reads their positions, and takes the tuples at these positions. The tickets are
+ * ordinary ones, so they keep the order among all takers, and end with their session.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { hasLostToOtherProcess, releaseInBackground, shapeOf, type TxView, versionedOf } from "@weft/domain/extension"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
+import * as Sessions from "@weft/domain/Sessions"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
+import { type Claimants, isBusy, readQueue, ticketsOf, tuplesFor } from "./claimCells.ts"
+import type { SpaceCells } from "./SpaceCells.ts"
+import { takesPrefix } from "./SpaceKeys.ts"
+import type { Found } from "./SpaceTypes.ts"
+import { makeRecord, type Templates } from "./TakerTickets.ts"
+
+/** After so many claims without another taker ahead, a take reads again, because that is cheaper. */
+const maxLonelyClaims = 16
+/** How often a claim reads its position before it gives up. */
+const maxRounds = 8
+/** Least number of index entries that a claim reads. */
+const minEntries = 32
+/** Most templates to remember as contended. */
+const maxTemplates = 256
+
+type Taking<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
+
+/** A ticket of a claim. */
+interface ClaimTicket {
+  readonly session: Sessions.Session
+  readonly cleanupKey: Key
+  readonly nonce: string
+}
+
+/** One take of a space. */
+export interface TakeRequest<T, A> {
+  readonly label: string
+  readonly compiled: Compiled
+  /** The most tuples to take. Each attempt asks again. */
+  readonly wanted: () => number
+  /** Takes up to `max` tuples without a claim. */
+  readonly byRead: (tx: TxView, max: number) => ReadonlyArray<A>
+  /** Whether `byRead` passes over the tuples of other takers. Otherwise it stops at them, and a claim follows. */
+  readonly skipsClaimed?: boolean
+  /** Takes the tuple of a ticket that was just removed. */
+  readonly accept: (tx: TxView, found: Found<T>, ticket: ClaimTicket) => A
+  /** Takes the tuple that another process has handed over to a ticket. */
+  readonly receive: (tx: TxView, ticket: ClaimTicket) => A
+}
+
+/** What this process knows of a template for which it competes with others. */
+interface Contention {
+  lonelyClaims: number
+  /** Number of tickets that the last claim found. */
+  tickets: number
+}
+
+/** The claims of one process in one space. */
+export class TupleClaims<T extends ReadonlyArray<unknown>> {
+  readonly #cells: SpaceCells<T>
+  readonly #templates: Templates
+  readonly #contended = new Map<string, Contention>()
+
+  constructor(cells: SpaceCells<T>, templates: Templates) {
+    this.#cells = cells
+    this.#templates = templates
+  }
+
+  /** Takes without waiting, by a claim if other processes take, too. The caller must not be interruptible. */
+  take<A>(request: TakeRequest<T, A>): Taking<A> {
+    const { base } = this.#cells
+    const { byRead, compiled, label, wanted } = request
+    return Effect.withFiber((fiber) => {
+      const name = keyOfPlainTemplate(compiled)
+      const onlyRead = () => base.operation(label, (tx) => byRead(tx, wanted()))
+      // Processes that share a file take turns to write, and a second commit would cost a second sync.
+      if (name === undefined || shapeOf(fiber, base)?.engine.backend.capabilities.reach !== "network") return onlyRead()
+      const claimants = { cells: this.#cells, compiled, templates: this.#templates }
+      const byClaim = (contention: Contention) =>
+        Effect.flatMap(this.#claim(request, claimants, contention), (taken) => {
+          if (taken.length === 0 || contention.lonelyClaims >= maxLonelyClaims) this.#contended.delete(name)
+          return taken.length > 0 ? Effect.succeed(taken) : onlyRead()
+        })
+      const known = this.#contended.get(name)
+      if (known !== undefined) return byClaim(known)
+      const unlessContended = base.operation(label, (tx) => {
+        if (hasLostToOtherProcess(tx)) return undefined
+        const max = wanted()
+        const taken = byRead(tx, max)
+        return taken.length === 0 && request.skipsClaimed !== true && isBusy(tx, claimants, max) ? undefined : taken
+      })
+      return Effect.flatMap(unlessContended, (taken) => {
+        if (taken !== undefined) return Effect.succeed(taken)
+        if (this.#contended.size >= maxTemplates) this.#contended.clear()
+        const contention = { lonelyClaims: 0, tickets: 0 }
+        this.#contended.set(name, contention)
+        return byClaim(contention)
+      })
+    })
+  }
+
+  #claim<A>(request: TakeRequest<T, A>, claimants: Claimants<T>, contention: Contention): Taking<A> {
+    const cells = this.#cells
+    const { base } = cells
+    return Effect.flatMap(Sessions.current(base.store), (session) => {
+      const nonce = `${session.id}:${session.nextSlot()}`
+      const record = { ...makeRecord(session.id, nonce, request.compiled.fields), isClaim: true }
+      // It needn't check the session. If that has ended, observers find the cleanup actions as orphans.
+      const append = base.operation("claim", (tx) =>
+        Array.from({ length: request.wanted() }, () => cells.appendTicket(tx, ticketsOf(claimants), record))
+      )
+      const claim = Effect.flatMap(versionedOf(base.store, `${base.name}.claim`, append), ({ value, version }) => {
+        const stamps = value.map((index) => stampBytes(version, index))
+        return this.#collect({ request, claimants, contention, session, nonce, stamps }, maxRounds)
+      })
+      const cancel = base.operation("requeue", (tx) => cells.cancelByNonce(tx, session.id, nonce))
+      return claim.pipe(
+        Effect.onError((cause) => releaseInBackground(base.store, cancel, Exit.failCause(cause))),
+        // The tuples of those ahead may be too large for one reply.
+        Effect.catchIf(
+          ({ reason }) => reason._tag === "LimitExceeded",
+          () => Effect.succeed([])
+        )
+      )
+    })
+  }
+
+  /** Takes the tuples at the positions of the tickets, and removes all tickets. */
+  #collect<A>(claim: Claim<T, A>, roundsLeft: number): Taking<A> {
+    const { base } = this.#cells
+    const { claimants, contention, request, session, stamps } = claim
+    const expected = Math.max(minEntries, 2 * Math.max(contention.tickets, stamps.length))
+    const look = base.operation("position", (tx) => readQueue(tx, claimants, stamps.at(-1)!, expected))
+    return Effect.flatMap(look, (queue) => {
+      contention.tickets = queue?.tickets.length ?? 0
+      contention.lonelyClaims = contention.tickets > stamps.length ? 0 : contention.lonelyClaims + 1
+      const keys = [session.existsKey, ...stamps.map((stamp) => takesPrefix(session.id) + stamp)]
+      const take = base.operation(request.label, (tx) => {
+        const tuples = queue === undefined ? "irregular" : tuplesFor(tx, claimants, queue, new Set(stamps), keys)
+        if (tuples === "outdated" && roundsLeft > 1) return undefined
+        return this.#settle(tx, claim, typeof tuples === "string" ? new Map() : tuples)
+      })
+      return Effect.flatMap(take, (taken) =>
+        taken === undefined ? this.#collect(claim, roundsLeft - 1) : Effect.succeed(taken)
+      )
+    })
+  }
+
+  #settle<A>(tx: TxView, claim: Claim<T, A>, tuples: ReadonlyMap<Key, Found<T>>): ReadonlyArray<A> {
+    const { nonce, request, session, stamps } = claim
+    const isOpen = Sessions.exists(tx, session)
+    return stamps.flatMap((stamp) => {
+      const ticket = { session, nonce, cleanupKey: takesPrefix(session.id) + stamp }
+      const received = this.#cells.receivedTuple(tx, ticket.cleanupKey)
+      if (received === "gone") return []
+      if (received !== undefined && isOpen) return [request.receive(tx, ticket)]
+      this.#cells.settle(tx, ticket.cleanupKey, "cancelled")
+      const found = tuples.get(stamp)
+      return found === undefined || !isOpen ? [] : [request.accept(tx, found, ticket)]
+    })
+  }
+}
+
+/** A claim whose tickets are in the store. */
+interface Claim<T extends ReadonlyArray<unknown>, A> {
+  readonly request: TakeRequest<T, A>
+  readonly claimants: Claimants<T>
+  readonly contention: Contention
+  readonly session: Sessions.Session
+  readonly nonce: string
+  readonly stamps: ReadonlyArray<Key>
+}

@@ -1,0 +1,124 @@
+/**
+ * The steps of a claim, each within one transaction (step 19 in docs/internals/TUPLES.md). Takers with equal templates
+ * get the matches in the order of their tickets. So the taker with n tickets ahead of it gets match n + 1, and needn't
+ * wait until the others have taken theirs.
+ */
+import { isExpiredNow, type TxView } from "@weft/domain/extension"
+import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
+import { type Compiled, doesMatch, keyOfPlainTemplate } from "../core/Template.ts"
+import type { SpaceCells } from "./SpaceCells.ts"
+import { maskPrefix, rangeOf, stampOf, templateClass } from "./SpaceKeys.ts"
+import type { Found } from "./SpaceTypes.ts"
+import { type FoundTicket, matchesTicket } from "./TakerQueue.ts"
+import { fromValue, type Templates } from "./TakerTickets.ts"
+
+/** Most tickets that a claim reads of its own class, and of the masks on each side of its own. */
+const maxTickets = 4_096
+
+/** The takers of one claim, whose template has only values and `any`. */
+export interface Claimants<T extends ReadonlyArray<unknown>> {
+  readonly cells: SpaceCells<T>
+  readonly compiled: Compiled
+  readonly templates: Templates
+}
+
+/** The queue of a template at one version. */
+export interface Queue {
+  /** Stamps of the tickets with this template, up to the last one of the claim. */
+  readonly tickets: ReadonlyArray<Key>
+  /** Stamps of the tuples for these tickets, as far as there are any. */
+  readonly tuples: ReadonlyArray<Key>
+  /** Earlier tickets with other templates. */
+  readonly rivals: ReadonlyArray<FoundTicket>
+}
+
+/** Returns the prefix of the tickets of a template that has an index. */
+export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Claimants<T>): Key =>
+  cells.keys.tickets + templateClass(compiled, true)
+
+/** Returns whether the template has both a ticket and one of `max` matches. Adds nothing to the read set. */
+export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, claimants: Claimants<T>, max: number): boolean =>
+  tx.peek(rangeOf(ticketsOf(claimants), 1)).length > 0 && tx.peek(rangeOf(entriesOf(claimants), max)).length > 0
+
+const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Claimants<T>): Key =>
+  cells.keys.entries + templateClass(compiled, true)
+
+/**
+ * Reads the queue up to the ticket with the stamp `last`. Takes one trip if it has at most `expected` tickets. Returns
+ * `undefined` if the index is not ready, or if there are too many tickets.
+ */
+export const readQueue = <T extends ReadonlyArray<unknown>>(
+  tx: TxView,
+  claimants: Claimants<T>,
+  last: Key,
+  expected: number
+): Queue | undefined => {
+  const { cells, compiled, templates } = claimants
+  const own = ticketsOf(claimants)
+  const ofArity = cells.keys.tickets + encodePart(compiled.arity)
+  const ofMask = cells.keys.tickets + maskPrefix(compiled.arity, compiled.mask)
+  const ranges = [
+    { start: own, end: successor(own + last), limit: maxTickets },
+    { start: ofArity, end: ofMask, limit: maxTickets },
+    { start: prefixEnd(ofMask), end: prefixEnd(ofArity), limit: maxTickets }
+  ]
+  const entries = entriesOf(claimants)
+  tx.prefetch([cells.maskKey(compiled)], [...ranges, rangeOf(entries, expected)])
+  const pages = ranges.map((range) => tx.range(range))
+  if (!cells.isReady(tx, compiled) || pages.some(({ length }) => length === maxTickets)) return undefined
+  const name = keyOfPlainTemplate(compiled)
+  const tickets: Array<Key> = []
+  const rivals: Array<FoundTicket> = []
+  for (const { key, value } of pages.flat()) {
+    const stamp = stampOf(key)
+    const record = fromValue(value)
+    const template = templates.templateOf(record)
+    if (template === undefined || stamp > last) continue
+    if (key.startsWith(own) && keyOfPlainTemplate(template) === name) tickets.push(stamp)
+    else rivals.push({ key, stamp, record, template })
+  }
+  const first = tx.range(rangeOf(entries, Math.max(expected, tickets.length)))
+  return { tickets, rivals, tuples: first.slice(0, tickets.length).map(({ key }) => stampOf(key)) }
+}
+
+/**
+ * Returns the tuples of the claim's tickets, by the stamp of the ticket. Only these tuples join the read set, together
+ * with `keys`, which the caller is about to read.
+ *
+ * - "outdated": another taker has got one of them, or this has removed an expired tuple. Read the queue again.
+ * - "irregular": positions don't tell who gets what, because a tuple is unreadable or matches a rival.
+ */
+export const tuplesFor = <T extends ReadonlyArray<unknown>>(
+  tx: TxView,
+  { cells, compiled, templates }: Claimants<T>,
+  { rivals, tickets, tuples }: Queue,
+  own: ReadonlySet<Key>,
+  keys: ReadonlyArray<Key>
+): ReadonlyMap<Key, Found<T>> | "outdated" | "irregular" => {
+  const places = tuples.map((stamp, i) => ({ stamp, key: cells.keys.tuples + stamp, isOwn: own.has(tickets[i]!) }))
+  const rangeAt = (key: Key) => ({ start: key, end: successor(key), limit: 1 })
+  tx.prefetch(
+    [...keys, ...places.filter(({ isOwn }) => isOwn).map(({ key }) => key)],
+    [cells.masksRange(compiled), ...places.filter(({ isOwn }) => !isOwn).map(({ key }) => rangeAt(key))]
+  )
+  const found = new Map<Key, Found<T>>()
+  for (const [i, { isOwn, key, stamp }] of places.entries()) {
+    const value = isOwn ? tx.get(key) : tx.peek(rangeAt(key))[0]?.value
+    if (value === undefined) {
+      if (isOwn) return "outdated"
+      continue
+    }
+    const read = cells.base.tryDecode(tx, value, key)
+    if (read._tag === "Failure" || !doesMatch(compiled, read.success)) return "irregular"
+    if (isExpiredNow(tx, value)) {
+      cells.removeExpired(tx, [stamp])
+      return "outdated"
+    }
+    const tuple = read.success
+    if (rivals.some(({ record, template }) => matchesTicket(templates, record.nonce, template, tuple)))
+      return "irregular"
+    if (isOwn) found.set(tickets[i]!, { stamp, key, value, tuple })
+  }
+  return found
+}

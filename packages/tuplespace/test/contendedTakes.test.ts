@@ -1,0 +1,131 @@
+/** Takers in several processes empty one bag of tasks. The store is 1 ms away, in simulated time. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import { expect, it } from "vitest"
+import type { CommitRequest } from "@weft/domain/core/commits/Commit"
+import * as Sessions from "@weft/domain/Sessions"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as FarStore from "@weft/domain/testing/FarStore"
+import * as Sim from "@weft/domain/testing/Sim"
+import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
+import { any } from "../src/TupleSpace.ts"
+
+const bag = StoreTupleSpace.make("bag", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+const task = ["task", any] as const
+const tasks = Array.from({ length: 160 }, (_, i) => i)
+
+const isClaim = ({ writes }: CommitRequest): boolean =>
+  writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes("isClaim"))
+
+type Step = Effect.Effect<unknown, StoreError, Store>
+type Consume = (got: Array<number>, process: number) => Step
+
+interface Options {
+  readonly loseEvery?: number
+  readonly dying?: number
+  /** Runs in a process of its own, from before the first task is added. */
+  readonly beside?: Step
+  /** Adds the tasks. */
+  readonly fill?: Step
+}
+
+const addAll = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: "unbounded" })
+
+/** Each process calls `consume` until all tasks have arrived. Checks that each arrives once, and that none is left. */
+const drain = async (processes: number, consume: Consume, options: Options = {}) => {
+  const { counts, open } = FarStore.make(isClaim, options.loseEvery)
+  const got = Array.from({ length: processes }, (): Array<number> => [])
+  const sim = Sim.make({ seed: 1 })
+  const program = Effect.gen(function* () {
+    const stores = yield* Effect.forEach(got, (_, i) => open(i < (options.dying ?? 0)))
+    const inOther = Effect.provideService(Store, yield* open())
+    for (const store of stores) {
+      yield* Effect.provideService(Effect.andThen(Sessions.current(Store), bag.count(task)), Store, store)
+    }
+    yield* Effect.forkScoped(inOther(options.beside ?? Effect.void))
+    yield* Effect.sleep(100)
+    yield* inOther(options.fill ?? addAll)
+    const before = { calls: counts.calls, conflicts: counts.conflicts, millis: sim.elapsedMillis }
+    for (const [i, store] of stores.entries()) {
+      const consumer = Effect.forever(Effect.suspend(() => consume(got[i]!, i)))
+      yield* Effect.forkScoped(Effect.provideService(Effect.ignore(consumer), Store, store))
+    }
+    while (got.flat().length < tasks.length && sim.elapsedMillis < 60_000) yield* Effect.sleep(5)
+    const cost = {
+      callsPerTask: (counts.calls - before.calls) / tasks.length,
+      conflicts: counts.conflicts - before.conflicts,
+      millis: sim.elapsedMillis - before.millis
+    }
+    expect(got.flat().sort((a, b) => a - b)).toEqual(tasks)
+    expect(yield* inOther(bag.count(task))).toBe(0)
+    return cost
+  })
+  const cost = await sim.run(Effect.scoped(program))
+  console.log(processes, JSON.stringify(cost), counts.claims)
+  return { ...cost, claims: counts.claims, priorities: counts.priorities, got }
+}
+
+const take: Consume = (got) => Effect.map(bag.take(task), ([, n]) => got.push(n))
+
+const lease: Consume = (got) =>
+  Effect.scoped(Effect.flatMap(bag.takeLeased(task), ({ done, tuple }) => Effect.map(done, () => got.push(tuple[1]))))
+
+const poll: Consume = (got) =>
+  Effect.flatMap(bag.takeIfPresent(task), (found) =>
+    Option.isSome(found) ? Effect.succeed(got.push(found.value[1])) : Effect.never
+  )
+
+it.each([
+  ["take", take],
+  ["takeLeased", lease],
+  ["takeIfPresent", poll]
+])("%s: one process makes no claim, and more processes do more, in order", async (_, consume) => {
+  const [one, four, many] = [await drain(1, consume), await drain(4, consume), await drain(16, consume)]
+  expect(one.claims).toBe(0)
+  expect(four.millis).toBeLessThan(one.millis / 2)
+  expect(many.millis).toBeLessThan(four.millis / 2)
+  expect(many.conflicts).toBeLessThan(tasks.length / 4)
+  expect(many.callsPerTask).toBeLessThan(one.callsPerTask + 2)
+  for (const own of many.got) expect(own).toEqual(own.toSorted((a, b) => a - b))
+})
+
+it("a taker that waits for other tuples doesn't slow the claims down", async () => {
+  const { conflicts, callsPerTask } = await drain(4, take, { beside: bag.take([any, -1]) })
+  expect(conflicts).toBeLessThan(tasks.length / 10)
+  expect(callsPerTask).toBeLessThan(6)
+})
+
+it("claims skip expired tuples", async () => {
+  const expiring = bag.out(["task", -1], { timeToLive: 1 })
+  const fill = Effect.forEach(tasks, (i) => Effect.andThen(i % 40 === 9 ? expiring : Effect.void, bag.out(["task", i])))
+  expect((await drain(4, take, { fill })).callsPerTask).toBeLessThan(7)
+})
+
+it("takers that have waited go on with claims, and don't hold up the producer", async () => {
+  const produce = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: 8 })
+  const { callsPerTask, priorities } = await drain(16, take, { beside: Effect.delay(produce, 200), fill: Effect.void })
+  expect(priorities).toBe(0)
+  expect(callsPerTask).toBeLessThan(15)
+})
+
+it("takeIfPresent and takeAll find the tasks behind those that are claimed", async () => {
+  const mixed: Consume = (got, process) => {
+    if (process > 0) return take(got, process)
+    const rest = Effect.map(bag.takeAll(task), (all) => got.push(...all.map(([, n]) => n)))
+    return Effect.all([Effect.sleep(50), poll(got, 0), rest, Effect.never])
+  }
+  expect((await drain(4, mixed)).got[0]!.length).toBeGreaterThan(1)
+})
+
+it("takes lose no task if they are interrupted and replies are lost", async () => {
+  let takes = 0
+  const impatient: Consume = (got) =>
+    Effect.forEach([0, 1, 2], () => Effect.timeoutOption(take(got, 0), (takes++ % 29) + 0.5), { concurrency: 3 })
+  expect((await drain(4, impatient, { loseEvery: 11 })).claims).toBeGreaterThan(20)
+})
+
+it("the task that a dead process has claimed goes to another", async () => {
+  expect((await drain(4, take, { dying: 2 })).millis).toBeGreaterThan(5_000)
+})
