@@ -17,10 +17,11 @@ import { releaseInBackground } from "../transaction/run/eventually.ts"
 import * as Sessions from "../sessions/Sessions.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"
 import { GroupTakes, type Source } from "../transaction/run/GroupTake.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import type { Item, TxView } from "../transaction/run/TxView.ts"
 import { withoutYield } from "../transaction/run/withoutYield.ts"
 import { Transaction } from "../transaction/Transaction.ts"
 import type { Collection } from "./Collection.ts"
+import type { QueueClaims } from "./queue/QueueClaims.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -44,6 +45,15 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly label: string
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable>
+  /** Lets the store decide takes that compete with other processes. `collect` is `take` for items that are claimed. */
+  readonly claiming?: {
+    readonly claims: QueueClaims
+    readonly collect: (
+      tx: TxView,
+      claimed: ReadonlyArray<Item>,
+      session: Sessions.Session
+    ) => ReadonlyArray<H | Unreadable>
+  }
   /**
    * Returns an item to its position, because its taker left before it got the item. Does nothing if it was not taken.
    */
@@ -63,7 +73,7 @@ type TakeAnswer<H> = H | Unreadable | SessionEnded
 const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "session" in taken
 
 /** Takes items under the session of this process, one for each caller. */
-const sourceOf = <H extends LeasedItem>({ base, cancel, take }: ItemProvider<H>): Source<TakeAnswer<H>> => {
+const sourceOf = <H extends LeasedItem>({ base, cancel, claiming, take }: ItemProvider<H>): Source<TakeAnswer<H>> => {
   const requeue = (all: ReadonlyArray<TakeAnswer<H>>) =>
     base.operation("process.cancel", (tx) => {
       for (const held of all) if (isHeld(held)) cancel(tx, held)
@@ -73,19 +83,30 @@ const sourceOf = <H extends LeasedItem>({ base, cancel, take }: ItemProvider<H>)
       Effect.flatMap(Sessions.current(base.store), (session) => {
         // Those of the last run. Earlier runs have committed nothing.
         let taken: ReadonlyArray<TakeAnswer<H>> = []
-        const takeItems = base.operation("process.take", (tx): ReadonlyArray<TakeAnswer<H>> => {
+        const underSession = (tx: TxView, run: () => ReadonlyArray<H | Unreadable>): ReadonlyArray<TakeAnswer<H>> => {
           taken = []
-          const count = wanted()
-          if (!Sessions.exists(tx, session)) return [{ ended: session }]
-          taken = take(tx, count, session)
-          reportCount(taken.length)
-          return taken
-        })
-        return Effect.onExitPrimitive(withoutYield(takeItems), (exit) =>
-          Exit.isSuccess(exit) || !taken.some(isHeld)
-            ? undefined
-            : releaseInBackground(base.store, requeue(taken), exit)
-        )
+          return Sessions.exists(tx, session) ? (taken = run()) : [{ ended: session }]
+        }
+        const guard = (taking: Effect.Effect<ReadonlyArray<TakeAnswer<H>>, StoreError, any>) =>
+          Effect.onExitPrimitive(withoutYield(taking), (exit) =>
+            Exit.isSuccess(exit) || !taken.some(isHeld)
+              ? undefined
+              : releaseInBackground(base.store, requeue(taken), exit)
+          )
+        const label = "process.take"
+        const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
+        if (claiming === undefined) {
+          const takeItems = base.operation(label, (tx) => {
+            const answers = byRead(tx, wanted())
+            reportCount(taken.length)
+            return answers
+          })
+          return guard(takeItems)
+        }
+        const collect = (tx: TxView, claimed: ReadonlyArray<Item>) => {
+          return underSession(tx, () => claiming.collect(tx, claimed, session))
+        }
+        return guard(claiming.claims.take({ label, wanted, found: reportCount, byRead, collect, guard, requeue }))
       }),
     requeue
   }

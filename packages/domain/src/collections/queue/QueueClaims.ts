@@ -9,6 +9,7 @@ import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { identity } from "effect/Function"
 import { closedError, type StoreError } from "../../backend/StoreError.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
@@ -24,70 +25,59 @@ import { moveBack, type QueueCells } from "./QueueCells.ts"
 /** Claims after one conflict. Then a take reads again, because that is cheaper if the other consumers have gone. */
 const claimsPerConflict = 64
 
-/** An item that was taken, and its cell. */
-export interface TakenItem<A> {
-  readonly item: Item
-  readonly value: A
-}
+type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 
-type Taking<A> = Effect.Effect<ReadonlyArray<TakenItem<A>>, StoreError, any>
-
-/** One take of a queue. */
-export interface TakeRequest<A> {
+/** One take of a queue. `R` is what it returns for an item. */
+export interface TakeRequest<R> {
   readonly label: string
   /** The most items to take. Each attempt asks again. */
   readonly wanted: () => number
   /** Gets the number of items that the commit in flight takes at most. */
   readonly found?: (count: number) => void
-  /** Reads up to `max` items without removing them. It may wait for them. */
-  readonly find: (tx: TxView, max: number) => ReadonlyArray<TakenItem<A>>
+  /** Reads up to `max` items and takes them. It may wait for them. */
+  readonly byRead: (tx: TxView, max: number) => ReadonlyArray<R>
+  /** Takes claimed items. Those whose cells it leaves go back to the queue. */
+  readonly collect: (tx: TxView, claimed: ReadonlyArray<Item>) => ReadonlyArray<R>
+  /** Wraps the transaction of `collect`, which goes on after an interruption of the caller. */
+  readonly guard?: (collect: Taking<R>) => Taking<R>
+  /** Requeues items that were taken for a fiber that is gone. */
+  readonly requeue: (taken: ReadonlyArray<R>) => Effect.Effect<unknown, StoreError, any>
 }
 
-export class QueueClaims<A> {
-  readonly #base: Collection<A>
+export class QueueClaims {
+  readonly #base: Collection<any>
   readonly #cells: QueueCells
   /** How many more takes make a claim, for each engine. */
   readonly #claimsLeft = new WeakMap<Engine, number>()
 
-  constructor(base: Collection<A>, cells: QueueCells) {
+  constructor(base: Collection<any>, cells: QueueCells) {
     this.#base = base
     this.#cells = cells
   }
 
   /** Takes items, by a claim if other processes take, too. Inside a transaction it always reads. */
-  take(request: TakeRequest<A>): Taking<A> {
+  take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.#base)?.engine
       // Processes that share a file take turns to write, and a second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
-        return this.#base.operation(request.label, (tx) =>
-          this.#remove(tx, request, request.find(tx, request.wanted()))
-        )
+        return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted()))
       return (this.#claimsLeft.get(engine) ?? 0) > 0
         ? this.#byClaim(engine, request)
         : this.#byRead(engine, request, true)
     })
   }
 
-  /** Requeues items that were taken for a fiber that is gone. */
-  readonly requeue = (taken: ReadonlyArray<TakenItem<A>>): Effect.Effect<void, StoreError, any> =>
-    this.#base.operation("requeue", (tx) => {
-      for (const { item } of taken) this.#cells.undoTake(tx, item)
-    })
-
-  #remove(tx: TxView, { found }: TakeRequest<A>, taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<TakenItem<A>> {
-    for (const { item } of taken) this.#cells.remove(tx, item)
-    found?.(taken.length)
-    return taken
-  }
-
-  #byRead(engine: Engine, request: TakeRequest<A>, mayClaim: boolean): Taking<A> {
+  #byRead<R>(engine: Engine, request: TakeRequest<R>, mayClaim: boolean): Taking<R> {
     const read = this.#base.operation(request.label, (tx) => {
       const max = request.wanted()
-      const taken = request.find(tx, max)
       // A take that finds fewer also conflicts with offers. A claim would not help it.
-      const isContended = mayClaim && max > 0 && taken.length === max && hasLostToOtherProcess(tx)
-      return isContended ? undefined : this.#remove(tx, request, taken)
+      const isContended =
+        mayClaim &&
+        max > 0 &&
+        hasLostToOtherProcess(tx) &&
+        this.#cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
+      return isContended ? undefined : takeByRead(tx, request, max)
     })
     return Effect.flatMap(read, (taken) => {
       if (taken !== undefined) return Effect.succeed(taken)
@@ -96,11 +86,11 @@ export class QueueClaims<A> {
     })
   }
 
-  #byClaim(engine: Engine, request: TakeRequest<A>): Taking<A> {
+  #byClaim<R>(engine: Engine, request: TakeRequest<R>): Taking<R> {
     const max = request.wanted()
     request.found?.(max)
     this.#claimsLeft.set(engine, this.#claimsLeft.get(engine)! - 1)
-    return Effect.flatMap(this.#claimInBackground(engine, request.label, max), (taken) => {
+    return Effect.flatMap(this.#claimInBackground(engine, request, max), (taken) => {
       request.found?.(taken.length)
       if (taken.length > 0) return Effect.succeed(taken)
       // Only a read can wait, take delayed items, and pass over those that this process can't decode.
@@ -110,12 +100,12 @@ export class QueueClaims<A> {
   }
 
   /** A claim runs to its end in a fiber of the store. If its caller is interrupted, the items are requeued. */
-  #claimInBackground(engine: Engine, label: string, max: number): Taking<A> {
+  #claimInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
     return Effect.withFiber(({ context }) => {
-      let result: Deferred.Deferred<ReadonlyArray<TakenItem<A>>, StoreError> | undefined
+      let result: Deferred.Deferred<ReadonlyArray<R>, StoreError> | undefined
       const start = Effect.suspend(() => {
         const ended = (result = Deferred.makeUnsafe())
-        const claim = Effect.onExit(this.#claim(label, max), (exit) =>
+        const claim = Effect.onExit(this.#claim(request, max), (exit) =>
           Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
         )
         // The caller's context has the store.
@@ -126,14 +116,15 @@ export class QueueClaims<A> {
         if (result === undefined) return Effect.void
         const requeue = Effect.matchEffect(Deferred.await(result), {
           onFailure: () => Effect.void,
-          onSuccess: this.requeue
+          onSuccess: request.requeue
         })
         return eventually<any>(engine, requeue, context as Context.Context<any>)
       })
     })
   }
 
-  #claim(label: string, max: number): Taking<A> {
+  #claim<R>(request: TakeRequest<R>, max: number): Taking<R> {
+    const { guard = identity, label } = request
     const base = this.#base
     const cells = this.#cells
     return Effect.flatMap(Sessions.current(base.store), (session) => {
@@ -151,31 +142,27 @@ export class QueueClaims<A> {
         Sessions.dropCleanup(tx, session, slot)
       }
       const collect = base.operation(label, (tx) => {
-        Sessions.dropCleanup(tx, session, slot)
-        return this.#collect(tx, claim)
+        const range = { start: claim.from, end: prefixEnd(claim.from) }
+        tx.prefetch([session.existsKey], [range])
+        const live = tx.range(range).filter((item) => {
+          const isExpired = base.isExpired(tx, item.value)
+          if (isExpired) cells.remove(tx, item)
+          return !isExpired
+        })
+        const taken = request.collect(tx, live)
+        end(tx)
+        return taken
       })
       return Effect.onError(
-        Effect.flatMap(move, (isMoved) => (isMoved ? collect : Effect.succeed([]))),
+        Effect.flatMap(move, (isMoved) => (isMoved ? guard(collect) : Effect.succeed([]))),
         (cause) => releaseInBackground(base.store, base.operation("requeue", end), Exit.failCause(cause))
       )
     })
   }
+}
 
-  /**
-   * Removes the claimed items and returns them with their old keys, except for the expired ones. Those that this process
-   * can't decode go back.
-   */
-  #collect(tx: TxView, { from, to }: MoveBack): ReadonlyArray<TakenItem<A>> {
-    return tx.range({ start: from, end: prefixEnd(from) }).flatMap((claimed) => {
-      const item = { key: to + claimed.key.slice(from.length), value: claimed.value }
-      const read = this.#base.isExpired(tx, item.value) ? undefined : this.#base.tryDecode(tx, item.value, item.key)
-      if (read?._tag === "Failure") {
-        tx.delete(claimed.key)
-        tx.set(item.key, item.value)
-        return []
-      }
-      this.#cells.remove(tx, claimed)
-      return read === undefined ? [] : [{ item, value: read.success }]
-    })
-  }
+const takeByRead = <R>(tx: TxView, { byRead, found }: TakeRequest<R>, max: number): ReadonlyArray<R> => {
+  const taken = byRead(tx, max)
+  found?.(taken.length)
+  return taken
 }

@@ -12,6 +12,7 @@ import type { RequeueItem } from "../../core/sessions/SessionCells.ts"
 import type { Collection } from "../Collection.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { requeue as requeueCells, type QueueCells } from "./QueueCells.ts"
+import type { QueueClaims } from "./QueueClaims.ts"
 import type { Delivery } from "./QueueTypes.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -34,13 +35,17 @@ interface Queue<A> {
 }
 
 /** Takes items under a session. */
-export const itemProviderOf = <A>(queue: Queue<A>): ItemProvider<InFlight<A>> => ({
+export const itemProviderOf = <A>(queue: Queue<A>, claims: QueueClaims): ItemProvider<InFlight<A>> => ({
   base: queue.base,
   label: `Queue ${JSON.stringify(queue.base.name)}`,
   take: (tx, count, session) => {
     const items = queue.cells.nextAvailable(tx, count)
     if (items.length === 0) return queue.cells.wait(tx, queue.base)
     return items.map((item) => startDelivery(queue, tx, item, session))
+  },
+  claiming: {
+    claims,
+    collect: (tx, claimed, session) => claimed.map((item) => startDelivery(queue, tx, item, session))
   },
   cancel
 })

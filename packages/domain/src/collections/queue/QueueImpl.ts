@@ -25,7 +25,7 @@ import { limitsOf } from "../../transaction/run/refusals.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import * as Items from "../Items.ts"
 import type { QueueCells } from "./QueueCells.ts"
-import { QueueClaims, type TakenItem } from "./QueueClaims.ts"
+import { QueueClaims, type TakeRequest } from "./QueueClaims.ts"
 import * as Deliveries from "./QueueDeliveries.ts"
 import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
 import { inSmallSteps } from "../scan.ts"
@@ -45,6 +45,12 @@ const isBulkCount = (count: number): boolean => Number.isInteger(count) && count
 
 const checkLimit = (limit: number): number => checkCount("The limit", limit, 1)
 
+/** An item that was taken, and its cell. */
+interface TakenItem<A> {
+  readonly item: Item
+  readonly value: A
+}
+
 const valuesOf = <A>(taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<A> => taken.map(({ value }) => value)
 
 export class QueueImpl<A> implements DPriorityQueue<A, any> {
@@ -53,7 +59,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly cells: QueueCells
   readonly #strategy: "suspend" | "dropping" | "sliding"
   readonly take: Effect.Effect<A, StoreError, any>
-  readonly #claims: QueueClaims<A>
+  readonly #claims: QueueClaims
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
 
   constructor(base: Collection<A>, cells: QueueCells, strategy: "suspend" | "dropping" | "sliding") {
@@ -62,13 +68,13 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     this.cells = cells
     this.#strategy = strategy
     this.#claims = new QueueClaims(base, cells)
-    const find = (tx: TxView, max: number) => this.#findItems(tx, 1, max)
+    const one = this.#takeRequest("take", 1)
     const takes = new GroupTakes<TakenItem<A>>(base, {
-      take: (wanted, found) => this.#claims.take({ label: "take", wanted, found, find }),
-      requeue: this.#claims.requeue
+      take: (wanted, found) => this.#claims.take({ ...one, wanted, found }),
+      requeue: one.requeue
     })
     this.take = Effect.map(takes.takeOne, ({ value }) => value)
-    this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this))
+    this.#handlers = new LeasedHandlers(Deliveries.itemProviderOf(this, this.#claims))
   }
 
   // Offers -----------------------------------------------------------------------------------------------------------
@@ -157,15 +163,36 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     }
   }
 
-  #takeValues(tx: TxView, min: number, max: number): ReadonlyArray<A> {
+  #takeItems(tx: TxView, min: number, max: number): ReadonlyArray<TakenItem<A>> {
     const taken = this.#findItems(tx, min, max)
     for (const { item } of taken) this.cells.remove(tx, item)
-    return valuesOf(taken)
+    return taken
+  }
+
+  #takeValues(tx: TxView, min: number, max: number): ReadonlyArray<A> {
+    return valuesOf(this.#takeItems(tx, min, max))
   }
 
   /** Takes up to `wanted()` items, and waits for the first if `min` is 1. */
   #takeSome(label: string, min: number, wanted: () => number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
-    return Effect.map(this.#claims.take({ label, wanted, find: (tx, max) => this.#findItems(tx, min, max) }), valuesOf)
+    return Effect.map(this.#claims.take({ ...this.#takeRequest(label, min), wanted }), valuesOf)
+  }
+
+  #takeRequest(label: string, min: number): Omit<TakeRequest<TakenItem<A>>, "wanted"> {
+    const { base, cells } = this
+    return {
+      label,
+      byRead: (tx, max) => this.#takeItems(tx, min, max),
+      collect: (tx, claimed) =>
+        this.#readable(tx, Number.POSITIVE_INFINITY, () => claimed).map(({ item, value }) => {
+          cells.remove(tx, item)
+          return { item: { key: cells.availableKey(cells.keySuffix(item.key)), value: item.value }, value }
+        }),
+      requeue: (taken) =>
+        base.operation("requeue", (tx) => {
+          for (const { item } of taken) cells.undoTake(tx, item)
+        })
+    }
   }
 
   /** Returns the items for a take. Waits until there are `min`. */
