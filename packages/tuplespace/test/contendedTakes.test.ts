@@ -63,7 +63,6 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
     return cost
   })
   const cost = await sim.run(Effect.scoped(program))
-  console.log(processes, JSON.stringify(cost), counts.claims)
   return { ...cost, claims: counts.claims, priorities: counts.priorities, got }
 }
 

@@ -56,7 +56,6 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
     return cost
   })
   const cost = await sim.run(Effect.scoped(program))
-  console.log(processes, JSON.stringify([cost, counts]))
   return { ...cost, ...counts, got }
 }
 

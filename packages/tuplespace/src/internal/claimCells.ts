@@ -15,6 +15,8 @@ import { fromValue, type Templates } from "./TakerTickets.ts"
 
 /** Most tickets that a claim reads of its own class, and of the masks on each side of its own. */
 const maxTickets = 4_096
+/** Most tickets that a take counts to decide on a claim. */
+const maxCompared = 64
 
 /** The takers of one claim, whose template has only values and `any`. */
 export interface Claimants<T extends ReadonlyArray<unknown>> {
@@ -37,9 +39,17 @@ export interface Queue {
 export const ticketsOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Claimants<T>): Key =>
   cells.keys.tickets + templateClass(compiled, true)
 
-/** Returns whether the template has both a ticket and one of `max` matches. Adds nothing to the read set. */
-export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, claimants: Claimants<T>, max: number): boolean =>
-  tx.peek(rangeOf(ticketsOf(claimants), 1)).length > 0 && tx.peek(rangeOf(entriesOf(claimants), max)).length > 0
+/**
+ * Returns whether the template has tickets, and matches beyond theirs. A claim would get one then. `max` matches are in
+ * memory. Adds nothing to the read set.
+ */
+export const isBusy = <T extends ReadonlyArray<unknown>>(tx: TxView, claimants: Claimants<T>, max: number): boolean => {
+  const [tickets, entries] = [ticketsOf(claimants), entriesOf(claimants)]
+  if (tx.peek(rangeOf(tickets, 1)).length === 0 || tx.peek(rangeOf(entries, max)).length === 0) return false
+  const pages = [rangeOf(tickets, maxCompared), rangeOf(entries, maxCompared + 1)] as const
+  tx.prefetch([], pages)
+  return tx.peek(pages[1]).length > tx.peek(pages[0]).length
+}
 
 const entriesOf = <T extends ReadonlyArray<unknown>>({ cells, compiled }: Claimants<T>): Key =>
   cells.keys.entries + templateClass(compiled, true)
