@@ -10,29 +10,30 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import * as Redacted from "effect/Redacted"
-import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as InprocBackend from "./InprocBackend.ts"
-import { ownAddress, parseSeeds } from "./internal/raft/discovery.ts"
+import type * as CephBackend from "./CephBackend.ts"
+import type * as FileBackend from "./FileBackend.ts"
+import { raftFromText, raftOptions, RaftSettings } from "./internal/raft/settings.ts"
+import * as Settings from "./Settings.ts"
 import type * as RaftBackend from "./RaftBackend.ts"
 import { RedisSettings, settingsOfAddress } from "./internal/redis/settings.ts"
 
 /** A store that can be opened by name. */
-export interface Plugin<in out Settings> {
+export interface Plugin<in out S> {
   /** Lower case. In a string such as `file:desk.weft` it is the part before the first colon. */
   readonly name: string
   /** One line that helps people choose a store. */
   readonly summary: string
-  readonly settings: Schema.Codec<Settings, unknown>
+  readonly settings: Schema.Codec<S, unknown>
   /**
    * Turns the text after `name:` into settings, which `settings` then checks. Without it, such a string is an error.
    */
   readonly fromText?: ((text: string) => unknown) | undefined
   /** Imports the packages that the store needs, and opens it. If an import fails, the error contains `install`. */
-  readonly open: (settings: Settings) => Promise<Layer.Layer<Backend, StoreError.StoreError>>
+  readonly open: (settings: S) => Promise<Layer.Layer<Backend, StoreError.StoreError>>
   /** The command that installs these packages: `npm install redis`. */
   readonly install?: string | undefined
 }
@@ -57,7 +58,7 @@ export class BackendRegistry {
   }
 
   /** Returns a registry with one more store. It replaces a store of the same name. */
-  with<Settings>(plugin: Plugin<Settings>): BackendRegistry {
+  with<S>(plugin: Plugin<S>): BackendRegistry {
     return new BackendRegistry([...this.plugins.values(), plugin])
   }
 
@@ -118,6 +119,8 @@ const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError.StoreErro
   )
 }
 
+const { Count, StoreLimits, Whole } = Settings
+
 const memory: Plugin<{}> = {
   name: "memory",
   summary: "in memory; lost when the process ends",
@@ -128,13 +131,22 @@ const memory: Plugin<{}> = {
 /** Settings of the store `file`. */
 export const FileSettings = Schema.Struct({
   path: Schema.NonEmptyString,
-  journal: Schema.optionalKey(Schema.Literals(["wal", "rollback"]))
+  ...Settings.optional({
+    journal: Schema.Literals(["wal", "rollback"]),
+    cacheBytes: Count,
+    maxLogBytes: Whole,
+    flushCells: Count,
+    pageBytes: Whole,
+    walPages: Whole,
+    pollMillis: Whole,
+    limits: StoreLimits
+  } satisfies Settings.FieldsFor<FileBackend.Options, "path">)
 })
 
 /** Reads `desk.weft` or `desk.weft?journal=rollback`. */
 export const fileFromText = (text: string): { readonly path: string; readonly journal?: string } => {
-  const [, path = "", query] = /^(.*?)(?:\?(\w+=.*))?$/s.exec(text) ?? []
-  return { ...Object.fromEntries(new URLSearchParams(query)), path }
+  const [, path = "", query] = /^(.*?)(?:\?([\w.]+=.*))?$/s.exec(text) ?? []
+  return { ...Settings.fromQuery(query), path }
 }
 
 const file: Plugin<typeof FileSettings.Type> = {
@@ -145,7 +157,7 @@ const file: Plugin<typeof FileSettings.Type> = {
   open: async (settings) => (await import("./FileBackend.ts")).layer(settings)
 }
 
-export { RedisSettings }
+export { RaftSettings, RedisSettings }
 
 /** Reads `redis://host:6379?namespace=desk`. */
 const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSettings.Type> => ({
@@ -164,9 +176,18 @@ const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSe
 export const CephSettings = Schema.Struct({
   monitors: Schema.NonEmptyString,
   pool: Schema.NonEmptyString,
-  name: Schema.optionalKey(Schema.NonEmptyString),
-  client: Schema.optionalKey(Schema.NonEmptyString),
-  key: Schema.optionalKey(Schema.NonEmptyString)
+  ...Settings.optional({
+    name: Schema.NonEmptyString,
+    client: Schema.NonEmptyString,
+    key: Schema.NonEmptyString,
+    replySeconds: Whole,
+    retries: Count,
+    cacheBytes: Count,
+    maxWriteBytes: Whole,
+    flushRows: Whole,
+    shardCells: Whole,
+    limits: StoreLimits
+  } satisfies Settings.FieldsFor<CephBackend.Options, "monitors" | "pool">)
 })
 
 /** Reads `//client:key@monitor,monitor/pool?name=desk`. */
@@ -174,7 +195,7 @@ export const cephFromText = (text: string): unknown => {
   const [, client, key, monitors, pool, query] =
     /^\/\/(?:([^:@]*)(?::([^@]*))?@)?([^/?]*)\/?([^?]*)(?:\?(.*))?$/s.exec(text) ?? []
   const given = Object.entries({ monitors, pool, client, key }).filter(([, value]) => value !== undefined)
-  return { ...Object.fromEntries(new URLSearchParams(query)), ...Object.fromEntries(given) }
+  return { ...Settings.fromQuery(query), ...Object.fromEntries(given) }
 }
 
 const ceph: Plugin<typeof CephSettings.Type> = {
@@ -185,73 +206,18 @@ const ceph: Plugin<typeof CephSettings.Type> = {
   open: async (settings) => (await import("./CephBackend.ts")).layer(settings)
 }
 
-/** Settings of the store `raft`: one node of a cluster. */
-export const RaftSettings = Schema.Struct({
-  id: Schema.NonEmptyString,
-  /** The nodes of a new cluster, each name with its address. */
-  members: Schema.optionalKey(Schema.Record(Schema.String, Schema.String)),
-  /** Name of the cluster, the same on all nodes. Default "weft". */
-  cluster: Schema.optionalKey(Schema.NonEmptyString),
-  /**
-   * Addresses of nodes of a running cluster, separated by commas. This node joins it. One is enough, and it can be a
-   * name with several addresses.
-   */
-  join: Schema.optionalKey(Schema.NonEmptyString),
-  /** The lost node that this one replaces when it joins. */
-  replaces: Schema.optionalKey(Schema.NonEmptyString),
-  /** Address of this node, if it is not in `members`. Default: the first one of this machine, port 7000. */
-  listen: Schema.optionalKey(Schema.NonEmptyString),
-  /** Finds the other nodes by multicast: `on`, or a group such as `239.11.11.11:55300`. Needs a password. */
-  multicast: Schema.optionalKey(Schema.NonEmptyString),
-  /** File of this node's log. */
-  path: Schema.optionalKey(Schema.NonEmptyString),
-  password: Schema.optionalKey(Schema.NonEmptyString)
-})
-
-/** Decodes `%40` and the like, as in every URL. Other strings with a `%` mean what they say. */
-const decodeText = (text: string): string =>
-  Result.getOrElse(
-    Result.try(() => decodeURIComponent(text)),
-    () => text
-  )
-
-/**
- * Reads `raft://:password@a=host:7000,b=host:7000,c=host:7000?id=a&path=a.raft` for a node of a new cluster, and
- * `raft://:password@?id=d&path=d.raft&listen=host:7000&join=host:7000` for one that joins.
- */
 const raft: Plugin<typeof RaftSettings.Type> = {
   name: "raft",
   summary: "a Raft cluster of your own processes; each has all data in memory",
   settings: RaftSettings,
-  fromText: (text) => {
-    const [, password, nodes, query] = /^(?:\/\/)?(?::([^?]*)@)?([^?]*)(?:\?(.*))?$/s.exec(text) ?? []
-    return {
-      ...Object.fromEntries(new URLSearchParams(query)),
-      ...(nodes && { members: Object.fromEntries(nodes.split(",").map((node) => node.split("=", 2))) }),
-      ...(password !== undefined && { password: decodeText(password) })
-    }
-  },
+  fromText: raftFromText,
   open: async (settings) => (await import("./RaftBackend.ts")).layer(raftOptions(settings))
-}
-
-const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Options => {
-  const { join, listen, multicast, password, ...settings } = given
-  const joins = join !== undefined || (multicast !== undefined && settings.members === undefined)
-  return {
-    ...settings,
-    ...(join !== undefined && { join: parseSeeds(join) }),
-    tcp: {
-      ...((joins || listen !== undefined) && ownAddress(listen)),
-      ...(multicast !== undefined && { multicast: multicast === "on" ? {} : { group: multicast } }),
-      ...(password !== undefined && { password: Redacted.make(password) })
-    }
-  }
 }
 
 /** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
 export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError.StoreError> =>
   address.startsWith("raft:")
-    ? Schema.decodeUnknownEffect(RaftSettings, { onExcessProperty: "error" })(raft.fromText?.(address.slice(5))).pipe(
+    ? Schema.decodeUnknownEffect(RaftSettings, { onExcessProperty: "error" })(raftFromText(address.slice(5))).pipe(
         Effect.mapError((error) => invalid(`The settings of the store "raft" are invalid: ${error.message}`)),
         Effect.map(raftOptions)
       )

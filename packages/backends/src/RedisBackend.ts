@@ -24,7 +24,7 @@ import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { connect, scriptOf } from "./internal/redis/Connection.ts"
 import { ChangeReader } from "./internal/redis/ChangeReader.ts"
 import { Health } from "./internal/redis/Health.ts"
-import { type Location, locate } from "./internal/redis/location.ts"
+import { type Location, locate, withAddress } from "./internal/redis/location.ts"
 import { commitScriptText } from "./internal/redis/luaCommit.ts"
 import { readScriptText } from "./internal/redis/luaRead.ts"
 import type { Writer } from "./internal/shared/msgpack.ts"
@@ -78,8 +78,9 @@ const options: Config.Config<Options> = Config.all({
 })
 
 /** Opens the store until the scope closes. */
-export const make = Effect.fnUntraced(function* (options: Options) {
+export const make = Effect.fnUntraced(function* (asGiven: Options) {
   yield* checkFormat
+  const options = yield* withAddress(asGiven)
   const given = MachineLimits.make({ ...limitsDefault, ...options.limits })
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
   const { storeLabel, target } = yield* locate(options)

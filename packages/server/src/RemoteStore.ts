@@ -15,6 +15,7 @@ import * as Schema from "effect/Schema"
 import * as RpcClient from "effect/rpc/RpcClient"
 import * as Socket from "effect/socket/Socket"
 import type { Plugin } from "@weft/backends/BackendRegistry"
+import * as Settings from "@weft/backends/Settings"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import type { Certificates, Server } from "./client/dial.ts"
@@ -27,7 +28,8 @@ import { defaultPort, layerSerialization } from "./protocol/StoreRpcs.ts"
 export interface Options extends RemoteBackend.Options {
   /**
    * `weft://host:7411`, or `wefts://` for TLS. Separate several servers of one store by commas. The client uses one,
-   * and the next one if the connection breaks, or the server is silent or can't reach the store.
+   * and the next one if the connection breaks, or the server is silent or can't reach the store. Settings may
+   * follow, such as `?failoverMillis=5000&tls.ca=ca.pem`. An option beside the address overrides them.
    */
   readonly url: string
   /** The token of the server. It can also be in the address: `weft://token@host`. */
@@ -41,12 +43,47 @@ export interface Options extends RemoteBackend.Options {
 
 /** Opens the store. Fails with a `StoreError` if the address is wrong or the server does not answer or refuses. */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
-  Layer.provide(RemoteBackend.layer(options), layerConnection(options))
+  Layer.unwrap(Effect.map(withAddress(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
+
+type ConnectionOptions = Pick<Options, "url" | "token" | "tls" | "failoverMillis">
 
 /** The connection alone, for other calls to the server. Fails with a `StoreError` if the address is wrong. */
-export const layerConnection = (
-  options: Pick<Options, "url" | "token" | "tls" | "failoverMillis">
-): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
+export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
+  Layer.unwrap(Effect.map(withAddress(options), connect))
+
+/** The settings that may follow the address of a server. `timeout` is in milliseconds. */
+export const AddressSettings = Settings.group({
+  failoverMillis: Settings.Whole,
+  timeout: Settings.Whole,
+  tls: Settings.ClientTls
+} satisfies Settings.FieldsFor<Options, "url" | "token" | "retry" | "headers">)
+
+/** Returns the options with the settings of their address. */
+const withAddress = (given: Options): Effect.Effect<Options, StoreError.StoreError> => {
+  const [, url = "", query] = /^((?:[^@/]*\/\/[^@/]*@)?[^?]*)(?:\?(.*))?$/s.exec(given.url) ?? []
+  if (query === undefined) return Effect.succeed(given)
+  return Schema.decodeUnknownEffect(AddressSettings, { onExcessProperty: "error" })(Settings.fromQuery(query)).pipe(
+    Effect.mapBoth({
+      onFailure: (error) => {
+        const message = `The settings after the address of the server are invalid. Nothing was opened. ${error.message}`
+        return StoreError.make(new StoreError.InvalidInput({ message }))
+      },
+      onSuccess: ({ failoverMillis, timeout, tls = {} }) => ({
+        ...given,
+        url,
+        failoverMillis: given.failoverMillis ?? failoverMillis,
+        timeout: given.timeout ?? timeout,
+        tls: {
+          ca: given.tls?.ca ?? tls.ca,
+          cert: given.tls?.cert ?? tls.cert,
+          key: given.tls?.key ?? (tls.key === undefined ? undefined : Redacted.make(tls.key))
+        }
+      })
+    })
+  )
+}
+
+const connect = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
   Layer.unwrap(
     Effect.map(
       Effect.andThen(checkFailover(options.failoverMillis), parse(options.url)),

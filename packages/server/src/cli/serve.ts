@@ -11,6 +11,7 @@ import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
+import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
@@ -26,6 +27,15 @@ import * as Monitoring from "../Monitoring.ts"
 import * as Page from "../Page.ts"
 import * as StoreServer from "../StoreServer.ts"
 import { announceWait, file, fileOf, json, showStoreError, token } from "./common.ts"
+
+/** A whole number from 1 on. The server has the default. */
+const setting = (name: string, description: string) =>
+  Flag.Int(name).pipe(
+    Flag.withSchema(Schema.Int.check(Schema.isGreaterThanOrEqualTo(1))),
+    Flag.withDescription(description),
+    Flag.optional,
+    Flag.map(Option.getOrUndefined)
+  )
 
 const options = {
   store: Argument.String("store").pipe(
@@ -64,6 +74,13 @@ const options = {
     Flag.withDescription("Connections that may be open at once"),
     Flag.withDefault(1024)
   ),
+  maxCalls: setting("max-calls", "Calls that each connection may have in flight. Default 10,000"),
+  maxSubscriptions: setting("max-subscriptions", "Streams of changes that each connection may have. Default 1,024"),
+  handshakeMillis: setting("handshake-millis", "Time that a client has to say who it is. Default 10,000"),
+  failoverMillis: setting(
+    "failover-millis",
+    "Time in which clients go on at another server if this one fails. Default: failoverMillis of a Raft store, or 2,000"
+  ),
   httpPort: Flag.Int("http-port").pipe(
     Flag.withDescription(
       `Serves a web page, /healthz, /readyz, /metrics and /traces there, such as ${Monitoring.defaultPort}`
@@ -79,7 +96,7 @@ const options = {
     Flag.withDefault(false)
   ),
   json
-}
+} satisfies Record<Exclude<keyof StoreServer.Options, "tls">, unknown> & Record<string, unknown>
 
 type ServeOptions = Command.Command.Config.Infer<typeof options>
 

@@ -47,7 +47,12 @@ const networkFileSystems = new Map([
   [0xff534d42, "CIFS"],
   [0xfe534d42, "SMB2"],
   [0x00c36400, "CephFS"],
-  [0x01021997, "9P"]
+  [0x01021997, "9P"],
+  [0x5346414f, "AFS"],
+  [0x0bd00bd0, "Lustre"],
+  [0x47504653, "GPFS"],
+  [0x01161970, "GFS2"],
+  [0x7461636f, "OCFS2"]
 ])
 
 /**
@@ -141,7 +146,14 @@ const noDatabase = 26
  * Explains an error of opening. Only SQLite reads the file's header. If this process opened and closed the file itself,
  * it would lose all its locks on it (fcntl(2)).
  */
+/** SQLITE_IOERR_SHMOPEN, SQLITE_IOERR_SHMLOCK and SQLITE_IOERR_SHMMAP: the file system has no shared memory. */
+const sharedMemoryErrors = new Set([4618, 5130, 5386])
+
 const openingError = (file: string, error: unknown): unknown => {
+  if (sharedMemoryErrors.has(SqliteError.codeOf(error))) {
+    const message = `The file system of ${file} can't share memory between processes, which a write-ahead log needs (SQLite code ${SqliteError.codeOf(error)}). It may be a network drive. Nothing was opened. Use a local disk, or journal: "rollback".`
+    return StoreError.make(new StoreError.InvalidInput({ message }))
+  }
   if (SqliteError.codeOf(error) !== noDatabase) return error
   const message = `The file ${file} is not a Weft store, or its header is corrupted. It was not changed. Use another path, or restore a backup.`
   return StoreError.make(new StoreError.Corrupt({ message }))

@@ -11,7 +11,7 @@ import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfA
 export interface Location {
   /**
    * `redis://user:password@host:6379/0`, or `rediss://` for TLS. Separate several nodes of a cluster, or several
-   * Sentinels, by commas. The options below may follow, except `client` and `tls`: `?namespace=desk&sentinel=main`. An
+   * Sentinels, by commas. The options below may follow, except `client`: `?namespace=desk&sentinel=main`. An
    * option beside the address overrides it.
    */
   readonly url?: string | undefined
@@ -47,14 +47,16 @@ const invalid = (problem: string) =>
   StoreError.make(new StoreError.InvalidInput({ message: `${problem} Nothing was opened.` }))
 
 /** Returns the options with those that their address contains. */
-const withAddress = (given: Location): Effect.Effect<Location, StoreError.StoreError> => {
+export const withAddress = <Options extends Location>(
+  given: Options
+): Effect.Effect<Options, StoreError.StoreError> => {
   if (given.url?.includes("?") !== true) return Effect.succeed(given)
   const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
   return Schema.decodeUnknownEffect(RedisSettings, { onExcessProperty: "error" })(settingsOfAddress(given.url)).pipe(
-    Effect.map((settings) => ({ ...settings, ...defined, url: settings.url })),
+    Effect.map((settings) => ({ ...given, ...settings, ...defined, url: settings.url })),
     Effect.mapError(() =>
       invalid(
-        `The options in "${withoutPassword(given.url!)}" are invalid. An address takes namespace, keyPrefix, serverName, sentinel, sentinelUsername, sentinelPassword and sentinelTls=true or false. In a password, write ? as %3F.`
+        `The options in "${withoutPassword(given.url!)}" are invalid. An address takes ${Object.keys(RedisSettings.fields).slice(1).join(", ")}. In a password, write ? as %3F.`
       )
     )
   )
@@ -79,8 +81,7 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
 }
 
 /** Returns where to connect, and how messages name the store. Fails with `InvalidInput`. */
-export const locate = Effect.fnUntraced(function* (given: Location) {
-  const location = yield* withAddress(given)
+export const locate = Effect.fnUntraced(function* (location: Location) {
   const { client, namespace = "default", sentinel, url } = location
   const keyPrefix = location.keyPrefix ?? String((client && settingsOfOwn(client).keyPrefix) ?? "")
   const problem = problemOf(location, keyPrefix)

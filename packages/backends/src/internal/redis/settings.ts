@@ -1,5 +1,7 @@
-/** The settings of a Redis store that an address or a configuration can give, and how an address is read. Pure. */
+/** The settings of a Redis store that an address or a configuration can give, and how an address is read. */
 import * as Schema from "effect/Schema"
+import type { Options } from "../../RedisBackend.ts"
+import * as Settings from "../../Settings.ts"
 
 /** Certificates for TLS, as PEM text. */
 export interface Certificates {
@@ -18,30 +20,27 @@ export interface OwnClient {
 /** Settings of the store `redis`. `RedisBackend.Options` says what each means. */
 export const RedisSettings = Schema.Struct({
   url: Schema.NonEmptyString,
-  namespace: Schema.optionalKey(Schema.NonEmptyString),
-  keyPrefix: Schema.optionalKey(Schema.String),
-  serverName: Schema.optionalKey(Schema.NonEmptyString),
-  sentinel: Schema.optionalKey(Schema.NonEmptyString),
-  sentinelUsername: Schema.optionalKey(Schema.NonEmptyString),
-  sentinelPassword: Schema.optionalKey(Schema.NonEmptyString),
-  sentinelTls: Schema.optionalKey(Schema.Boolean),
-  tls: Schema.optionalKey(
-    Schema.Struct({
-      ca: Schema.optionalKey(Schema.String),
-      cert: Schema.optionalKey(Schema.String),
-      key: Schema.optionalKey(Schema.String)
-    })
-  )
+  ...Settings.optional({
+    namespace: Schema.NonEmptyString,
+    keyPrefix: Schema.String,
+    serverName: Schema.NonEmptyString,
+    sentinel: Schema.NonEmptyString,
+    sentinelUsername: Schema.NonEmptyString,
+    sentinelPassword: Schema.NonEmptyString,
+    sentinelTls: Settings.Flag,
+    tls: Settings.ClientTls,
+    replyMillis: Settings.Whole,
+    patienceMillis: Settings.Count,
+    failoverMillis: Settings.Whole,
+    recentBytes: Settings.Whole,
+    limits: Settings.StoreLimits
+  } satisfies Settings.FieldsFor<Options, "url" | "client">)
 })
 
 /** Reads `redis://host:6379?namespace=desk`. `RedisSettings` checks the result. */
 export const settingsOfAddress = (address: string): unknown => {
   const [, url, query = ""] = /^([^?]*)(?:\?(.*))?$/s.exec(address)!
-  // A plus sign is common in passwords, and a space is not.
-  const given = Object.fromEntries(new URLSearchParams(query.replaceAll("+", "%2B")))
-  const { sentinelTls } = given
-  const isBoolean = sentinelTls === "true" || sentinelTls === "false"
-  return { ...given, ...(isBoolean && { sentinelTls: sentinelTls === "true" }), url }
+  return { ...Settings.fromQuery(query), url }
 }
 
 /** Splits `redis://user:password@one:6379,two:6379/0` into one URL for each node. `undefined` if it is no Redis URL. */

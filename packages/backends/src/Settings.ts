@@ -1,0 +1,82 @@
+/**
+ * Parts for the settings of a store, which an address can give: `file:desk.weft?cacheBytes=1000000&limits.keyBytes=512`.
+ * Each Schema takes its value as it is, or as the string in an address. docs/guide/settings.md lists all settings.
+ */
+import { readFileSync } from "node:fs"
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as SchemaGetter from "effect/SchemaGetter"
+import * as SchemaIssue from "effect/SchemaIssue"
+import * as Struct from "effect/Struct"
+import * as Limits from "@weft/domain/core/commits/Limits"
+
+/** A Schema for each option, except those that only code can give. So a new option without a setting does not compile. */
+export type FieldsFor<Options, OnlyInCode extends keyof Options = never> = Record<
+  Exclude<keyof Options, OnlyInCode>,
+  Schema.Top
+>
+
+/** Makes all fields optional. */
+export const optional = <const Fields extends Schema.Struct.Fields>(fields: Fields) =>
+  Schema.Struct(fields).mapFields(Struct.map(Schema.optionalKey)).fields
+
+/** Settings with a common name: `limits.keyBytes`. All are optional. */
+export const group = <const Fields extends Schema.Struct.Fields>(fields: Fields) => Schema.Struct(optional(fields))
+
+const number = Schema.Union([Schema.Finite, Schema.FiniteFromString])
+
+/** A number from 0 on. */
+export const Amount = number.pipe(Schema.decodeTo(Schema.Finite.check(Schema.isGreaterThanOrEqualTo(0))))
+
+/** A whole number from 0 on. */
+export const Count = number.pipe(Schema.decodeTo(Schema.Int.check(Schema.isGreaterThanOrEqualTo(0))))
+
+/** A whole number from 1 on. */
+export const Whole = number.pipe(Schema.decodeTo(Schema.Int.check(Schema.isGreaterThanOrEqualTo(1))))
+
+/** `true` or `false`. */
+export const Flag = Schema.Union([
+  Schema.Boolean,
+  Schema.Literal("true").transform(true),
+  Schema.Literal("false").transform(false)
+])
+
+/** A certificate or key: PEM text, or the path of a file with it. */
+export const Pem = Schema.NonEmptyString.pipe(
+  Schema.decode({
+    decode: SchemaGetter.transformEffect((given: string) =>
+      Effect.try({
+        try: () => (given.includes("-----BEGIN") ? given : readFileSync(given, "utf8")),
+        // Not the error itself, which repeats what may be a key.
+        catch: () => new SchemaIssue.InvalidValue({ message: "Expected PEM text, or the path of a readable file" })
+      })
+    ),
+    encode: SchemaGetter.passthrough()
+  })
+)
+
+/** Certificates of a client. */
+export const ClientTls = group({ ca: Pem, cert: Pem, key: Pem })
+
+/** A group with the same Schema for each key of `defaults`. */
+export const groupOf = <Name extends string, S extends Schema.Top>(defaults: Record<Name, unknown>, schema: S) =>
+  group(Object.fromEntries(Object.keys(defaults).map((name) => [name, schema])) as Record<Name, S>)
+
+/** The limits of a store. */
+export const StoreLimits = groupOf(Limits.defaults, Whole)
+
+/** Reads `a=1&b.c=2` as `{ a: "1", b: { c: "2" } }`. A plus sign stays one: it is common in passwords. */
+export const fromQuery = (query = ""): Readonly<Record<string, unknown>> => {
+  const settings = new Map<string, unknown>()
+  for (const [name, value] of new URLSearchParams(query.replaceAll("+", "%2B"))) {
+    const [, outer, inner] = /^(\w+)\.(.+)$/s.exec(name) ?? []
+    if (outer === undefined || inner === undefined) settings.set(name, value)
+    else {
+      const before = settings.get(outer)
+      // A string that is also used as a group stays apart, so that the Schema refuses one of them.
+      if (typeof before === "string") settings.set(name, value)
+      else settings.set(outer, { ...(before as object | undefined), [inner]: value })
+    }
+  }
+  return Object.fromEntries(settings)
+}
