@@ -13,17 +13,22 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
-import type * as Scope from "effect/Scope"
+import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
+import * as SubscriptionRef from "effect/SubscriptionRef"
 import type { Backend } from "../src/backend/Backend.ts"
 import * as Backup from "../src/backup/Backup.ts"
 import * as Archive from "../src/collections/Archive.ts"
 import * as DJobs from "../src/collections/DJobs.ts"
+import * as DMap from "../src/collections/DMap.ts"
 import * as DQueue from "../src/collections/DQueue.ts"
 import * as DTopic from "../src/collections/DTopic.ts"
+import { StampSchema } from "../src/collections/schema/Key.ts"
+import * as View from "../src/collections/View.ts"
 import * as Coordination from "../src/coordination/Coordination.ts"
-import { prefixEnd } from "../src/core/keys/Key.ts"
+import { prefixEnd, Stamp } from "../src/core/keys/Key.ts"
 import * as Operation from "../src/transaction/run/Operation.ts"
+import type { Item } from "../src/transaction/run/TxView.ts"
 import { Store } from "../src/transaction/Store.ts"
 import * as Tx from "../src/transaction/Tx.ts"
 
@@ -39,17 +44,20 @@ type Loss = Step<Step>
 
 const allKeys = { start: "", end: prefixEnd("") }
 
+/** Leaves only these cells, and begins a new epoch. */
+const resetTo = (cells: ReadonlyArray<Item>): Step =>
+  Effect.andThen(
+    Operation.make(Store, "suite", (tx) => {
+      for (const { key } of tx.range(allKeys)) tx.delete(key)
+      for (const { key, value } of cells) tx.set(key, value)
+    }),
+    Backup.raiseEpoch()
+  )
+
 const losses: Readonly<Record<string, Loss>> = {
   "lost commits": Effect.map(
     Operation.make(Store, "suite", (tx) => tx.range(allKeys)),
-    (cells) =>
-      Effect.andThen(
-        Operation.make(Store, "suite", (tx) => {
-          for (const { key } of tx.range(allKeys)) tx.delete(key)
-          for (const { key, value } of cells) tx.set(key, value)
-        }),
-        Backup.raiseEpoch()
-      )
+    resetTo
   ),
   "a restore": Effect.map(Stream.runCollect(Backup.stream()), (chunks) =>
     Backup.restore(Stream.fromIterable(chunks), { replace: true })
@@ -58,6 +66,8 @@ const losses: Readonly<Record<string, Loss>> = {
 
 const mutex = Coordination.mutex("nightly")
 const election = Coordination.election("leader")
+const printers = Coordination.semaphore("printers", { permits: 2 })
+const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int })
 const mails = DQueue.make("mails", { value: Schema.Int, redeliverAfter: () => 0 })
 const payments = DJobs.make("payments", { value: Schema.Int })
 const news = DTopic.make("news", { value: Schema.Int })
@@ -66,12 +76,20 @@ const nextTerm = election.lead(Effect.succeed)
 const firstMessage = (from: DTopic.From) =>
   Effect.map(Stream.runCollect(Stream.take(news.messages({ from }), 1)), ([message]) => message!)
 
-/** Each runs work while it holds something under a session. */
-const holders: Readonly<Record<string, <A>(work: Step<A>) => Step<A>>> = {
-  lock: (work) => mutex.withLock(work),
-  leadership: (work) => election.lead(() => work),
-  "queue item": (work) => mails.process(() => work),
-  job: (work) => holdJob(work)
+/** Something that a process holds under its session. */
+export interface Holder {
+  /** Puts it into the store, if it is not always there. */
+  readonly add?: Step
+  /** Takes it, runs the work, and releases or finishes it. */
+  readonly hold: <A>(work: Step<A>) => Step<A>
+}
+
+const holders: Readonly<Record<string, Holder>> = {
+  lock: { hold: (work) => mutex.withLock(work) },
+  permit: { hold: (work) => printers.take(2).withLock(work) },
+  leadership: { hold: (work) => election.lead(() => work) },
+  "queue item": { add: mails.offer(1), hold: (work) => mails.process(() => work) },
+  job: { add: payments.add(1), hold: (work) => holdJob(work) }
 }
 
 const holdJob = <A>(work: Step<A>): Step<A> =>
@@ -99,33 +117,142 @@ const twoProcesses = ({ layer }: Options) =>
 
 type Test = (title: string, body: (a: InProcess, b: InProcess) => Effect.Effect<void, unknown, Scope.Scope>) => void
 
+const testIn =
+  (when: string, options: Options): Test =>
+  (title, body) =>
+    it.live(
+      `${when}: ${title}`,
+      () => Effect.scoped(Effect.flatMap(twoProcesses(options), ([a, b]) => body(a, b))),
+      120_000
+    )
+
 /** Registers the tests with vitest. */
 export const suite = (name: string, options: Options): void => {
-  const testIn =
-    (when: string): Test =>
-    (title, body) =>
-      it.live(
-        `${when}: ${title}`,
-        () => Effect.scoped(Effect.flatMap(twoProcesses(options), ([a, b]) => body(a, b))),
-        120_000
-      )
   describe(name, () => {
-    for (const [kind, loss] of Object.entries(losses)) lossTests(testIn(`after ${kind}`), loss)
-    epochTests(testIn("in a new epoch"))
-    moveTests(testIn("after a move"), options)
+    for (const [what, holder] of Object.entries(holders)) holderSuite(what, holder, options)
+    for (const [kind, loss] of Object.entries(losses)) {
+      lossTests(testIn(`after ${kind}`, options), loss)
+      readerTests(testIn(`after ${kind}`, options), loss)
+    }
+    readerTests(testIn("after the loss of everything", options), Effect.succeed(resetTo([])))
+    epochTests(testIn("in a new epoch", options))
+    moveTests(testIn("after a move", options), options)
+    twinTests(testIn("in a new store that gives out the same versions", options), options)
+    twinTests(testIn("in a copy that is put back again", options), options, { isCopy: true })
   })
 }
 
-const lossTests = (test: Test, loss: Loss): void => {
-  for (const [what, hold] of Object.entries(holders)) {
+/** Registers the tests for one thing that is held under a session. `suite` calls it for those of this package. */
+export const holderSuite = (what: string, { add = Effect.void, hold }: Holder, options: Options): void => {
+  for (const [kind, loss] of Object.entries(losses)) {
+    const test = testIn(`after ${kind}`, options)
     test(`a ${what} whose release was lost is free again, although its process lives`, (a, b) =>
       Effect.gen(function* () {
-        yield* a(Effect.andThen(mails.offer(1), payments.add(1)))
+        yield* a(add)
         yield* b(yield* a(hold(b(loss))))
         yield* b(hold(Effect.void))
       }))
   }
+  const test = testIn("after the loss of everything", options)
+  test(`the process that had a ${what} can take the next one`, (a, b) =>
+    Effect.gen(function* () {
+      yield* a(Effect.andThen(add, hold(Effect.void)))
+      yield* b(Effect.andThen(resetTo([]), add))
+      // The first attempt may be the one that notices the loss.
+      yield* a(Effect.retry(hold(Effect.void), { times: 1 }))
+    }))
+}
 
+/** Runs a stream in a process. Returns the effect that takes its next element. */
+const reader = <A, E>(inProcess: InProcess, stream: Stream.Stream<A, E, Store>) =>
+  Effect.flatMap(Effect.scope, (scope) =>
+    Effect.map(inProcess(Scope.provide(Stream.toPull(Stream.rechunk(stream, 1)), scope)), (pull) =>
+      Effect.map(pull, ([element]) => element)
+    )
+  )
+
+/** Readers that run all the time. */
+const readerTests = (test: Test, loss: Loss): void => {
+  test("a running stream of a topic is told once", (a, b) =>
+    Effect.gen(function* () {
+      const goBack = yield* b(loss)
+      const next = yield* reader(a, news.messages({ from: "start" }))
+      yield* a(news.publish(1))
+      yield* next
+      yield* b(Effect.andThen(goBack, news.publishAll([2, 3])))
+      const read = [yield* next, yield* next].map(({ hasMissed, value }) => `${value} ${hasMissed}`)
+      assert.deepStrictEqual(read, ["2 true", "3 false"])
+    }))
+
+  test("a stream of changes reports a Gap, whether it runs or resumes", (a, b) =>
+    Effect.gen(function* () {
+      const goBack = yield* b(loss)
+      const next = yield* reader(a, prices.changes({ from: (yield* a(Tx.versioned(prices.size))).version }))
+      yield* a(prices.set("lost", 1))
+      const lost = yield* next
+      assert(lost._tag === "Added")
+      yield* b(goBack)
+      const gap = yield* Effect.repeat(next, { until: ({ _tag }) => _tag === "Gap" })
+      assert.propertyVal(gap, "reason", "epoch")
+      assert.propertyVal(yield* Effect.flatten(reader(a, prices.changes({ from: lost }))), "_tag", "Gap")
+    }))
+
+  test("a view forgets what was lost, and goes on", (a, b) =>
+    Effect.gen(function* () {
+      const goBack = yield* b(loss)
+      yield* a(prices.set("lost", 1))
+      const view = yield* a(Scope.provide(View.make(prices.keys()), yield* Effect.scope))
+      const shows = (keys: string) =>
+        Stream.runHead(Stream.filter(SubscriptionRef.changes(view.ref), ({ value }) => value.join() === keys))
+      yield* Effect.andThen(shows("lost"), b(goBack))
+      yield* Effect.andThen(shows(""), b(prices.set("new", 2)))
+      yield* shows("new")
+      assert.deepStrictEqual(yield* a(view.get), ["new"])
+    }))
+}
+
+/** Two stores count through the same versions, with other commits. A position of the first is used in the second. */
+const twinTests = (test: Test, options: Options, { isCopy = false } = {}): void => {
+  const write = (value: number) => Tx.transact(Effect.andThen(news.publish(value), prices.set("tea", value)))
+  const twins = Effect.fnUntraced(function* (old: InProcess) {
+    const [[first], [second]] = [yield* twoProcesses(options), yield* twoProcesses(options)]
+    const backup = Stream.fromIterable(yield* old(Effect.andThen(write(0), Stream.runCollect(Backup.stream()))))
+    const fill = Effect.fnUntraced(function* (values: ReadonlyArray<number>) {
+      yield* isCopy ? Backup.restore(backup) : write(0)
+      const { version } = yield* Tx.versioned(prices.size)
+      yield* Effect.forEach(values, write)
+      const [change] = yield* Stream.runCollect(Stream.take(prices.changes({ from: version }), 1))
+      assert(change?._tag === "Updated")
+      return { change, message: yield* firstMessage({ last: values.length }) }
+    })
+    const [saved, twin] = [yield* first(fill([1, 2])), yield* second(fill([3, 4]))]
+    assert.strictEqual(saved.change.version, twin.change.version)
+    return { first, second, saved }
+  })
+
+  test("a saved position of a topic is refused", (old) =>
+    Effect.gen(function* () {
+      const { first, saved, second } = yield* twins(old)
+      const asText = Schema.fromJsonString(Schema.toCodecJson(StampSchema))
+      const position = Schema.decodeSync(asText)(Schema.encodeSync(asText)(saved.message.position))
+      assert.strictEqual((yield* Effect.flip(second(firstMessage(position)))).reason._tag, "InvalidInput")
+      for (const from of [position, new Stamp(position.version, position.index)]) {
+        assert.include(yield* first(firstMessage(from)), { value: 2, hasMissed: false })
+      }
+    }))
+
+  test("a saved position of changes gives a Gap", (old) =>
+    Effect.gen(function* () {
+      const { first, saved, second } = yield* twins(old)
+      const resumed = prices.changes({ from: saved.change })
+      assert.include(yield* Effect.flatten(reader(first, resumed)), { _tag: "Updated", value: 2 })
+      const next = yield* reader(second, resumed)
+      assert.include(yield* next, { _tag: "Gap", reason: "epoch" })
+      assert.include(yield* next, { _tag: "Updated", value: 4 })
+    }))
+}
+
+const lossTests = (test: Test, loss: Loss): void => {
   test("tokens and terms rise, also if the same loss happens twice", (a, b) =>
     Effect.gen(function* () {
       yield* a(nextTerm)

@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import { type Collection, tryRead } from "./Collection.ts"
-import type { CommitId, CommitRecord, KeyChange } from "../core/commits/Commit.ts"
+import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../core/commits/Commit.ts"
 import { expiryOf, isExpired } from "../core/values/ValueMetadata.ts"
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { toCounter, type Value } from "../core/values/Value.ts"
@@ -25,12 +25,14 @@ import type { TxView } from "../transaction/run/TxView.ts"
 export interface Position {
   readonly version: Version
   readonly index: number
+  /** With it, the stream notices a store that has given the same version to another commit, and emits a `Gap`. */
+  readonly origin?: CommitId | undefined
 }
 
 export interface Options {
   /**
-   * Starts after this version, or after this change. Default: from now on. To resume later, keep the `version` and the
-   * `index` of the last change that you handled. The `version` alone would skip other changes of the same commit.
+   * Starts after this version, or after this change. Default: from now on. To resume later, keep the `version`, `index` and
+   * `origin` of the last change that you handled. The `version` alone would skip other changes of the same commit.
    */
   readonly from?: Version | Position | undefined
 }
@@ -75,7 +77,7 @@ export interface Evicted<out K, out V> extends Base<K> {
  * The changes between the two versions are unknown. Read the collection again at `to` or later. The reason is one of:
  * - `trimmed`: the store no longer keeps them.
  * - `overrun`: the stream was too slow, so the store no longer keeps them.
- * - `epoch`: the store may have lost commits.
+ * - `epoch`: the store may have lost commits, or the position is of another store.
  */
 export interface Gap {
   readonly _tag: "Gap"
@@ -172,6 +174,12 @@ const readChange = <K, V>(
   return [{ _tag: hadExpired ? "Evicted" : "Deleted", ...base, oldValue }]
 }
 
+/** Whether a commit is the one that a position was taken from, as far as the position can tell. */
+const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...record }: CommitRecord): boolean =>
+  record.version === version &&
+  index < changes.length &&
+  (origin === undefined || (origin.session === id.session && origin.sequence === id.sequence))
+
 const stream = <K, V>(
   base: Collection<any>,
   source: Source<K, V>,
@@ -181,17 +189,16 @@ const stream = <K, V>(
   const started = Effect.gen(function* () {
     const { engine }: StoreShape = yield* base.store
     const given = options?.from
-    const position = typeof given === "object" ? given : undefined
+    // Until the stream has come to its commit.
+    let position = typeof given === "object" ? given : undefined
     // The rest of its commit follows.
     const from = yield* startOf(engine, position === undefined ? (given as Version | undefined) : position.version - 1)
-    const isHandled = (version: Version, index: number): boolean =>
-      version === position?.version && index <= position.index
     // From now on this process also removes expired items, in case no other process does.
     const { expiring } = base
     const clock = yield* Clock.Clock
     if (expiring !== undefined)
       engine.evictor.scheduleEviction(expiring, clock.currentTimeMillisUnsafe(), clock, "foreignWrite")
-    const changesOf = (record: CommitRecord) => {
+    const changesOf = (record: CommitRecord, handledIndex = -1) => {
       const committed = sourceAt(base, source, record.version)
       return base.operation("changes", (tx) =>
         record.changes
@@ -199,18 +206,25 @@ const stream = <K, V>(
           .flatMap((change, index) => {
             const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
             if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
-            if (isHandled(record.version, index)) return []
+            if (index <= handledIndex) return []
             return changeOf(committed, tx, record, record.id.session === engine.clientId, change, index)
           })
       )
     }
-    return engine.backend.changes({ from, ranges: [{ start, end }], values: true }).pipe(
-      Stream.mapEffect((change): Effect.Effect<ReadonlyArray<Change<K, V>>, StoreError, any> => {
-        if (change._tag === "Commit") return changesOf(change)
-        return Effect.succeed(change._tag === "Gap" ? [change] : [])
-      }),
-      Stream.flattenIterable
-    )
+    const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<Change<K, V>>, StoreError, any> => {
+      const saved = position
+      if (change._tag === "Gap" || change.version > from) position = undefined
+      if (change._tag === "Gap") return Effect.succeed([change])
+      // A negative index is before the commit, so there need not be one.
+      if (saved === undefined || saved.index < 0 || change.version <= from) {
+        return change._tag === "Commit" ? changesOf(change) : Effect.succeed([])
+      }
+      if (change._tag === "Commit" && isCommitOf(saved, change)) return changesOf(change, saved.index)
+      return Effect.succeed([{ _tag: "Gap", from: saved.version, to: change.version, reason: "epoch" }])
+    }
+    return engine.backend
+      .changes({ from, ranges: [{ start, end }], values: true })
+      .pipe(Stream.mapEffect(convert), Stream.flattenIterable)
   })
   return Stream.unwrap(started)
 }

@@ -7,6 +7,7 @@
  */
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Random from "effect/Random"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
@@ -29,7 +30,7 @@ import { liveItems } from "./Items.ts"
 import { inSmallSteps, nextPageLength } from "./scan.ts"
 import { encodeStamp, KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
-import { type Cursor, cursorOf, cursorValue } from "./topic/Cursor.ts"
+import { type Cursor, cursorOf, cursorValue, positionOf } from "./topic/Cursor.ts"
 import { maxPageMessages, Retention } from "./topic/Retention.ts"
 
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
@@ -135,6 +136,8 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 /** Most messages that a reader can go back by number. */
 const maxLastMessages = 10_000
 
+const maxTag = 2 ** 32 - 1
+
 class Impl<A> implements DTopic<A, any> {
   readonly name: string
   readonly #base: Collection<A>
@@ -182,12 +185,16 @@ class Impl<A> implements DTopic<A, any> {
 
   readonly publishAll = (values: Iterable<A>) => {
     const given = Array.from(values)
+    return Effect.flatMap(Random.nextIntBetween(0, maxTag), (tag) => this.#publish(given, encodePart(tag)))
+  }
+
+  #publish(given: ReadonlyArray<A>, tag: Key) {
     return this.#base.operation("publish", (tx) => {
       const { expiring, items } = this.#base
       const encoded = this.#base.convertAll(given, (value) => this.#base.encode(tx, value, items))
       const expiry = this.#base.expiry(tx, undefined)
       for (const value of encoded) {
-        tx.append(items, tx.nextIndex(), "", expiry === undefined ? value : withExpiry(value, expiry))
+        tx.append(items, tx.nextIndex(), tag, expiry === undefined ? value : withExpiry(value, expiry))
       }
       if (expiry !== undefined && given.length > 0) tx.scheduleEviction(expiring!, expiry, "ownWrite")
     })
@@ -217,7 +224,7 @@ class Impl<A> implements DTopic<A, any> {
         for (const [i, item] of next.entries()) {
           const result = read[i]!
           if (Result.isSuccess(result)) {
-            const position = this.#positionOf(item)
+            const position = positionOf(this.#cursorOf(item.key))
             messages.push({ value: result.success, position, hasMissed: item.hasMissed })
           } else if (i === 0) throw result.failure
           else break
@@ -229,8 +236,17 @@ class Impl<A> implements DTopic<A, any> {
     }
   }
 
-  #positionOf({ key }: Item): Stamp {
-    return decodePart(key, this.#base.items.length).part as Stamp
+  #cursorAt(position: Stamp): Cursor {
+    const stamp = encodeStamp(position, `topic ${JSON.stringify(this.name)}`)
+    return position.tag === undefined ? stamp : stamp + encodePart(wholeNumber("The tag", position.tag, 0, maxTag))
+  }
+
+  /** A position without a tag stands for any message with its stamp. */
+  #withTag(tx: TxView, stamp: Cursor): Cursor {
+    const start = this.#base.items + stamp
+    const [message] = tx.range({ start, end: prefixEnd(start), limit: 1 })
+    const cursor = message === undefined ? this.#retention.removedUpTo(tx) : this.#cursorOf(message.key)
+    return cursor.startsWith(stamp) ? cursor : stamp
   }
 
   /** Converts the start position. `undefined`: after all messages of now. */
@@ -240,7 +256,7 @@ class Impl<A> implements DTopic<A, any> {
     if ("last" in from) {
       return this.#afterExpired(tx, this.#beforeLast(tx, wholeNumber("last", from.last, 0, maxLastMessages)))
     }
-    const cursor = encodeStamp(from, `topic ${JSON.stringify(this.name)}`)
+    const cursor = from.tag === undefined ? this.#withTag(tx, this.#cursorAt(from)) : this.#cursorAt(from)
     this.#isLost(tx, cursor)
     return cursor
   }
@@ -285,7 +301,7 @@ class Impl<A> implements DTopic<A, any> {
         )
         return Stream.fromEffectRepeat(
           Effect.map(page, ({ isLost, messages }) => {
-            cursor = encodePart(messages.at(-1)!.position)
+            cursor = this.#cursorAt(messages.at(-1)!.position)
             return messages.map((message, i) => {
               const before = epoch
               epoch = Math.max(epoch, epochOf(message.position.version))
@@ -339,7 +355,7 @@ class Impl<A> implements DTopic<A, any> {
     /** `epoch`: that in which the message was read. */
     const moveAfter = (tx: TxView, { position }: Message<A>, epoch = epochIn(tx)) => {
       if (lastEpoch(tx) !== epoch) tx.set(this.#epochKey(name), fromCounter(epoch))
-      tx.set(this.#subscriptionKey(name), cursorValue(encodePart(position)))
+      tx.set(this.#subscriptionKey(name), cursorValue(this.#cursorAt(position)))
     }
     return {
       name,
@@ -416,12 +432,12 @@ class Impl<A> implements DTopic<A, any> {
 /** The epoch of what the transaction has read. Its view is always an `Attempt`. */
 const epochIn = (tx: TxView): number => (tx as Attempt).engine.epoch
 
-const epochOfCursor = (cursor: Cursor): number => epochOf((decodePart(cursor, 0).part as Stamp).version)
+const epochOfCursor = (cursor: Cursor): number => epochOf(positionOf(cursor).version)
 
 const unknownPosition = (topic: string): StoreError =>
   storeError(
     new InvalidInput({
-      message: `Topic ${JSON.stringify(topic)} has no message at this reader's position. The position is of another store, or the topic was replaced. Nothing was read. Read again from "start", or from now on`
+      message: `Topic ${JSON.stringify(topic)} has no message at this reader's position. The position is of another store or of another copy of this one, or the topic was replaced. Nothing was read. Read again from "start", or from now on`
     })
   )
 

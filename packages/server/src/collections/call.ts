@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { StoreError } from "@weft/domain/StoreError"
-import { wire } from "../protocol/Wire.ts"
+import { Origin, wire } from "../protocol/Wire.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Mode } from "../protocol/Mode.ts"
 
@@ -44,7 +44,9 @@ export const limitField = { limit: Schema.optionalKey(Schema.Int) }
 export const Version = Schema.Int
 export const Expected = Schema.Union([Schema.Literal("empty"), Version])
 export const changesPayload = {
-  from: Schema.optional(Schema.Union([Version, Schema.Struct({ version: Version, index: Schema.Int })]))
+  from: Schema.optional(
+    Schema.Union([Version, Schema.Struct({ version: Version, index: Schema.Int, origin: Schema.optional(Origin) })])
+  )
 }
 
 /** Converts options from the wire to `SetOptions`. */

@@ -42,6 +42,8 @@ const Prefix: Wire<Part> = wire(
   )
 )
 
+type StampTuple = readonly [version: number, index: number, tag?: number]
+
 const attempt = <A>(input: unknown, run: () => A): Effect.Effect<A, SchemaIssue.Issue> =>
   Effect.try({
     try: run,
@@ -51,14 +53,16 @@ const attempt = <A>(input: unknown, run: () => A): Effect.Effect<A, SchemaIssue.
     }
   })
 
-/** The position of an item in a queue. */
+/** The position of an item in a queue, or of a message in a topic. */
 export const StampWire: Wire<Stamp> = wire(
-  Schema.Tuple([Schema.Int, Schema.Int]).pipe(
+  Schema.Tuple([Schema.Int, Schema.Int, Schema.optionalKey(Schema.Int)]).pipe(
     Schema.decodeTo(
       Schema.declare((input): input is Stamp => input instanceof Stamp, { identifier: "Stamp" }),
       {
-        decode: SchemaGetter.transform(([version, index]: readonly [number, number]) => new Stamp(version, index)),
-        encode: SchemaGetter.transform((stamp: Stamp) => [stamp.version, stamp.index] as const)
+        decode: SchemaGetter.transform(([version, index, tag]: StampTuple) => new Stamp(version, index, tag)),
+        encode: SchemaGetter.transform(({ index, tag, version }: Stamp): StampTuple =>
+          tag === undefined ? [version, index] : [version, index, tag]
+        )
       }
     )
   )
@@ -120,13 +124,16 @@ export const mapValues = <K>(change: Change<K, any>, convert: (key: K, value: an
   }
 }
 
+/** The id of the commit that made a change. */
+export const Origin = Schema.Struct({ session: Schema.String, sequence: Schema.Int })
+
 /** A change of a collection. */
 export const changeOf = <K, V>(key: Schema.Constraint, value: Schema.Constraint): Wire<Change<K, V>> => {
   const base = {
     key: wire<K>(key),
     version: Schema.Int,
     index: Schema.Int,
-    origin: Schema.Struct({ session: Schema.String, sequence: Schema.Int }),
+    origin: Origin,
     isLocal: Schema.Boolean,
     atMillis: Schema.Number
   }

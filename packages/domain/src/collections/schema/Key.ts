@@ -42,10 +42,10 @@ export const StampSchema: Schema.declare<Stamp> = Schema.declare((input): input 
   identifier: "Stamp",
   toCodecJson: () =>
     Schema.link<Stamp>()(
-      Schema.Struct({ version: Schema.Int, index: Schema.Int }),
+      Schema.Struct({ version: Schema.Int, index: Schema.Int, tag: Schema.optionalKey(Schema.Int) }),
       SchemaTransformation.transform({
-        decode: ({ index, version }) => new Stamp(version, index),
-        encode: ({ index, version }) => ({ version, index })
+        decode: ({ index, tag, version }) => new Stamp(version, index, tag),
+        encode: (stamp) => ({ ...stamp })
       })
     )
 })

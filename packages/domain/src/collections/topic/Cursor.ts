@@ -1,12 +1,20 @@
 /**
- * The position of a reader in a topic: the encoded stamp of the last message that it has read. A stamp is the version
- * of a commit and an index within it. `""` is before all messages.
+ * The position of a reader in a topic: the encoded stamp and tag of the last message that it has read. A stamp is the
+ * version of a commit and an index within it. Another store, or another copy of this one, gives out the same stamps. The
+ * random tag tells their messages apart. Imported messages have none. `""` is before all messages.
  */
-import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
+import { fromBytes, type Key, Stamp, toBytes } from "../../core/keys/Key.ts"
+import { decodeFrom } from "../../core/keys/KeyDecode.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, withHeader } from "../../core/values/ValueCodec.ts"
 
 export type Cursor = Key
+
+/** Returns the position that readers get for the cursor of a message. */
+export const positionOf = (cursor: Cursor): Stamp => {
+  const [{ index, version }, tag] = decodeFrom(cursor, 0) as [Stamp, number?]
+  return new Stamp(version, index, tag)
+}
 
 /** Encodes a cursor as the value of a cell. */
 export const cursorValue = (cursor: Cursor): Value => new Value(withHeader(codecBytes.binary, 0, toBytes(cursor)))

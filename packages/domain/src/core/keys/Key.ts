@@ -26,10 +26,16 @@ export class Stamp {
   readonly version: number
   /** 0 to 65,535. Several keys may share it. */
   readonly index: number
+  /**
+   * Only in the position of a topic's message: a random number that tells it from a message with the same stamp in another
+   * store. A stamp in a key leaves it out.
+   */
+  declare readonly tag?: number
 
-  constructor(version: number, index: number) {
+  constructor(version: number, index: number, tag?: number) {
     this.version = version
     this.index = index
+    if (tag !== undefined) this.tag = tag
   }
 }
 

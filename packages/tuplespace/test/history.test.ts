@@ -1,0 +1,15 @@
+import { describe } from "@effect/vitest"
+import { Effect, Schema } from "effect"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as HistorySuite from "@weft/domain/testing/HistorySuite"
+import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
+
+const space = StoreTupleSpace.make("tasks", { tuple: Schema.Tuple([Schema.Literal("task")]) })
+
+const leasedTuple: HistorySuite.Holder = {
+  add: space.out(["task"]),
+  hold: (work) => Effect.scoped(Effect.flatMap(space.takeLeased(["task"]), ({ done }) => Effect.tap(work, done)))
+}
+
+describe("a changed history", () =>
+  HistorySuite.holderSuite("leased tuple", leasedTuple, { layer: () => MemoryBackend.layer() }))
