@@ -19,6 +19,7 @@ import type * as FileBackend from "./FileBackend.ts"
 import { raftFromText, raftOptions, RaftSettings } from "./internal/raft/settings.ts"
 import * as Settings from "./Settings.ts"
 import type * as RaftBackend from "./RaftBackend.ts"
+import type * as RedisBackend from "./RedisBackend.ts"
 import { RedisSettings, settingsOfAddress } from "./internal/redis/settings.ts"
 
 /** A store that can be opened by name. */
@@ -163,7 +164,7 @@ export { RaftSettings, RedisSettings }
 const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSettings.Type> => ({
   name,
   summary,
-  settings: RedisSettings,
+  settings: RedisSettings satisfies { readonly fields: Settings.FieldsFor<RedisBackend.Options, "client"> },
   fromText: (text) => settingsOfAddress(`${name}:${text}`),
   open: async (settings) => {
     await import("redis")

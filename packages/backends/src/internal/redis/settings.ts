@@ -1,6 +1,5 @@
 /** The settings of a Redis store that an address or a configuration can give, and how an address is read. */
 import * as Schema from "effect/Schema"
-import type { Options } from "../../RedisBackend.ts"
 import * as Settings from "../../Settings.ts"
 
 /** Certificates for TLS, as PEM text. */
@@ -34,7 +33,7 @@ export const RedisSettings = Schema.Struct({
     failoverMillis: Settings.Whole,
     recentBytes: Settings.Whole,
     limits: Settings.StoreLimits
-  } satisfies Settings.FieldsFor<Options, "url" | "client">)
+  })
 })
 
 /** Reads `redis://host:6379?namespace=desk`. `RedisSettings` checks the result. */
