@@ -16,8 +16,10 @@ const bag = StoreTupleSpace.make("bag", { tuple: Schema.Tuple([Schema.String, Sc
 const task = ["task", any] as const
 const tasks = Array.from({ length: 160 }, (_, i) => i)
 
-const isClaim = ({ writes }: CommitRequest): boolean =>
-  writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes("isClaim"))
+const appends =
+  (text: string) =>
+  ({ writes }: CommitRequest): boolean =>
+    writes.some((write) => write._tag === "Append" && Buffer.from(write.value.bytes).includes(text))
 
 type Step = Effect.Effect<unknown, StoreError, Store>
 type Consume = (got: Array<number>, process: number) => Step
@@ -27,6 +29,8 @@ interface Options {
   readonly dying?: number
   /** Runs in a process of its own, from before the first task is added. */
   readonly beside?: Step
+  /** Runs before that, in a process that dies when it has written a ticket. */
+  readonly rival?: Step
   /** Adds the tasks. */
   readonly fill?: Step
 }
@@ -35,7 +39,7 @@ const addAll = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency:
 
 /** Each process calls `consume` until all tasks have arrived. Checks that each arrives once, and that none is left. */
 const drain = async (processes: number, consume: Consume, options: Options = {}) => {
-  const { counts, open } = FarStore.make(isClaim, options.loseEvery)
+  const { counts, open } = FarStore.make(appends(options.rival === undefined ? "isClaim" : "shown"), options.loseEvery)
   const got = Array.from({ length: processes }, (): Array<number> => [])
   const sim = Sim.make({ seed: 1 })
   const program = Effect.gen(function* () {
@@ -44,6 +48,8 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
     for (const store of stores) {
       yield* Effect.provideService(Effect.andThen(Sessions.current(Store), bag.count(task)), Store, store)
     }
+    if (options.rival !== undefined)
+      yield* Effect.forkScoped(Effect.provideService(Effect.ignore(options.rival), Store, yield* open(true)))
     yield* Effect.forkScoped(inOther(options.beside ?? Effect.void))
     yield* Effect.sleep(100)
     yield* inOther(options.fill ?? addAll)
@@ -94,6 +100,13 @@ it("a taker that waits for other tuples doesn't slow the claims down", async () 
   const { conflicts, callsPerTask } = await drain(4, take, { beside: bag.take([any, -1]) })
   expect(conflicts).toBeLessThan(tasks.length / 10)
   expect(callsPerTask).toBeLessThan(6)
+})
+
+it("claims leave a tuple to an earlier taker with another template, until its session ends", async () => {
+  const arrived: Array<number> = []
+  const consume: Consume = (got) => Effect.map(bag.take(task), ([, n]) => arrived.push(n) + got.push(n))
+  await drain(4, consume, { rival: bag.take([any, 100]) })
+  expect(arrived.at(-1)).toBe(100)
 })
 
 it("claims skip expired tuples", async () => {

@@ -1,6 +1,7 @@
 /** Consumers in several processes take from one queue. The store is 1 ms away, in simulated time. */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
@@ -117,6 +118,32 @@ it.each([
   const later = takes.filter(({ item, began }) => began > dueMillis + 5 && !delayed.includes(item))
   expect(later.length).toBeGreaterThan(50)
   expect(Math.min(...later.map(({ ended }) => ended))).toBeGreaterThanOrEqual(Math.max(...ends))
+})
+
+it.each([
+  ["take", take],
+  ["process", process]
+])("%s: idle processes don't race for each new item, and take over when the winner leaves", async (_, consume) => {
+  const { counts, open } = FarStore.make(hasTake)
+  const got = Array.from({ length: 8 }, (): Array<number> => [])
+  const offerSlowly = Effect.forEach(items.slice(0, 10), (item) => Effect.andThen(queue.offer(item), Effect.sleep(100)))
+  const program = Effect.gen(function* () {
+    const inProducer = Effect.provideService(Store, yield* open())
+    const consumers = yield* Effect.forEach(got, (own, i) =>
+      Effect.flatMap(open(), (store) =>
+        Effect.forkScoped(Effect.provideService(Effect.forever(consume(own, i)), Store, store))
+      )
+    )
+    yield* inProducer(offerSlowly)
+    const before = counts.conflicts
+    yield* inProducer(offerSlowly)
+    expect(counts.conflicts).toBe(before)
+    yield* Fiber.interrupt(consumers[got.findIndex(({ length }) => length >= 10)]!)
+    yield* inProducer(offerSlowly)
+    expect(got.flat()).toHaveLength(30)
+    expect(counts.conflicts - before).toBeLessThan(got.length)
+  })
+  await Sim.make({ seed: 1 }).run(Effect.scoped(program))
 })
 
 it("polls lose no item if replies are lost", async () => {

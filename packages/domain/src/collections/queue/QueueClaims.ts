@@ -4,6 +4,9 @@
  * A take normally reads the first items and deletes them, in one commit. Once another process has beaten it to them, it
  * makes a *claim* instead: the store moves the first items to a prefix that only this take uses. A second commit removes
  * them from there. Until then they are in the store, so a lost reply or a dead process loses none.
+ *
+ * A new item wakes all processes that wait. One that has lost such a race *stands back* at its next wake-ups: it looks only
+ * when the winner has had time to take the item. So offers needn't choose whom to wake, and a dead process delays no item.
  */
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -16,6 +19,7 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { MoveBack } from "../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
+import { Attempt } from "../../transaction/run/Attempt.ts"
 import { eventually, releaseInBackground } from "../../transaction/run/eventually.ts"
 import { hasLostToOtherProcess, shapeOf } from "../../transaction/run/GroupTake.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
@@ -24,6 +28,9 @@ import { moveBack, type QueueCells } from "./QueueCells.ts"
 
 /** Claims after one conflict. Then a take reads again, because that is cheaper if the other consumers have gone. */
 const claimsPerConflict = 64
+
+/** Longest time that a woken take stands back, in milliseconds. */
+const maxStandBackMillis = 50
 
 type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 
@@ -49,6 +56,8 @@ export class QueueClaims {
   readonly #cells: QueueCells
   /** How many more takes make a claim, for each engine. */
   readonly #claimsLeft = new WeakMap<Engine, number>()
+  /** How long a woken take stands back, for each engine that has lost a race and taken nothing since. */
+  readonly #standBackMillis = new WeakMap<Engine, number>()
 
   constructor(base: Collection<any>, cells: QueueCells) {
     this.#base = base
@@ -69,18 +78,32 @@ export class QueueClaims {
   }
 
   #byRead<R>(engine: Engine, request: TakeRequest<R>, mayClaim: boolean): Taking<R> {
+    let wokenMillis: number | undefined
     const read = this.#base.operation(request.label, (tx) => {
       const max = request.wanted()
+      if (isWoken(tx)) {
+        if (this.#standBackMillis.has(engine)) return "standBack"
+        wokenMillis = tx.nowMillis()
+      } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
+        // The winner has needed at most as long as this attempt.
+        this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
+        wokenMillis = undefined
+      }
       // A take that finds fewer also conflicts with offers. A claim would not help it.
       const isContended =
         mayClaim &&
         max > 0 &&
         hasLostToOtherProcess(tx) &&
         this.#cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
-      return isContended ? undefined : takeByRead(tx, request, max)
+      return isContended ? "claim" : takeByRead(tx, request, max)
     })
     return Effect.flatMap(read, (taken) => {
-      if (taken !== undefined) return Effect.succeed(taken)
+      if (taken === "standBack")
+        return Effect.delay(this.#byRead(engine, request, true), this.#standBackMillis.get(engine) ?? 0)
+      if (taken !== "claim") {
+        if (taken.length > 0) this.#standBackMillis.delete(engine)
+        return Effect.succeed(taken)
+      }
       this.#claimsLeft.set(engine, claimsPerConflict)
       return this.#byClaim(engine, request)
     })
@@ -92,7 +115,10 @@ export class QueueClaims {
     this.#claimsLeft.set(engine, this.#claimsLeft.get(engine)! - 1)
     return Effect.flatMap(this.#claimInBackground(engine, request, max), (taken) => {
       request.found?.(taken.length)
-      if (taken.length > 0) return Effect.succeed(taken)
+      if (taken.length > 0) {
+        this.#standBackMillis.delete(engine)
+        return Effect.succeed(taken)
+      }
       // Only a read can wait, take delayed items, and pass over those that this process can't decode.
       this.#claimsLeft.set(engine, 0)
       return this.#byRead(engine, request, false)
@@ -160,6 +186,9 @@ export class QueueClaims {
     })
   }
 }
+
+/** Whether the attempt follows a wait. */
+const isWoken = (tx: TxView): boolean => tx instanceof Attempt && tx.transaction.reason === "retry"
 
 const takeByRead = <R>(tx: TxView, { byRead, found }: TakeRequest<R>, max: number): ReadonlyArray<R> => {
   const taken = byRead(tx, max)
