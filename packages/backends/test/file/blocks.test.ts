@@ -3,10 +3,11 @@ import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
-import type { Entry, KeyChange, Write } from "@weft/domain/core/commits/Commit"
+import type { Cell, Entry, KeyChange, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { toCounter } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
+import { afterAllKeys, Block, encodeBlock } from "../../src/internal/file/Block.ts"
 import { Database } from "../../src/internal/file/Database.ts"
 import { FileStore } from "../../src/internal/file/FileStore.ts"
 import { integrity } from "../../src/internal/file/maintenance/maintenance.ts"
@@ -81,6 +82,26 @@ withFile("two processes read what a map has, and stream each value that was writ
   commit(store, [{ _tag: "DeleteRange", start: "", end: "\xff" }])
   assert.deepStrictEqual(store.database.firstRow("SELECT count(*) FROM blocks"), [1])
   for (const each of stores) each.close()
+})
+
+it("setting a cell in a block's bytes gives the same bytes as encoding all cells", () => {
+  const seed = Prng.chooseSeed()
+  const random = Prng.make(seed)
+  for (let step = 0; step < steps; step++) {
+    const bounds = { start: random.pick(["", "a", "ab"]), end: afterAllKeys }
+    const cells = new Map<string, Cell>()
+    let block = new Block(Buffer.from(encodeBlock({ ...bounds, entries: [] })))
+    for (let n = 0; n < 12; n++) {
+      const parts = Array.from({ length: random.below(4) }, () => random.pick(["\0", "a", "\xfe", "b".repeat(130)]))
+      const key = random.pick([bounds.start, "b"]) + parts.join("")
+      const cell = { value: value("x".repeat(random.pick([0, 5, 70]))), version: random.pick([1, 1, 2, 2 ** 40]) }
+      assert.strictEqual(block.find(key)?.version, cells.get(key)?.version, `WEFT_SEED=${seed}`)
+      block = new Block(Buffer.from(block.bodyWith(key, cell)))
+      cells.set(key, cell)
+      const entries = [...cells.keys()].sort().map((each) => ({ key: each, cell: cells.get(each)! }))
+      assert.isTrue(block.body.equals(encodeBlock({ ...bounds, entries })), `WEFT_SEED=${seed}`)
+    }
+  }
 })
 
 withFile("a corrupted block with unflushed cells stops no other write, and keeps those cells", (file) => {

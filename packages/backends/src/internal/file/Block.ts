@@ -21,6 +21,18 @@ export interface Span {
   readonly entries: ReadonlyArray<Entry>
 }
 
+/** Where the cell of a key is in a block, or would be. */
+interface Place {
+  /** The offset of the first cell whose key is not below it. */
+  readonly at: number
+  readonly isFound: boolean
+  /** How many bytes the key has in common with the key before `at`, and with the one at `at`. */
+  readonly sharedBefore: number
+  readonly sharedAfter: number
+  /** The version of the cell before `at`, or -1. */
+  readonly versionBefore: number
+}
+
 export class Block {
   readonly start: Key
   readonly end: Key
@@ -41,33 +53,77 @@ export class Block {
   /** The cell of a key in this block's range, with a copy of its value. Decodes no other cell. */
   find(key: Key): Cell | undefined {
     if (key >= this.emptyFrom) return undefined
+    const { at, isFound, versionBefore } = this.placeOf(key)
+    if (at === this.body.length) this.emptyFrom = key
+    if (!isFound) return undefined
+    const from = new ByteReader(this.body, at)
+    from.skipKey()
+    const head = from.varint()
+    const version = (head & 1) === 0 ? from.varint() : versionBefore
+    return makeCell(new Value(from.view(head >>> 1).slice()), version)
+  }
+
+  /** The body with a new cell for a key of this range. Decodes no other cell. Valid until the next body is made. */
+  bodyWith(key: Key, cell: Cell): Buffer {
     const { body } = this
-    const from = new ByteReader(body, this.cellsAt)
-    // The key before is at most `key`, and has so many bytes in common with it.
-    let matched = sharedLength(key, this.start)
-    let version = 0
-    while (from.at < body.length) {
-      const shared = from.varint()
-      if (shared < matched) return undefined
-      const rest = from.varint()
-      let isFound = false
-      if (shared === matched) {
-        let i = 0
-        while (i < rest && matched < key.length && body[from.at + i] === key.charCodeAt(matched)) {
-          i++
-          matched++
-        }
-        if (i < rest && (matched === key.length || body[from.at + i]! > key.charCodeAt(matched))) return undefined
-        isFound = i === rest && matched === key.length
-      }
-      from.skip(rest)
+    const { at, isFound, sharedAfter, sharedBefore, versionBefore } = this.placeOf(key)
+    const from = new ByteReader(body, at)
+    let version = versionBefore
+    const readHead = (): number => {
       const head = from.varint()
       if ((head & 1) === 0) version = from.varint()
-      if (isFound) return { value: new Value(from.view(head >>> 1).slice()), version }
+      return head >>> 1
+    }
+    if (isFound) {
+      from.skipKey()
+      from.skip(readHead())
+    }
+    writer.reset()
+    writer.copy(body, 0, at)
+    writer.keyFrom(key, sharedBefore)
+    writeHead(cell.value.size, cell.version, versionBefore)
+    writer.value(cell.value, true)
+    if (from.at < body.length) {
+      // The next cell follows another key and another version now.
+      const shared = from.varint()
+      const rest = from.varint()
+      const gained = isFound ? 0 : sharedAfter - shared
+      writer.varint(shared + gained)
+      writer.varint(rest - gained)
+      writer.copy(body, from.at + gained, from.at + rest)
+      from.skip(rest)
+      const size = readHead()
+      writeHead(size, version, cell.version)
+      writer.copy(body, from.at, body.length)
+    }
+    return writer.written
+  }
+
+  private placeOf(key: Key): Place {
+    const { body } = this
+    const from = new ByteReader(body, this.cellsAt)
+    // The key before is at most `key`.
+    let sharedBefore = sharedLength(key, this.start)
+    let versionBefore = -1
+    while (from.at < body.length) {
+      const { at } = from
+      const shared = from.varint()
+      if (shared < sharedBefore) return { at, isFound: false, sharedBefore, sharedAfter: shared, versionBefore }
+      const end = from.varint() + from.at
+      if (shared === sharedBefore) {
+        let i = from.at
+        let matched = shared
+        for (; i < end && matched < key.length && body[i] === key.charCodeAt(matched); i++) matched++
+        if (matched === key.length || (i < end && body[i]! > key.charCodeAt(matched)))
+          return { at, isFound: i === end, sharedBefore, sharedAfter: matched, versionBefore }
+        sharedBefore = matched
+      }
+      from.at = end
+      const head = from.varint()
+      if ((head & 1) === 0) versionBefore = from.varint()
       from.skip(head >>> 1)
     }
-    this.emptyFrom = key
-    return undefined
+    return { at: body.length, isFound: false, sharedBefore, sharedAfter: 0, versionBefore }
   }
 
   /** Decodes all cells. Their values share the block's memory. */
@@ -90,7 +146,12 @@ export class Block {
 
 const writer = new ByteWriter()
 
-/** Returns the body of a block. It is valid until the next call. */
+const writeHead = (size: number, version: number, versionBefore: number): void => {
+  writer.varint(2 * size + (version === versionBefore ? 1 : 0))
+  if (version !== versionBefore) writer.varint(version)
+}
+
+/** Returns the body of a block. It is valid until the next body is made. */
 export const encodeBlock = ({ end, entries, start }: Span): Buffer => {
   writer.reset()
   writer.key(start, "")
@@ -100,8 +161,7 @@ export const encodeBlock = ({ end, entries, start }: Span): Buffer => {
   let previousVersion = -1
   for (const { cell, key } of entries) {
     writer.key(key, previous)
-    writer.varint(2 * cell.value.size + (cell.version === previousVersion ? 1 : 0))
-    if (cell.version !== previousVersion) writer.varint(cell.version)
+    writeHead(cell.value.size, cell.version, previousVersion)
     writer.value(cell.value, true)
     previous = key
     previousVersion = cell.version

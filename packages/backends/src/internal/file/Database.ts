@@ -14,7 +14,7 @@ import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as StoreError from "@weft/domain/StoreError"
 import { asBuffer } from "../shared/bytes.ts"
-import { afterAllKeys, Block, encodeBlock, type Span } from "./Block.ts"
+import { afterAllKeys, Block } from "./Block.ts"
 import { rowSum } from "./rowChecksums.ts"
 import { LogCheckpoint } from "./LogCheckpoint.ts"
 import { open, type OpenOptions, locate, pragma } from "./openFile.ts"
@@ -312,12 +312,11 @@ export class Database {
   }
 
   /** Adds a block, or replaces the one with the same start. */
-  putBlock(span: Span): void {
-    const body = encodeBlock(span)
+  putBlock(start: Key, body: Uint8Array): void {
     this.loggedPages += Math.max(1, body.length / this.pageBytes)
     this.prepare(
       "INSERT INTO blocks (start, sum, body) VALUES (?, ?, ?) ON CONFLICT (start) DO UPDATE SET sum = excluded.sum, body = excluded.body"
-    ).run(keyBytes(span.start), crc32(body), body)
+    ).run(keyBytes(start), crc32(body), body)
   }
 
   /**

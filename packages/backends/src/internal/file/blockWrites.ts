@@ -9,7 +9,7 @@ import type { Cell, Entry } from "@weft/domain/core/commits/Commit"
 import { makeEntry } from "@weft/domain/core/commits/shortLived"
 import { type Key, successor } from "@weft/domain/core/keys/Key"
 import { sharedLength } from "../shared/bytes.ts"
-import { afterAllKeys, type Block, cellSizes, type Span } from "./Block.ts"
+import { afterAllKeys, Block, cellSizes, encodeBlock, type Span } from "./Block.ts"
 import type { Database } from "./Database.ts"
 
 /** The new cell of a key. `undefined` deletes it. */
@@ -25,6 +25,9 @@ const rowOverheadBytes = 32
 /** Typical size of a cell in a block without its value, in bytes. */
 const cellOverheadBytes = 8
 
+/** With more writes, decoding the block once is cheaper than copying it for each. */
+const maxSplicedCells = 8
+
 /** Writes cells that are in key order. Reads and writes each block that they touch once. */
 export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>): void => {
   for (let from = 0; from < writes.length;) {
@@ -35,7 +38,10 @@ export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>)
     }
     let to = from + 1
     while (to < writes.length && writes[to]!.key < block.end) to++
-    rewrite(database, block, writes.slice(from, to))
+    const own = writes.slice(from, to)
+    const spliced = splice(block, own, database.pageBytes)
+    if (spliced === undefined) rewrite(database, block, own)
+    else database.putBlock(block.start, spliced)
     from = to
   }
 }
@@ -46,7 +52,24 @@ export const writeCells = (database: Database, writes: ReadonlyArray<CellWrite>)
  */
 const writeBesideCorruption = (database: Database, write: CellWrite): void => {
   database.condemnBlockAt(write.key)
-  database.putBlock({ start: write.key, end: successor(write.key), entries: withWrites([], [write]) })
+  put(database, { start: write.key, end: successor(write.key), entries: withWrites([], [write]) })
+}
+
+const put = (database: Database, span: Span): void => database.putBlock(span.start, encodeBlock(span))
+
+/**
+ * Sets a few cells without decoding the others, which is most of the cost of scattered writes. Returns `undefined` if
+ * the block may have to be split or joined.
+ */
+const splice = (block: Block, writes: ReadonlyArray<CellWrite>, pageBytes: number): Buffer | undefined => {
+  if (writes.length > maxSplicedCells) return undefined
+  let { body } = block
+  for (const { cell, key } of writes) {
+    if (cell === undefined || cell.value.size > pageBytes || block.body.length > pageBytes) return undefined
+    body = (body === block.body ? block : new Block(Buffer.from(body))).bodyWith(key, cell)
+    if (body.length > capacityOf(pageBytes, cell.value.size, key.length) + key.length) return undefined
+  }
+  return body.length < Math.min(block.body.length, pageBytes / 4) ? undefined : body
 }
 
 const rewrite = (database: Database, block: Block, writes: ReadonlyArray<CellWrite>): void => {
@@ -57,7 +80,7 @@ const rewrite = (database: Database, block: Block, writes: ReadonlyArray<CellWri
   const hasShrunk = isSmall(span.entries, pageBytes) && !isSmall(old, pageBytes)
   if (span.entries.length === 0 || hasShrunk) span = joinNeighbours(database, span)
   const isAppend = old.length === 0 || writes[0]!.key > old.at(-1)!.key
-  for (const part of split(span, pageBytes, isAppend)) database.putBlock(part)
+  for (const part of split(span, pageBytes, isAppend)) put(database, part)
 }
 
 const isSmall = (entries: ReadonlyArray<Entry>, pageBytes: number): boolean => {

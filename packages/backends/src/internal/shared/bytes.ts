@@ -67,10 +67,19 @@ export class ByteWriter {
   }
 
   key(key: Key, previous: Key): void {
-    const shared = sharedLength(key, previous)
+    this.keyFrom(key, sharedLength(key, previous))
+  }
+
+  /** Writes a key that has `shared` bytes in common with the one before. */
+  keyFrom(key: Key, shared: number): void {
     this.varint(shared)
     this.varint(key.length - shared)
     this.latin1(key, shared)
+  }
+
+  copy(source: Buffer, start: number, end: number): void {
+    this.reserve(end - start)
+    this.at += source.copy(this.bytes, this.at, start, end)
   }
 
   /** Writes the characters of a string from `from` on, without its length. */

@@ -14,6 +14,9 @@ import { client, value } from "../support.ts"
  */
 export const writesOf = (n: number): ReadonlyArray<Write> => {
   const own = `k${n % 37}`
+  // A bulk load, whose values are only in the blocks. Its keys lie between those of the loads before.
+  if (n % 13 === 6)
+    return Array.from({ length: 60 }, (_, i) => ({ _tag: "Set", key: `b${i}.${n}`, value: value(`${n}`.padEnd(80)) }))
   switch (n % 5) {
     case 0:
       return [{ _tag: "Set", key: own, value: value(`big ${n} `.repeat(1500)) }]
