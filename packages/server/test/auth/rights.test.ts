@@ -1,4 +1,5 @@
 /** Users try to go beyond their rights. */
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -196,6 +197,12 @@ describe("a user", () => {
             expect(yield* orders.process((order) => Effect.succeed(order))).toBe("one")
             yield* jobs.add("work")
             expect(yield* jobs.process((value) => Effect.succeed(value))).toBe("work")
+            const seen = yield* Deferred.make<string>()
+            const worker = yield* Effect.forkChild(jobs.worker((value) => Deferred.succeed(seen, value)))
+            yield* jobs.add("later", { delay: 20 })
+            expect(yield* Effect.raceFirst(Deferred.await(seen), Fiber.join(worker))).toBe("later")
+            yield* Fiber.interrupt(worker)
+            expect(yield* jobs.counts).toMatchObject({ waiting: 0, active: 0 })
             return yield* Lock.write("/desk").withLock(orders.size)
           })
         )

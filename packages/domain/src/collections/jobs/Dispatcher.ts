@@ -55,6 +55,8 @@ interface Round<A, B> {
   /** How many jobs to take. */
   readonly count: number
   readonly joinsIdle: boolean
+  /** The cell among the idle workers that it removes. */
+  readonly leaves: Key | undefined
   /** When its jobs start. Set by its first attempt, so that they can be found if the commit's outcome is unknown. */
   started: number | undefined
 }
@@ -79,7 +81,7 @@ export class Dispatcher<A, B> {
   readonly #concurrency: number
   readonly #running: Running
   /** Runs that end in a transaction of their own. */
-  readonly #ending: Running = new Set()
+  readonly #ending = new Set<Fiber.Fiber<unknown, unknown>>()
   readonly #changed = Latch.makeUnsafe()
   #succeeded: Array<Succeeded<A, B>> = []
   #state: DispatcherState = "unknown"
@@ -114,6 +116,7 @@ export class Dispatcher<A, B> {
         succeeded: this.#succeeded.splice(0, maxTakenJobs),
         count: free,
         joinsIdle: free > 0 && (this.#state === "unknown" || (this.#state === "woken" && free > 1)),
+        leaves: this.#state === "idle" ? undefined : this.#idleKey,
         started: undefined
       })
     )
@@ -130,7 +133,7 @@ export class Dispatcher<A, B> {
     const started = Effect.flatMap(committed, ({ taken, value: { exists, lost } }) => {
       open = []
       for (const each of lost) this.#endAlone(each.job, Exit.succeed(each.result))
-      if (this.#state !== "idle") this.#idleKey = undefined
+      if (round.leaves !== undefined) this.#idleKey = undefined
       if (round.count === 0) return Effect.void
       if (exists !== undefined) return this.#startTaken(round, exists, taken?.[0])
       this.#state = "unknown"
@@ -159,8 +162,8 @@ export class Dispatcher<A, B> {
       cells.take(tx, count, session.id, started)
       if (round.joinsIdle) cells.idleWorkers.join(tx, started, session.id)
     }
-    if (this.#state !== "idle" && this.#idleKey !== undefined) {
-      cells.idleWorkers.leave(tx, this.#idleKey)
+    if (round.leaves !== undefined) {
+      cells.idleWorkers.leave(tx, round.leaves)
       if (exists === undefined || this.#state === "busy") cells.idleWorkers.wakeOne(tx)
     }
     return { exists, lost: succeeded.filter(({ job, result }) => !complete(tx, job, result) && !job.isCompleted) }
@@ -206,7 +209,8 @@ export class Dispatcher<A, B> {
       if (Exit.isSuccess(exit) && !this.#isStopping) this.#succeeded.push({ job, result: exit.value })
       else {
         const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
-        this.#endAlone(job, isInterrupted && !this.#isStopping && !job.session.isLost() ? interruptedByItself : exit)
+        const isByItself = isInterrupted && !this.#running.isGraceOver && !job.session.isLost()
+        this.#endAlone(job, isByItself ? interruptedByItself : exit)
       }
       // Handlers that end in the same turn share the next round.
       queueMicrotask(this.#notify)

@@ -276,6 +276,12 @@ export class JobCells {
     if (state !== "used") tx.add(this.#counters + encodePart(counterOf(state)), delta)
   }
 
+  /** Fetches all counts in one round trip. Busy workers would change them between two. */
+  prefetchCounts(tx: TxView): void {
+    const counters = ["waiting", "delayed", "completed", "dead"].map((state) => this.#counters + encodePart(state))
+    tx.prefetch(counters, [{ start: this.lists.active, end: prefixEnd(this.lists.active) }])
+  }
+
   count(tx: TxView, state: State): number {
     if (state === "active") return tx.range({ start: this.lists.active, end: prefixEnd(this.lists.active) }).length
     return tx.counter(this.#counters + encodePart(state)) - (state === "waiting" ? this.count(tx, "active") : 0)

@@ -399,6 +399,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   get counts() {
     return this.#base.operation("counts", (tx): Readonly<Record<State, number>> => {
       const cells = this.#cells
+      cells.prefetchCounts(tx)
       return {
         waiting: cells.count(tx, "waiting"),
         delayed: cells.count(tx, "delayed"),

@@ -8,7 +8,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
@@ -24,7 +24,7 @@ const removalIntervalMillis = 1_000
 /** While jobs wait, the scheduler looks for new delayed jobs this often, in milliseconds. */
 const busyIntervalMillis = 250
 
-/** Another worker takes over from a scheduler that is this late, in milliseconds. */
+/** Another worker takes over from a scheduler that is this late and makes no progress, in milliseconds. */
 const maxLateMillis = 1_000
 
 /** What a worker does after a round. */
@@ -32,6 +32,8 @@ interface NextRound {
   readonly isScheduler: boolean
   /** Whether jobs wait. Then it doesn't watch the store, which would report every commit of the busy workers. */
   readonly isBusy: boolean
+  /** The entry of the first delayed job. */
+  readonly firstDelayed: Key | undefined
   /** The wall time of the round. */
   readonly nowMillis: number
   /** When the next round begins at the latest. */
@@ -110,19 +112,27 @@ export class Maintenance {
         scheduler: reply.cells[0] && (jsonOf(reply.cells[0].value) as WorkerName),
         isBusy: waiting !== undefined,
         hasIdle: idle !== undefined,
+        firstDelayed: heads[0],
         delayedMillis: times[0]!,
         dueMillis: Math.min(...times)
       }
     })
   }
 
-  /** One round of a worker. `isNew`: it is the first under this name. */
-  #round(session: Sessions.Session, name: WorkerName, isNew: boolean): Effect.Effect<NextRound, StoreError, any> {
+  /** One round of a worker. `isNew`: it is the first under this name. `last` is the round before it. */
+  #round(
+    session: Sessions.Session,
+    name: WorkerName,
+    isNew: boolean,
+    last: NextRound | undefined
+  ): Effect.Effect<NextRound, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const cells = this.#cells
-      const { delayedMillis, dueMillis, hasIdle, isBusy, scheduler } = yield* this.#look()
+      const { delayedMillis, dueMillis, firstDelayed, hasIdle, isBusy, scheduler } = yield* this.#look()
       const nowMillis = yield* Clock.currentTimeMillis
-      const lateMillis = delayedMillis + maxLateMillis
+      // A scheduler that works off many overdue jobs is late, but others would only race with it.
+      const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
+      const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
       const claims = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
       const isScheduler = claims || isSame(scheduler, name)
       const isDue = isScheduler && dueMillis <= nowMillis
@@ -141,7 +151,7 @@ export class Maintenance {
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
       else if (isScheduler) untilMillis = nowMillis + session.leaseMillis / 4
-      return { isScheduler, isBusy, nowMillis, untilMillis }
+      return { isScheduler, isBusy, firstDelayed, nowMillis, untilMillis }
     })
   }
 
@@ -162,21 +172,22 @@ export class Maintenance {
     const base = this.#base
     let name: WorkerName | undefined
     let next: NextRound | undefined
-    const round = Effect.flatMap(Sessions.current(base.store), (session) => {
-      const isNew = name?.session !== session.id
-      if (isNew) name = { session: session.id, slot: session.nextSlot() }
-      return Effect.map(this.#round(session, name!, isNew), (result) => void (next = result))
-    })
+    const round = (last?: NextRound) =>
+      Effect.flatMap(Sessions.current(base.store), (session) => {
+        const isNew = name?.session !== session.id
+        if (isNew) name = { session: session.id, slot: session.nextSlot() }
+        return Effect.map(this.#round(session, name!, isNew, last), (result) => void (next = result))
+      })
     const waitAndRun = Effect.suspend(() => {
       const last = next
       next = undefined
-      return last === undefined ? round : Effect.andThen(this.#wait(last, name!), round)
+      return last === undefined ? round() : Effect.andThen(this.#wait(last, name!), round(last))
     })
     const resign = base.operation("resign", (tx) => {
       if (this.#isScheduler(tx, name)) tx.delete(this.#cells.scheduler)
     })
     return {
-      begin: round,
+      begin: round(),
       loops: [waitAndRun],
       stop: Effect.suspend(() => (name === undefined ? Effect.void : releaseInBackground(base.store, resign)))
     }

@@ -14,9 +14,10 @@ interface AddedJobs {
   /** Unique among all engines. */
   readonly prefix: string
   count: number
+  /** The latest time of a transaction that has added or started a job. */
   millis: number
-  /** How many jobs were added or started in this millisecond. */
-  step: number
+  /** The last result of `uniqueMillis`. */
+  lastMillis: number
 }
 
 const byEngine = new WeakMap<object, AddedJobs>()
@@ -26,6 +27,9 @@ const prefixCharacters = 12
 
 /** The smallest difference between two times of the present, in milliseconds: a float64 has 11 bits left for it. */
 const stepMillis = 2 ** -11
+
+/** If the time of a transaction is further behind that of another one, the clock was set back. In milliseconds. */
+const maxLagMillis = 60_000
 
 /**
  * Characters of an id. The entry of an active job has a longer key than that of a waiting one. If that did not fit, no
@@ -62,6 +66,8 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
     start = date.epochMilliseconds
   }
   const added = addedJobsOf(tx)
+  // Jobs that are added in one millisecond start in their order.
+  const unique = uniqueMillis(added, now)
   const uniqueUntil =
     uniqueFor === undefined ? undefined : finiteMillis(now + millisOf("The time of uniqueFor", uniqueFor))
   return {
@@ -70,28 +76,28 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
       state: start > now ? "delayed" : "waiting",
       priority,
       added: now,
-      // Jobs that are added in one millisecond start in their order.
-      ready: finiteMillis(Math.max(start, now) + nextFraction(added, now)),
+      ready: start > now ? finiteMillis(start + (unique - added.millis)) : unique,
       uniqueUntil
     }
   }
 }
 
 /** Returns the time at which a job starts now. No other run of this engine has the same. */
-export const startMillis = (tx: TxView): number => tx.nowMillis() + nextFraction(addedJobsOf(tx), tx.nowMillis())
+export const startMillis = (tx: TxView): number => uniqueMillis(addedJobsOf(tx), tx.nowMillis())
 
-/** Returns a larger part of the present millisecond each time. */
-const nextFraction = (added: AddedJobs, now: number): number => {
-  added.step = added.millis === now ? added.step + 1 : 0
-  added.millis = now
-  return added.step * stepMillis
+/** Returns the present time, a little later at each call. `now` may be old: a transaction keeps it while it reads. */
+const uniqueMillis = (added: AddedJobs, now: number): number => {
+  if (now < added.millis - maxLagMillis) added.millis = added.lastMillis = Number.NEGATIVE_INFINITY
+  added.millis = Math.max(added.millis, now)
+  return (added.lastMillis = Math.max(now, added.lastMillis + stepMillis))
 }
 
 const addedJobsOf = ({ store }: TxView): AddedJobs => {
   const engine = store as StoreClient
   let added = byEngine.get(engine)
   if (added === undefined) {
-    added = { prefix: engine.clientId.slice(0, prefixCharacters), count: 0, millis: 0, step: 0 }
+    const never = Number.NEGATIVE_INFINITY
+    added = { prefix: engine.clientId.slice(0, prefixCharacters), count: 0, millis: never, lastMillis: never }
     byEngine.set(engine, added)
   }
   return added

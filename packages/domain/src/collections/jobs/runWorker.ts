@@ -25,7 +25,9 @@ export const isTemporary = ({ reason }: StoreError): boolean =>
   (reason._tag === "LimitExceeded" && limitsOfWaiting.includes(reason.limit))
 
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
-export type Running = Set<Fiber.Fiber<unknown, unknown>>
+export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
+  isGraceOver = false
+}
 
 /** A part of a worker. */
 export interface WorkerPart {
@@ -79,7 +81,7 @@ export const runWorker = ({
           )
         )
       )
-    const running: Running = new Set()
+    const running = new Running()
     const { begin, ...timers } = scheduler()
     const parts = [timers, start(concurrency, running, yield* Effect.context<any>())]
     const unbounded = { concurrency: "unbounded", discard: true } as const
@@ -101,6 +103,7 @@ export const runWorker = ({
         // Takes no more jobs, and lets the running handlers end.
         all.interruptUnsafe()
         yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
+        running.isGraceOver = true
         for (const handler of running) handler.interruptUnsafe()
         yield* Fiber.await(all)
         return yield* exit

@@ -59,7 +59,11 @@ export class Engine extends StoreClient {
 
   /** Asks the store for the outcome of a commit. */
   outcome(id: CommitId): Effect.Effect<Outcome, StoreError> {
-    return this.backend.outcome(id)
+    return Effect.map(this.backend.outcome(id), (outcome) => {
+      // The read cache has not seen the reply, and the caller may look for what the commit wrote.
+      if (outcome._tag === "Committed") this.changedVersion = Math.max(this.changedVersion, outcome.version)
+      return outcome
+    })
   }
 
   /** Commits something of the engine's own. If the reply is lost, the transaction that needs it has written nothing. */

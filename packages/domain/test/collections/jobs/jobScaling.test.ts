@@ -7,10 +7,16 @@ import * as Logger from "effect/Logger"
 import * as Scheduler from "effect/Scheduler"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
+import * as StoreError from "../../../src/backend/StoreError.ts"
+import { JobCells } from "../../../src/collections/jobs/JobCells.ts"
+import { startMillis } from "../../../src/collections/jobs/newJob.ts"
+import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
 import { DJobs, Store, Tx } from "../../../src/index.ts"
+import type { TxView } from "../../../src/transaction/run/TxView.ts"
 import { Sim } from "../../../testing/Sim.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int })
@@ -59,7 +65,7 @@ const start = Effect.fnUntraced(function* (count: number, { hidesTaken = false }
   })
   const before = counts()
   const perJob = (name: keyof typeof before) => (counts()[name] - before[name]) / started.length
-  return { producer, workers, started, perJob }
+  return { server, open, producer, workers, started, perJob }
 })
 
 const simulate = (self: Effect.Effect<void, unknown, Scope.Scope>) => {
@@ -146,3 +152,104 @@ it("a job that has woken a dead worker starts before that one's lease ends", () 
       expect(started).toEqual([1])
     })
   ))
+
+it("workers don't fight for the scheduler's role while it works off overdue jobs", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { open, producer, server } = yield* start(0)
+      yield* producer.run(Tx.transact(Effect.forEach(upTo(1_500), (n) => jobs.add(n, { delay: 100 }))))
+      yield* Effect.sleep("5 seconds")
+      const key = new JobCells(jobs.name).scheduler
+      const { version } = yield* server.read({ keys: [], ranges: [] })
+      let claims = 0
+      const changes = server.changes({ from: version, ranges: [{ start: key, end: `${key}\0` }], values: false })
+      yield* Effect.forkScoped(Stream.runForEach(changes, ({ _tag }) => Effect.succeed(_tag === "Commit" && claims++)))
+      const processes = yield* Effect.forEach(upTo(4), () => open)
+      for (const { run } of processes) yield* Effect.forkScoped(run(jobs.worker(() => Effect.never, { grace: 0 })))
+      yield* Effect.sleep(900)
+      expect(yield* producer.run(jobs.counts)).toMatchObject({ delayed: 0, active: 4 })
+      // Each new worker takes the role once.
+      expect(claims).toBe(4)
+    })
+  ))
+
+it("counts takes one round trip beside busy workers", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer } = yield* start(8)
+      yield* producer.run(Tx.transact(Effect.forEach(upTo(200), (n) => jobs.add(n))))
+      yield* Effect.sleep(21)
+      const before = producer.calls.roundTrips
+      expect((yield* producer.run(jobs.counts)).active).toBe(32)
+      expect(producer.calls.roundTrips - before).toBe(1)
+    })
+  ))
+
+/** A store whose commits take effect, but whose replies are lost while `isCut`. It reports no changes. */
+const withLostReplies = Effect.fnUntraced(function* () {
+  const server = MemoryBackend.make()
+  const network = { isCut: false, cachedVersion: -1 }
+  const { active } = new JobCells(jobs.name).lists
+  const lost = StoreError.make(new StoreError.CommitUnknown({ message: "lost", session: "", sequence: 0 }))
+  const backend = Backend.of({
+    ...server,
+    sync: undefined,
+    changes: () => Stream.never,
+    commit: (requests) =>
+      Effect.tap(
+        far(() => server.commit(requests)),
+        () => (network.isCut && requests.some(isTake) ? Effect.fail(lost) : Effect.void)
+      ),
+    // It remembers that no job was active at an old version.
+    readCache: {
+      version: () => network.cachedVersion,
+      cell: () => "unknown",
+      range: ({ start }) => (start === active ? [] : undefined)
+    }
+  })
+  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 100 }))
+  return { network, server, run: Effect.provideContext(context) }
+})
+
+const isTake = ({ writes }: CommitRequest) => writes.some((write) => write._tag === "Take" && write.to !== undefined)
+
+it("a take whose outcome was unknown is undone, also if the read cache is older", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { network, run, server } = yield* withLostReplies()
+      const started: Array<number> = []
+      for (const n of upTo(2)) yield* run(jobs.add(n))
+      const handler = (n: number) => Effect.suspend(() => (started.push(n), Effect.sleep(100)))
+      yield* Effect.forkScoped(run(jobs.worker(handler)))
+      yield* Effect.sleep(50)
+      network.cachedVersion = (yield* server.read({ keys: [], ranges: [] })).version
+      network.isCut = true
+      yield* Effect.sleep(500)
+      network.isCut = false
+      yield* Effect.sleep("2 seconds")
+      expect(started).toEqual([0, 1])
+    })
+  ))
+
+it("the end of the grace is no failure of a job, also if the worker still undoes a take", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { network, run } = yield* withLostReplies()
+      const id = yield* run(jobs.add(0))
+      yield* run(jobs.add(1))
+      const handler = (n: number) => (n === 0 ? Effect.never : Effect.sleep(100))
+      const worker = yield* Effect.forkScoped(run(jobs.worker(handler, { concurrency: 2, grace: 10 })))
+      yield* Effect.sleep(50)
+      network.isCut = true
+      yield* Effect.sleep(100)
+      yield* Fiber.interrupt(worker)
+      network.cachedVersion = -1
+      expect(yield* run(jobs.get(id))).toMatchObject({ value: { state: "waiting", attempts: 0 } })
+    })
+  ))
+
+it("runs have different names, also if an older transaction goes on between them", () => {
+  const store = { clientId: "engine" }
+  const at = (millis: number) => startMillis({ store, nowMillis: () => millis } as unknown as TxView)
+  expect(new Set([at(2_000), at(1_999), at(2_000)]).size).toBe(3)
+})
