@@ -59,6 +59,8 @@ interface Round<A, B> {
   readonly leaves: Key | undefined
   /** When its jobs start. Set by its first attempt, so that they can be found if the commit's outcome is unknown. */
   started: number | undefined
+  /** Whether its jobs belong to their handlers. Then the take must not be undone. */
+  isHandedOver: boolean
 }
 
 /** What a round has committed, apart from the jobs that it took. */
@@ -117,7 +119,8 @@ export class Dispatcher<A, B> {
         count: free,
         joinsIdle: free > 0 && (this.#state === "unknown" || (this.#state === "woken" && free > 1)),
         leaves: this.#state === "idle" ? undefined : this.#idleKey,
-        started: undefined
+        started: undefined,
+        isHandedOver: false
       })
     )
   })
@@ -171,11 +174,12 @@ export class Dispatcher<A, B> {
 
   /** Starts the handlers of the jobs that a round has taken. `taken` is missing if the store's first reply was lost. */
   #startTaken(
-    { count, joinsIdle, session, started }: Round<A, B>,
+    round: Round<A, B>,
     exists: Cell,
     taken: ReadonlyArray<Entry> | undefined
   ): Effect.Effect<void, StoreError, any> {
     const { base, cells, handlers, open } = this.#queue
+    const { count, joinsIdle, session, started } = round
     this.#known = { session, exists }
     if (joinsIdle) this.#idleKey = cells.idleWorkers.keyOf(started!, session.id)
     let found = 0
@@ -188,6 +192,7 @@ export class Dispatcher<A, B> {
             return open(tx, entries, session)
           })
     return Effect.flatMap(opened, (jobs) => {
+      round.isHandedOver = true
       this.#state = found === count ? "busy" : joinsIdle ? "idle" : "unknown"
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
@@ -215,6 +220,8 @@ export class Dispatcher<A, B> {
       // Handlers that end in the same turn share the next round.
       queueMicrotask(this.#notify)
     })
+    // A handler may have stopped the worker while it started.
+    if (this.#running.isGraceOver) fiber.interruptUnsafe()
   }
 
   readonly #notify = (): void => void this.#changed.openUnsafe()
@@ -246,7 +253,7 @@ export class Dispatcher<A, B> {
 
   /** After a round that failed or was interrupted: requeues what it may have taken, and ends its runs one by one. */
   #undo(
-    { count, session, started }: Round<A, B>,
+    { count, isHandedOver, session, started }: Round<A, B>,
     open: ReadonlyArray<Succeeded<A, B>>,
     exit: Exit.Exit<unknown, unknown>
   ): Effect.Effect<void, never, any> {
@@ -256,7 +263,7 @@ export class Dispatcher<A, B> {
       job.isCompleted = true
       this.#endAlone(job, Exit.succeed(result))
     }
-    if (count === 0 || started === undefined) return Effect.void
+    if (count === 0 || started === undefined || isHandedOver) return Effect.void
     // Its cell among the idle workers, from this round or an earlier one, is removed below.
     const keys = [cells.idleWorkers.keyOf(started, session.id), this.#idleKey ?? []].flat()
     this.#idleKey = undefined

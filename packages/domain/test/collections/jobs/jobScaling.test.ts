@@ -1,5 +1,6 @@
 /** Workers in many processes, 1 ms away from their store, in simulated time: what a job costs, and who is woken. */
 import * as Clock from "effect/Clock"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
@@ -170,6 +171,18 @@ it("workers don't fight for the scheduler's role while it works off overdue jobs
       expect(yield* producer.run(jobs.counts)).toMatchObject({ delayed: 0, active: 4 })
       // Each new worker takes the role once.
       expect(claims).toBe(4)
+    })
+  ))
+
+it("a worker that is stopped while its handlers start leaves their jobs to them", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer } = yield* start(0)
+      for (const n of upTo(3)) yield* producer.run(jobs.add(n))
+      const hasStarted = yield* Deferred.make<void>()
+      const handler = () => Effect.andThen(Deferred.succeed(hasStarted, undefined), Effect.sleep(100))
+      yield* producer.run(Effect.raceFirst(jobs.worker(handler, { concurrency: 2 }), Deferred.await(hasStarted)))
+      expect(yield* producer.run(jobs.counts)).toMatchObject({ waiting: 1, active: 0 })
     })
   ))
 
