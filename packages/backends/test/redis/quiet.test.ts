@@ -13,6 +13,7 @@ const silent: Connection = {
   awaitEntries: never,
   listen: never,
   askPrimary: never,
+  stopListening: () => {},
   reconnect: () => {},
   close: () => {}
 }

@@ -3,7 +3,7 @@
  *
  * The store keeps its commits in a Redis stream. The server pushes each new entry, so following it costs no call. After
  * a missed push this reads the stream, and where there are no pushes, one blocking call follows it. The latest commits
- * stay in memory.
+ * stay in memory. When it has forgotten commits that nobody asked for, it stops following until the next subscriber.
  * A subscriber that starts at an older version reads the stream by itself until it has caught up.
  */
 import type { Change, ChangesRequest, CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
@@ -51,6 +51,9 @@ export class ChangeReader {
   private recent = new RecentCommits(0, 0, 1)
   private readonly waiting = new WaitingStreams()
   private isClosed = false
+  /** Calls of `next` that have not ended, and the version when the last one ended. */
+  private calls = 0
+  private askedVersion: Version.Version = -1
   private statusReadMillis = 0
   /** Whether the stream may have entries whose pushes were missed. */
   private isBehind = false
@@ -75,29 +78,40 @@ export class ChangeReader {
 
   /** Returns the next part of the changes after `from`. Waits until there is one, or until the signal aborts. */
   async next(request: ChangesRequest, after: Version.Version, signal: AbortSignal): Promise<ReadonlyArray<Change>> {
+    this.calls++
     const { refusal } = this
-    for (let from = after; ;) {
-      if (this.isClosed || signal.aborted) return []
-      if (this.refusal !== refusal) throw this.refusal
-      if (this.remembers(from)) {
-        const { elements } = feed(this, request, from)
-        if (elements.length > 0) return elements
-        from = await this.nextCommit(signal, request)
-        continue
+    try {
+      for (let from = after; ;) {
+        if (this.isClosed || signal.aborted) return []
+        if (this.refusal !== refusal) throw this.refusal
+        if (this.remembers(from)) {
+          const { elements } = feed(this, request, from)
+          if (elements.length > 0) return elements
+          from = await this.nextCommit(signal, request)
+          continue
+        }
+        const { history, kept, version } = await this.readStatus()
+        if (this.version < 0 || history !== this.history) this.restart(history, version)
+        if (from > version || Version.epochOf(from) !== Version.epochOf(version))
+          return [{ _tag: "Gap", from, to: version, reason: "epoch" }]
+        if (from < kept) return [{ _tag: "Gap", from, to: version, reason: "trimmed" }]
+        if (this.remembers(from)) continue
+        // The change reader has not reached `from` yet.
+        if (from > this.version) await this.nextCommit(signal)
+        else {
+          const records = await this.readAfter(history, from)
+          if (records !== undefined) return feed(records, request, from).elements
+        }
       }
-      const { history, kept, version } = await this.readStatus()
-      if (this.version < 0 || history !== this.history) this.restart(history, version)
-      if (from > version || Version.epochOf(from) !== Version.epochOf(version))
-        return [{ _tag: "Gap", from, to: version, reason: "epoch" }]
-      if (from < kept) return [{ _tag: "Gap", from, to: version, reason: "trimmed" }]
-      if (this.remembers(from)) continue
-      // The change reader has not reached `from` yet.
-      if (from > this.version) await this.nextCommit(signal)
-      else {
-        const records = await this.readAfter(history, from)
-        if (records !== undefined) return feed(records, request, from).elements
-      }
+    } finally {
+      this.calls--
+      this.askedVersion = this.version
     }
+  }
+
+  /** Whether following is only a cost. Otherwise a process that has waited once would decode all commits for ever. */
+  private get isUnused(): boolean {
+    return this.calls === 0 && !this.remembers(this.askedVersion)
   }
 
   remembers(since: Version.Version): boolean {
@@ -165,6 +179,7 @@ export class ChangeReader {
         const isPushed = await (this.isPushed ??= this.listen())
         if (isPushed && !this.isBehind) await this.untilBehind()
         if (this.isClosed) return
+        if (this.isUnused) return this.stop(isPushed)
         const { history, version } = this
         const entries = this.adaptCount(
           await (isPushed ? this.readMissed() : this.connection.awaitEntries(`${version}-1`, this.batchesPerRead))
@@ -188,6 +203,14 @@ export class ChangeReader {
     }
   }
 
+  /** The next subscriber starts again. */
+  private stop(isPushed: boolean): void {
+    this.setStart("", -1)
+    if (!isPushed) return
+    this.isPushed = undefined
+    this.connection.stopListening()
+  }
+
   private listen(): Promise<boolean> {
     const onLost = () => {
       this.isPushed = undefined
@@ -204,6 +227,7 @@ export class ChangeReader {
     if (value.length > 0 && this.addBatch({ value })) {
       this.recent.trim()
       this.waiting.notify(this.recent)
+      if (this.isUnused) this.wakeFollower()
     } else this.fallBehind()
   }
 

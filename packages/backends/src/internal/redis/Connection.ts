@@ -39,6 +39,8 @@ export interface Connection {
    * `onLost`, `awaitEntries` can't be used.
    */
   readonly listen: (listener: (value: Buffer) => void, onLost: () => void) => Promise<boolean>
+  /** Ends the pushes, with their connection. */
+  readonly stopListening: () => void
   /** Sends a command to the primary that has the keys of the store. */
   readonly askPrimary: (command: ReadonlyArray<string>) => Promise<string>
   /** Connects again. The address may lead to another server now. */
@@ -89,6 +91,7 @@ export const connect = async (options: Options): Promise<Connection> => {
         throw error
       }
     },
+    stopListening: () => changeReader.reconnect(),
     askPrimary: async (command) => String(await main.ask(command)),
     reconnect: () => {
       main.reconnect()
