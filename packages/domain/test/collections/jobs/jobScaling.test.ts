@@ -16,7 +16,7 @@ import * as StoreError from "../../../src/backend/StoreError.ts"
 import { JobCells } from "../../../src/collections/jobs/JobCells.ts"
 import { startMillis } from "../../../src/collections/jobs/newJob.ts"
 import type { CommitRequest } from "../../../src/core/commits/Commit.ts"
-import { DJobs, Store, Tx } from "../../../src/index.ts"
+import { Archive, DJobs, Migrations, Store, Tx } from "../../../src/index.ts"
 import type { TxView } from "../../../src/transaction/run/TxView.ts"
 import { Sim } from "../../../testing/Sim.ts"
 
@@ -183,6 +183,49 @@ it("a worker that is stopped while its handlers start leaves their jobs to them"
       const handler = () => Effect.andThen(Deferred.succeed(hasStarted, undefined), Effect.sleep(100))
       yield* producer.run(Effect.raceFirst(jobs.worker(handler, { concurrency: 2 }), Deferred.await(hasStarted)))
       expect(yield* producer.run(jobs.counts)).toMatchObject({ waiting: 1, active: 0 })
+    })
+  ))
+
+it("after a new epoch, idle workers are woken again, and running jobs are done", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer, server, started } = yield* start(3)
+      yield* producer.run(jobs.add(0))
+      yield* Effect.sleep(10)
+      yield* server.raiseEpoch!((yield* server.read({ keys: [], ranges: [] })).version)
+      yield* Effect.sleep("15 seconds")
+      expect(yield* producer.run(jobs.counts)).toMatchObject({ waiting: 0, delayed: 0, active: 0 })
+      started.length = 0
+      for (const n of upTo(8)) {
+        yield* Effect.andThen(producer.run(jobs.add(n)), Effect.sleep(40))
+        expect(started).toEqual(upTo(n + 1))
+      }
+    })
+  ))
+
+it("jobs that the store has just handed out can be exported, migrated and removed", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { open, producer } = yield* start(0)
+      const { run } = producer
+      const texts = DJobs.make(jobs.name, {
+        value: Schema.String,
+        migrations: [Migrations.migration(Schema.Int, (n) => `${n}`)]
+      })
+      for (const n of upTo(3)) yield* run(jobs.add(n, { id: `${n}` }))
+      const handler = (n: number) => Effect.andThen(Effect.sleep(500), n === 0 ? Effect.fail("no") : Effect.void)
+      yield* Effect.forkScoped((yield* open).run(jobs.worker(handler, { concurrency: 3 })))
+      yield* Effect.sleep(100)
+      const lines = yield* run(Stream.runCollect(Archive.export([jobs])))
+      expect(lines.filter((line) => line.includes('"waiting"'))).toHaveLength(3)
+      expect(yield* run(jobs.retry("1"))).toBe(false)
+      expect(yield* run(jobs.remove("2"))).toBe(true)
+      expect((yield* run(Migrations.migrate(texts))).rewritten).toBe(2)
+      expect(yield* run(texts.get("1"))).toMatchObject({ value: { state: "active", value: { value: "1" } } })
+      expect(yield* run(texts.counts)).toMatchObject({ waiting: 0, active: 2 })
+      yield* Effect.sleep(500)
+      expect(yield* run(texts.counts)).toMatchObject({ waiting: 0, delayed: 1, active: 0 })
+      expect(yield* run(texts.get("0"))).toMatchObject({ value: { attempts: 1, value: { value: "0" } } })
     })
   ))
 
