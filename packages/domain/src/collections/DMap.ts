@@ -21,6 +21,7 @@ import * as Stream from "effect/Stream"
 import { type Collection as CollectionOf, codecOf, Collection, type SetOptions, tryRead } from "./Collection.ts"
 import * as Changes from "./Changes.ts"
 import * as Description from "./Description.ts"
+import { makePair } from "../core/commits/shortLived.ts"
 import type { Key } from "../core/keys/Key.ts"
 import type { Value } from "../core/values/Value.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -221,7 +222,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     return this.base.operation("setMany", (tx) => {
       const writes = this.base.convertAll(given, ([key, value]) => {
         const cellKey = this.cellKey(key)
-        return [cellKey, this.base.encode(tx, value, cellKey)] as const
+        return makePair(cellKey, this.base.encode(tx, value, cellKey))
       })
       this.#setAll(tx, writes, options)
     })

@@ -32,3 +32,5 @@ export const makeChange = (key: Key, before: Cell | undefined, after: Cell | und
 })
 
 export const makeSet = (key: Key, value: Value): Set => ({ ...setTemplate, key, value })
+
+export const makePair = <A, B>(first: A, second: B): readonly [A, B] => Array.of<A | B>(first, second) as [A, B]
