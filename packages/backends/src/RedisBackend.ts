@@ -197,11 +197,13 @@ const retryWhileUnreachable = <A>(
 ): Effect.Effect<A, StoreError.StoreError> =>
   Effect.tryPromise({
     try: async (signal) => {
-      const until = performance.now() + maxOpenMillis
+      let until: number | undefined
       for (;;) {
         try {
           return await work()
         } catch (error) {
+          // On a busy machine, the first attempt can use up the time by loading the client.
+          until ??= performance.now() + maxOpenMillis
           const isOver = signal.aborted || performance.now() > until
           if (isOver || !isTransient(failureOf(error))) throw error
           await sleep(200)

@@ -9,7 +9,7 @@ export interface NodeClient {
   readonly isReady: boolean
   connect(): Promise<unknown>
   sendCommand(args: Array<string>, options?: object): Promise<unknown>
-  subscribe(channel: string, listener: (value: Buffer) => void, isRaw: true): Promise<void>
+  subscribe(channels: string | Array<string>, listener: (value: Buffer) => void, isRaw: true): Promise<void>
   once(event: "terminated" | "end", listener: () => void): unknown
   destroy(): void
 }

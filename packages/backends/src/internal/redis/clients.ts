@@ -16,7 +16,6 @@ export interface Options {
   readonly replyMillis: number
 }
 
-// A function, not `false`: the client keeps its class of 400 commands for the next one whose options look the same.
 const never = () => false as const
 
 // The client's own strategy closes it permanently after a socket timeout.
@@ -48,9 +47,25 @@ const nodeSettings = (url: string, options: Options) => ({
   url
 })
 
+/**
+ * Clients that are never connected, one for each version of the protocol. All others are their copies, because
+ * `createClient` builds a class of 400 commands whenever the address differs from the last one.
+ */
+const templates: { 2?: OwnClient; 3?: OwnClient } = {}
+
+type Emitter = NodeClient & {
+  on(event: "error" | "ready", listener: () => void): unknown
+}
+
+const copyOf = (template: OwnClient, settings: object): Emitter => {
+  const copy = template.duplicate(settings) as Emitter
+  copy.on("error", ignore)
+  return copy
+}
+
 /** A client of one server. It is not connected yet. */
 export const nodeClient = (redis: typeof Redis, url: string, options: Options): NodeClient =>
-  redis.createClient(nodeSettings(url, options)).on("error", ignore)
+  copyOf((templates[2] ??= redis.createClient({ RESP: 2 })), nodeSettings(url, options))
 
 /** A client of one Sentinel. Once connected, it calls `onEvent` for each message on `channels`, if its user may hear them. */
 export const sentinelClient = (
@@ -61,8 +76,9 @@ export const sentinelClient = (
   onEvent: () => void
 ): NodeClient => {
   // Only with version 3 of the protocol can a subscriber send commands.
-  const client = redis.createClient({ ...nodeSettings(url, options), RESP: 3 }).on("error", ignore)
-  return client.once("ready", () => void client.subscribe([...channels], onEvent).catch(ignore))
+  const client = copyOf((templates[3] ??= redis.createClient({ RESP: 3 })), { ...nodeSettings(url, options), RESP: 3 })
+  client.on("ready", () => void client.subscribe([...channels], onEvent, true).catch(ignore))
+  return client
 }
 
 /** What a store needs of a cluster client of the package `redis`. */
@@ -143,8 +159,7 @@ export const kindOfOwn = (own: OwnClient): "server" | "cluster" | undefined =>
 /** A client with the address and the credentials of the user's. It is not connected yet. */
 export const copyOfClient = (own: OwnClient, options: Options): NodeClient => {
   const settings = settingsOf(options, settingsOfOwn(own).socket, never)
-  const copy = own.duplicate({ ...protocol, ...settings, clientSideCache: undefined })
-  return (copy as NodeClient & Pick<Cluster, "on">).on("error", ignore) as NodeClient
+  return copyOf(own, { ...protocol, ...settings, clientSideCache: undefined })
 }
 
 /** Like `copyOfClient`, for a cluster. */
