@@ -118,6 +118,26 @@ const failOver = Effect.fnUntraced(function* (group: SentinelGroup, load: Load, 
   yield* ask(old, "ACL", "SETUSER", "default", "+@all")
 })
 
+/** Takes the lock, and waits until no job or item is left. Returns the last message. */
+const untilAllDone = Effect.gen(function* () {
+  const lock = yield* Effect.timeoutOption(mutex.withLock(Effect.void), "1 minute")
+  assert.isTrue(Option.isSome(lock), "the lock is free")
+  const left = Effect.all({ pending: pending.size, jobs: jobs.counts, items: queue.size })
+  const isDone = Effect.map(
+    left,
+    ({ items, jobs, pending }) => pending + items + jobs.active + jobs.dead + jobs.delayed + jobs.waiting === 0
+  )
+  const done = Tx.transact(Effect.flatMap(isDone, (isTrue) => (isTrue ? Effect.void : Tx.retry)))
+  // A busy machine leaves a backlog, so this waits for as long as it shrinks.
+  for (let before = Infinity, size = yield* pending.size; size < before; before = size, size = yield* pending.size) {
+    yield* Effect.timeoutOption(done, "40 seconds")
+  }
+  const names = yield* pending.keys({ limit: 10 })
+  const lists = yield* Effect.all([jobs.list("active"), jobs.list("delayed"), jobs.list("dead")])
+  assert.isTrue(yield* isDone, JSON.stringify({ now: Date.now(), left: yield* left, names, lists }))
+  return yield* latest.get
+})
+
 withRedis("Sentinel failovers", () => {
   it.live("a store leaves a replaced primary that still takes itself for one", () =>
     Effect.gen(function* () {
@@ -179,17 +199,8 @@ withRedis("Sentinel failovers", () => {
 
         // The processes live on, so no lease that runs out can hide what they still hold.
         yield* Fiber.interruptAll([producer, ...lockers])
-        const isDone = Effect.map(
-          Effect.all([pending.size, jobs.counts, queue.size]),
-          ([size, { active, dead, delayed, waiting }, items]) => size + active + dead + delayed + waiting + items === 0
-        )
-        const last = yield* Effect.gen(function* () {
-          yield* mutex.withLock(Effect.void)
-          yield* Tx.transact(Effect.flatMap(isDone, (isTrue) => (isTrue ? Effect.void : Tx.retry)))
-          return yield* latest.get
-        }).pipe(Effect.provide(yield* process()), Effect.timeoutOption("2 minutes"))
-        assert.isTrue(Option.isSome(last), "the lock is free, and all jobs and items are done")
-        yield* waitFor("the last message", () => load.lastRead === Option.getOrThrow(last))
+        const last = yield* Effect.provide(untilAllDone, yield* process())
+        yield* waitFor("the last message", () => load.lastRead === last)
         assert.deepStrictEqual(load.violations, [])
         assert.isAtLeast(load.breaks, failovers, "each failover has lost a message that was read")
       }).pipe(Effect.provide(Logger.layer([]))),
