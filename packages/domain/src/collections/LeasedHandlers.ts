@@ -254,6 +254,12 @@ export class LeasedHandlers<H extends LeasedItem> {
         )
         return true
       }
+      if (session.isOutdated()) {
+        yield* Effect.logWarning(
+          `${this.#provider.label}: the store began a new epoch while the handler of ${label} ran, as after a restore or a loss of commits. What the handler did is not acknowledged, and ${label} will be delivered again if the store still has it`
+        )
+        return false
+      }
       const millis = (yield* Clock.currentTimeMillis) - sinceMillis
       const blockedMillis = Math.round(yield* session.longestBlock)
       yield* Effect.logWarning(

@@ -16,6 +16,7 @@ import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { StoreError } from "../../../src/backend/StoreError.ts"
+import * as Backup from "../../../src/backup/Backup.ts"
 import * as DJobs from "../../../src/collections/DJobs.ts"
 import * as DMap from "../../../src/collections/DMap.ts"
 import * as DQueue from "../../../src/collections/DQueue.ts"
@@ -113,6 +114,23 @@ it("a handler whose process lost its lease in an outage is not told that its job
       yield* whileBusy(TestClock.adjust("11 seconds"))
       yield* TestClock.adjust("1 second")
       expect(warnings.join()).toContain("lost its lease")
+    }).pipe(Effect.provide(Logger.layer([logger])))
+  )
+})
+
+it("a handler that a new epoch interrupts is told so, and not that its lease was too short", () => {
+  const warnings: Array<string> = []
+  const logger = Logger.make(({ logLevel, message }) => void (logLevel === "Warn" && warnings.push(String(message))))
+  return makeStore().run(
+    Effect.gen(function* () {
+      yield* jobs.add(1)
+      const isRunning = yield* Deferred.make<void>()
+      yield* Effect.forkScoped(jobs.process(() => Effect.andThen(Deferred.succeed(isRunning, undefined), Effect.never)))
+      yield* Deferred.await(isRunning)
+      yield* Backup.raiseEpoch()
+      while (warnings.length === 0) yield* TestClock.adjust("1 second")
+      expect(warnings.join()).toContain("began a new epoch while the handler")
+      expect(warnings.join()).not.toContain("Sessions.Lease")
     }).pipe(Effect.provide(Logger.layer([logger])))
   )
 })
