@@ -130,6 +130,7 @@ const testIn =
 export const suite = (name: string, options: Options): void => {
   describe(name, () => {
     for (const [what, holder] of Object.entries(holders)) holderSuite(what, holder, options)
+    handlerTests(testIn("in a new epoch", options))
     for (const [kind, loss] of Object.entries(losses)) {
       lossTests(testIn(`after ${kind}`, options), loss)
       readerTests(testIn(`after ${kind}`, options), loss)
@@ -250,6 +251,20 @@ const twinTests = (test: Test, options: Options, { isCopy = false } = {}): void 
       assert.include(yield* next, { _tag: "Gap", reason: "epoch" })
       assert.include(yield* next, { _tag: "Updated", value: 4 })
     }))
+}
+
+const handlerTests = (test: Test): void => {
+  for (const [what, { add, hold }] of Object.entries(holders)) {
+    if (add === undefined) continue
+    test(`a ${what} is delivered again, because the commits of its handler may be lost`, (a, b) =>
+      Effect.gen(function* () {
+        yield* a(add)
+        let runs = 0
+        // The handler's process learns of the new epoch only when it acknowledges.
+        yield* a(hold(Effect.suspend(() => (++runs === 1 ? Effect.asVoid(b(Backup.raiseEpoch())) : Effect.void))))
+        assert.strictEqual(runs, 2)
+      }))
+  }
 }
 
 const lossTests = (test: Test, loss: Loss): void => {

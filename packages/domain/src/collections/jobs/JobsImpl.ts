@@ -229,12 +229,16 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   #completeIn(tx: TxView, job: ActiveJob<A>, result: B): boolean {
     const encoded = this.#settings.result?.encode(result)
-    return this.#ifStillOurs(tx, job, (stored) => {
-      if (this.#settings.keepMillis.completed === 0) return this.#cells.removeFinished(tx, stored)
+    const stored = this.#cells.activeJob(tx, job.key)
+    // A new epoch may lack the commits of the handler, so the job must run again. The read may show that epoch.
+    if (stored === undefined || job.session.isOutdated()) return false
+    if (this.#settings.keepMillis.completed === 0) this.#cells.removeFinished(tx, stored)
+    else {
       const finished = tx.nowMillis()
       const done = { ...stored.record, state: "completed", session: undefined, finished, ...encoded } as const
-      return this.#cells.move(tx, stored, done)
-    })
+      this.#cells.move(tx, stored, done)
+    }
+    return true
   }
 
   /** Requeues a job after its handler has failed. */
