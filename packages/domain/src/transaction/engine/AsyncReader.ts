@@ -21,6 +21,10 @@ import { Fetcher, firstAfter, knownPartOf } from "./reads/Fetcher.ts"
 import type { SpeculativeReads } from "./SpeculativeReads.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import type { Reader } from "./SyncReader.ts"
+import { openObstacleOf } from "./UnacknowledgedWrites.ts"
+
+/** Commits that one attempt waits for because it can't read their writes. One more counts as a conflict. */
+const maxAwaitedCommits = 8
 
 export class AsyncReader implements Reader {
   readonly fetcher: Fetcher
@@ -68,12 +72,14 @@ export class AsyncReader implements Reader {
     const written = speculativeReads.unacknowledged.get(key)
     const unreadable =
       speculativeReads.unacknowledged.deletesRangeWith(key) ??
-      (written === undefined || speculativeReads.isReadable(written.pending) ? undefined : written.pending)
+      (written === undefined || speculativeReads.isReadable(written.pending)
+        ? openObstacleOf(written)
+        : written.pending)
     const isSpeculative = attempt.snapshot.state === "speculative"
     const shouldSpeculate =
       isSpeculative || (unreadable === undefined && (written !== undefined || this.startsWithRows(attempt, key)))
     if (shouldSpeculate && this.speculate(attempt)) {
-      if (unreadable !== undefined) this.awaitOutcome(attempt, unreadable)
+      if (unreadable !== undefined) this.awaitUnreadable(attempt, unreadable, rangeOf(key))
       entry.base = written?.isKnown === true ? written.cell : this.speculativeCell(attempt, key)
       entry.dependsOn = written?.pending.asDependency()
       // A sum depends on every addition, not only on the last one.
@@ -161,7 +167,7 @@ export class AsyncReader implements Reader {
     const found = this.rowsOf(attempt, range) ?? this.awaitRows(attempt, undefined, range)
     const { end, start } = readPartOf(range, found)
     const appender = speculativeReads.unacknowledged.writesUnknownKeys(start, end, speculativeReads.version)
-    if (appender !== undefined) this.awaitOutcome(attempt, appender)
+    if (appender !== undefined) this.awaitUnreadable(attempt, appender, { start, end })
     return found
   }
 
@@ -303,10 +309,21 @@ export class AsyncReader implements Reader {
   private awaitRows(attempt: AttemptState, key: Key | undefined, range: Range): never {
     const missing = this.fetcher.missingPart(range)
     const unreadable = this.speculativeReads.findUnreadable(missing.start, missing.end)
-    if (unreadable !== undefined) this.awaitOutcome(attempt, unreadable)
+    if (unreadable !== undefined) this.awaitUnreadable(attempt, unreadable, missing)
     const loading = this.fetcher.requestFor(missing)
     if (loading !== undefined) attempt.suspend(loading.ended)
     this.fetcher.fetch(attempt, key === undefined ? { keys: [], ranges: [range] } : { keys: [key], ranges: [] })
+  }
+
+  /**
+   * Waits for a commit whose writes in a range only the store can tell. By then the next one may be pending, and so on for
+   * ever. So too many waits are a conflict, and conflicts lead to priority, which stops the writers.
+   */
+  private awaitUnreadable(attempt: AttemptState, pending: PendingCommit, { end, start }: Range): never {
+    const awaited = (attempt.awaitedCommits ??= new Set()).add(pending.position)
+    if (awaited.size > maxAwaitedCommits && !attempt.transaction.isPrioritized)
+      attempt.abandon(overwrittenBy({ start, end }))
+    this.awaitOutcome(attempt, pending)
   }
 
   private awaitOutcome(attempt: AttemptState, pending: PendingCommit): never {

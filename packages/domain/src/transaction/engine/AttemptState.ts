@@ -28,6 +28,8 @@ export interface TransactionState extends QueuedTransaction {
   readonly durability: Durability | undefined
   /** Whether it was made for a single operation, and so has one fiber. */
   readonly isOneOperation: boolean
+  /** Whether other writers wait for it. */
+  readonly isPrioritized: boolean
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version
   taken: Taken | undefined
@@ -49,6 +51,8 @@ export abstract class AttemptState {
   fetch: Fetch | undefined = undefined
   /** The first ranges that it has read, with their limits. The journal has only the parts that were returned. */
   rangesAsked: Array<Range> | undefined = undefined
+  /** Positions of the pending commits that it has waited for, because it could not read their writes. */
+  awaitedCommits: Set<number> | undefined = undefined
   /** Whether its first read goes to the store even if this process has the data in memory. */
   distrustsCache = false
   /** Whether the body ran to its end, so that all its reads are known. */

@@ -72,7 +72,7 @@ export class PendingCommit {
   lineage: Lineage | undefined = undefined
   /** Whether the transaction has read unacknowledged writes. */
   isChained = false
-  /** Whether it is certain to get a version of its own. Deleting cells that may be absent isn't enough. */
+  /** Whether it is certain to get a version of its own. Counting or deleting cells that may be absent isn't enough. */
   takesVersion: boolean
   /** Sequence of its commit id, and its position in the batch. Set when the batch is built. */
   sequence = -1
@@ -99,7 +99,7 @@ export class PendingCommit {
     this.effects = writes
     this.bytes = bytesOf(writes)
     this.takesVersion = writes.some((write) => {
-      if (write._tag !== "Delete") return write._tag !== "DeleteRange" && write._tag !== "Take"
+      if (write._tag !== "Delete") return write._tag === "Set" || write._tag === "Add" || write._tag === "Append"
       return this.reads.some(({ base, key }) => key === write.key && base !== undefined)
     })
   }

@@ -153,6 +153,12 @@ export class SpeculativeReads {
     return this.lastWriters.hasWritten(start, end, version, position, this.position - position)
   }
 
+  /** Returns a position up to which the store has all commits of this process at `version`. */
+  positionAt(version: Version): number {
+    const last = this.recent.findLast((pending) => pending.status === "committed" && pending.version <= version)
+    return last?.position ?? this.forgottenUpTo
+  }
+
   /** Whether a range fetched at `version` may have changed since. */
   mayHaveChanged(range: Range, version: Version, position: number): boolean {
     if (position < this.forgottenUpTo) return true

@@ -139,6 +139,7 @@ export class UnacknowledgedWrites {
     const newest = new UnacknowledgedWrite(pending, delta, cell, earlier)
     if (writtenKey === undefined) this.writtenKeys.insert(key, new WrittenKey(key, newest))
     else writtenKey.newest = newest
+    if (delta !== undefined) newest.obstacle = Number.isNaN(delta) ? pending : openObstacleOf(earlier)
     // An addition to a known value has a known sum.
     if (!newest.isKnown && earlier?.isKnown === true && earlier.pending.lineage === pending.lineage)
       addDelta(newest, earlier.cell)
@@ -214,6 +215,10 @@ const firstUnresolved = (from: UnacknowledgedWrite | undefined): UnacknowledgedW
   while (at?.pending.isResolved === true) at = at.earlier
   return at
 }
+
+/** The commit that a reader of this write must still wait for. */
+export const openObstacleOf = (written: UnacknowledgedWrite | undefined): PendingCommit | undefined =>
+  written?.obstacle?.isResolved === false ? written.obstacle : undefined
 
 /** Computes the value after an addition to `base`, unless the store will refuse it. */
 const addDelta = (written: UnacknowledgedWrite, base: Cell | undefined): void => {

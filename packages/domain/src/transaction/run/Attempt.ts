@@ -355,8 +355,10 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   setCounted(key: Key, value: Value, counter: Key): void {
     this.checkKey(key)
     this.checkValue(key, value)
-    // After a read of the counter, each further read would look at all keys again.
-    if (this.engine.sync !== undefined || this.root.journal.find(counter)?.read === true) this.get(key)
+    // After a read of the counter, each further read would look at all keys again. After a deletion of the counter, a
+    // branch may hold a copy of it, which the store can't count in.
+    const isCounterKnown = this.root.journal.find(counter)?.read === true || this.parent?.determines(counter) === true
+    if (this.engine.sync !== undefined || isCounterKnown) this.get(key)
     const failed = this.journal.setCounted(key, value, counter)
     if (failed !== undefined) throw failedAddition(failed)
   }

@@ -117,7 +117,7 @@ export class Fetcher {
     if (typeof reached === "object") {
       // It can't commit. But it goes on at its old version, so that the retry can fetch all its reads at once.
       if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
-        return this.readAtSnapshot(attempt, wanted)
+        return this.readAtSnapshot(attempt, wanted, this.speculativeReads.positionAt(snapshot.version))
       snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
       attempt.stale ??= overwrittenBy(reached)
       return Effect.void
@@ -142,12 +142,19 @@ export class Fetcher {
     return distinct(unread(attempt.journal, expected), wanted)
   }
 
-  private readAtSnapshot(attempt: AttemptState, wanted: Reads): Effect.Effect<void, StoreError> {
+  /**
+   * The reply holds all commits of this process up to `position`. For an old snapshot those are fewer than have an outcome,
+   * and it may still move over the others if the commit that has doomed it fails.
+   */
+  private readAtSnapshot(
+    attempt: AttemptState,
+    wanted: Reads,
+    position = this.groupCommit.settledPosition
+  ): Effect.Effect<void, StoreError> {
     const { snapshot } = attempt
     const { fetched, version } = snapshot
     const ahead = this.ahead(attempt, fetched.expected, wanted)
     const { keys, ranges } = concat(wanted, ahead)
-    const position = this.groupCommit.settledPosition
     const at = snapshot.state === "empty" ? undefined : version
     return Effect.flatMap(this.engine.backend.read({ keys, ranges, at }), (reply) => {
       this.groupCommit.noticeVersion(reply.version)
