@@ -154,23 +154,28 @@ it("a job that has woken a dead worker starts before that one's lease ends", () 
     })
   ))
 
-it("workers don't fight for the scheduler's role while it works off overdue jobs", () =>
+it("a worker takes the role of a late scheduler only if that one makes no progress", () =>
   simulate(
     Effect.gen(function* () {
       const { open, producer, server } = yield* start(0)
-      yield* producer.run(Tx.transact(Effect.forEach(upTo(1_500), (n) => jobs.add(n, { delay: 100 }))))
-      yield* Effect.sleep("5 seconds")
-      const key = new JobCells(jobs.name).scheduler
-      const { version } = yield* server.read({ keys: [], ranges: [] })
-      let claims = 0
-      const changes = server.changes({ from: version, ranges: [{ start: key, end: `${key}\0` }], values: false })
-      yield* Effect.forkScoped(Stream.runForEach(changes, ({ _tag }) => Effect.succeed(_tag === "Commit" && claims++)))
-      const processes = yield* Effect.forEach(upTo(4), () => open)
-      for (const { run } of processes) yield* Effect.forkScoped(run(jobs.worker(() => Effect.never, { grace: 0 })))
-      yield* Effect.sleep(900)
-      expect(yield* producer.run(jobs.counts)).toMatchObject({ delayed: 0, active: 4 })
-      // Each new worker takes the role once.
-      expect(claims).toBe(4)
+      const { scheduler } = new JobCells(jobs.name)
+      const claimed = Effect.map(server.read({ keys: [scheduler], ranges: [] }), ({ cells }) => cells[0]!.version)
+      const [standby, stuck] = [yield* open, yield* open]
+      for (const { run } of [standby, stuck]) {
+        yield* Effect.forkScoped(run(jobs.worker(() => Effect.void, { grace: 0 })))
+        yield* Effect.sleep(100)
+      }
+      stuck.calls.isDead = true
+      const before = yield* claimed
+      const ids = yield* Effect.forEach(upTo(2), (n) => producer.run(jobs.add(n, { delay: 100 })))
+      // The standby looks after half a lease, and again a second later. The first job has changed by then.
+      yield* Effect.sleep("5400 millis")
+      yield* producer.run(jobs.remove(ids[0]!))
+      yield* Effect.sleep("1 second")
+      expect(yield* claimed).toBe(before)
+      yield* Effect.sleep("1 second")
+      expect(yield* claimed).toBeGreaterThan(before)
+      expect(yield* producer.run(jobs.counts)).toMatchObject({ delayed: 0 })
     })
   ))
 
