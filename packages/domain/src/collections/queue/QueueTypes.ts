@@ -139,7 +139,10 @@ export interface DQueue<in out A, out R = Store> {
    * program cannot read. They count in `size`.
    */
   readonly values: (limit?: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
-  /** Returns the number of waiting items. It includes delayed and expired items, but not those being processed. */
+  /**
+   * Returns the number of waiting items. It includes delayed and expired items, but not those being processed. An item
+   * counts until its take has ended, although `values` and `peek` may miss it a round trip earlier.
+   */
   readonly size: Effect.Effect<number, StoreError, R>
   /** Whether no item is available now. */
   readonly isEmpty: Effect.Effect<boolean, StoreError, R>

@@ -28,10 +28,13 @@ const register = Effect.repeat(Effect.andThen(map.set(0, 0), queue.offer(0)), { 
 /** Reads what a commit of this process has just written, so that the attempt is speculative. */
 const afterPendingWrite = (read: Work): Work => Effect.andThen(map.get(3), read)
 
+const slowSet = Effect.delay(map.set(2, 2), 20)
+
 const besideWriters: ReadonlyArray<readonly [string, Work, Work]> = [
   ["size beside sets", map.size, map.set(1, 1)],
   ["size after a get of what is set", Tx.transact(Effect.andThen(map.get(1), map.size)), map.set(1, 1)],
   ["size and a write beside sets", Tx.transact(Effect.flatMap(map.size, (size) => map.set(2, size))), map.set(1, 1)],
+  ["a slow update beside sets", Tx.transact(Effect.andThen(Effect.delay(map.keys(), 5), slowSet)), map.set(1, 1)],
   ["keys beside sets", map.keys(), map.set(1, 1)],
   ["get beside clears", map.get(1), Tx.transact(Effect.andThen(map.clear, map.set(1, 1)))],
   ["size in a speculative attempt", Tx.transact(afterPendingWrite(map.size)), map.set(1, 1)],
