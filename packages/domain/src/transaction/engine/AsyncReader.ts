@@ -59,6 +59,8 @@ export class AsyncReader implements Reader {
       if (queued !== undefined) attempt.suspend(queued)
       return
     }
+    // This may end the lineage, so it must come before any look at which pending writes are readable.
+    if (snapshot.version > this.speculativeReads.version) this.groupCommit.noticeVersion(snapshot.version)
     const { version } = this.speculativeReads
     if (version > snapshot.version && this.readCache?.version() === version) this.moveToNewest(attempt)
   }
@@ -296,7 +298,6 @@ export class AsyncReader implements Reader {
   /** Moves the snapshot to the newest speculative state. Returns `false` if the attempt must ask the store instead. */
   private speculate(attempt: AttemptState): boolean {
     const { groupCommit, speculativeReads } = this
-    groupCommit.noticeVersion(attempt.version)
     // The attempt has seen a version whose reply may still be on its way.
     if (attempt.version > speculativeReads.version) this.awaitOutcome(attempt, groupCommit.newestSent!)
     if (!this.moveToNewest(attempt)) return false
