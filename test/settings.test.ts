@@ -60,12 +60,22 @@ it.each([
   "limits.keyBytes=0",
   "limits.keyByte=9",
   "limits=1&limits.keyBytes=9",
-  "pollMillis=",
+  "cacheBytes=",
+  "pageBytes=1000",
+  "path=other.weft",
   "pollMillis=1.5",
   "pollMillis=soon"
 ])("refuses %s", async (query) => {
   const error = await Effect.runPromise(Effect.flip(open(Backends.layer(`file:${join(directory, "b.weft")}?${query}`))))
   expect(error.reason._tag).toBe("InvalidInput")
+})
+
+it("certificates for an address without TLS are refused", async () => {
+  for (const layer of [
+    Backends.layer(`redis://host?tls.ca=${ca}`),
+    RemoteStore.layer({ url: `weft://host?tls.ca=${ca}` })
+  ])
+    expect((await Effect.runPromise(Effect.flip(open(layer)))).message).toContain("does not encrypt")
 })
 
 it("the address of a Raft node sets consistency, timing and certificates", async () => {

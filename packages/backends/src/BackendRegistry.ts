@@ -137,7 +137,8 @@ export const FileSettings = Schema.Struct({
     cacheBytes: Count,
     maxLogBytes: Whole,
     flushCells: Count,
-    pageBytes: Whole,
+    // SQLite ignores other sizes.
+    pageBytes: Whole.pipe(Schema.decodeTo(Schema.Literals([512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536]))),
     walPages: Whole,
     pollMillis: Whole,
     limits: StoreLimits
@@ -147,7 +148,9 @@ export const FileSettings = Schema.Struct({
 /** Reads `desk.weft` or `desk.weft?journal=rollback`. */
 export const fileFromText = (text: string): { readonly path: string; readonly journal?: string } => {
   const [, path = "", query] = /^(.*?)(?:\?([\w.]+=.*))?$/s.exec(text) ?? []
-  return { ...Settings.fromQuery(query), path }
+  const { path: second, ...settings } = Settings.fromQuery(query)
+  // A second path gets a name that the Schema refuses.
+  return { ...settings, ...(second !== undefined && { "path after ?": second }), path }
 }
 
 const file: Plugin<typeof FileSettings.Type> = {

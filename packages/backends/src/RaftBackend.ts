@@ -319,7 +319,7 @@ const openTransport = ({
   if (listen !== undefined) return Effect.mapError(TcpTransport.make({ ...tcp, listen }), unavailable)
   if (join === undefined && members === undefined && tcp?.multicast === undefined)
     return Effect.succeed(new LocalNetwork())
-  const message = `Node "${id}" has no address, so the others could not reach it. Nothing was opened. Name it in \`members\`, or set \`tcp.listen\`.`
+  const message = `Node "${id}" has no address, so the others could not reach it. Nothing was opened. Name it in \`members\`, or set \`tcp.listen\` (in an address: \`listen\`).`
   return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
 }
 

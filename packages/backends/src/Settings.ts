@@ -23,7 +23,9 @@ export const optional = <const Fields extends Schema.Struct.Fields>(fields: Fiel
 /** Settings with a common name: `limits.keyBytes`. All are optional. */
 export const group = <const Fields extends Schema.Struct.Fields>(fields: Fields) => Schema.Struct(optional(fields))
 
-const number = Schema.Union([Schema.Finite, Schema.FiniteFromString])
+// JavaScript would read an empty string as 0.
+const digits = Schema.String.check(Schema.isPattern(/^\d+(\.\d+)?$/))
+const number = Schema.Union([Schema.Finite, digits.pipe(Schema.decodeTo(Schema.FiniteFromString))])
 
 /** A number from 0 on. */
 export const Amount = number.pipe(Schema.decodeTo(Schema.Finite.check(Schema.isGreaterThanOrEqualTo(0))))

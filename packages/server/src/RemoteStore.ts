@@ -86,7 +86,7 @@ const withAddress = (given: Options): Effect.Effect<Options, StoreError.StoreErr
 const connect = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
   Layer.unwrap(
     Effect.map(
-      Effect.andThen(checkFailover(options.failoverMillis), parse(options.url)),
+      Effect.andThen(Effect.andThen(checkFailover(options.failoverMillis), checkTls(options)), parse(options.url)),
       ({ isSecure, servers, token: inUrl }) => {
         const token = options.token ?? inUrl
         const certificates = isSecure ? (options.tls ?? {}) : undefined
@@ -105,6 +105,13 @@ const connect = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, St
       }
     )
   )
+
+/** Whoever gives certificates expects encryption. */
+const checkTls = ({ tls = {}, url }: ConnectionOptions): Effect.Effect<void, StoreError.StoreError> => {
+  if (!/^weft:/i.test(url) || !Object.values(tls).some(Boolean)) return Effect.void
+  const message = "Certificates were given, but weft:// does not encrypt. Nothing was opened. Use wefts://"
+  return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+}
 
 interface Addresses {
   readonly servers: ReadonlyArray<Server>

@@ -67,6 +67,12 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
   if ((url === undefined) === (client === undefined)) return "A Redis store needs either the option url or client."
   if (url !== undefined && nodeUrls(url) === undefined)
     return `"${withoutPassword(url)}" is not the address of a Redis server. Use redis://host:port.`
+  if (
+    url?.startsWith("redis:") === true &&
+    location.sentinelTls !== true &&
+    Object.values(location.tls ?? {}).some(Boolean)
+  )
+    return "The option tls has certificates, but redis:// does not encrypt. Use rediss://."
   if (client !== undefined && kindOfOwn(client) === undefined)
     return "The option client must come from createClient or createCluster of the package redis. For Sentinels, use the options url and sentinel."
   if (client !== undefined && (sentinel ?? location.tls ?? location.serverName) !== undefined)
