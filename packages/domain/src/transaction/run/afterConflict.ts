@@ -103,7 +103,11 @@ const prepareNextAttempt = (
   return Effect.andThen(acquired, acquireSharedPriority(transaction, footprint))
 }
 
-const starves = (transaction: RunningTransaction, { foreign, foreignSinceMillis }: Conflicts, read: Footprint): boolean => {
+const starves = (
+  transaction: RunningTransaction,
+  { foreign, foreignSinceMillis }: Conflicts,
+  read: Footprint
+): boolean => {
   if (transaction.clock().currentTimeMillisUnsafe() - foreignSinceMillis >= sharedPriorityMillis) return true
   // If processes take turns, a short transaction commits in the next turn of its own.
   const { backend, sync } = transaction.engine
