@@ -179,7 +179,7 @@ const makeSkewedClock = (clock: Clock.Clock, millis: number, rate: number): Cloc
   return {
     currentTimeMillisUnsafe: wall,
     currentTimeMillis: Effect.sync(wall),
-    currentTimeNanosUnsafe: () => BigInt(wall()) * 1_000_000n,
+    currentTimeNanosUnsafe: () => BigInt(Math.floor(wall())) * 1_000_000n,
     currentTimeNanos: Effect.sync(() => BigInt(wall()) * 1_000_000n),
     monotonicTimeNanosUnsafe: monotonic,
     monotonicTimeNanos: Effect.sync(monotonic),
