@@ -21,9 +21,14 @@ const groupOf = (sentinels: number, downAfterMillis: number) =>
 const waitFor = (what: string, isTrue: () => boolean) =>
   Effect.promise(() => until(what, async () => isTrue() || undefined, 120))
 
-/** A Sentinel refuses while it has not heard from the replica. */
-const orderFailover = (group: SentinelGroup) =>
-  until("a failover", () => group.sentinels[0]!.ask("SENTINEL", "FAILOVER", primaryName))
+/** Orders until `old` is replaced. A Sentinel refuses before it has heard from the replica, and gives up after a stall. */
+const orderFailover = (old: RedisServer, { sentinels: [sentinel] }: SentinelGroup) =>
+  until("a failover", async () => {
+    const state = await sentinel!.ask("SENTINEL", "MASTER", primaryName)
+    if (Number(/\nport\r\n.*\r\n(\d+)/.exec(state)![1]) !== old.port) return true
+    if (!state.includes("failover_in_progress")) await sentinel!.ask("SENTINEL", "FAILOVER", primaryName)
+    return undefined
+  })
 
 const scriptCalls = (server: RedisServer) =>
   Effect.map(ask(server, "INFO", "commandstats"), (info) => /cmdstat_evalsha:calls=(\d+)/.exec(info)![1])
@@ -32,7 +37,7 @@ const scriptCalls = (server: RedisServer) =>
 const faults: ReadonlyArray<(primary: RedisServer, group: SentinelGroup) => Promise<() => unknown>> = [
   (primary) => primary.stop().then(() => () => primary.start()),
   (primary) => primary.pause().then(() => () => primary.resume()),
-  (_, group) => orderFailover(group).then(() => () => {})
+  (primary, group) => orderFailover(primary, group).then(() => () => {})
 ]
 
 const mutex = Coordination.mutex("mutex")
@@ -144,10 +149,12 @@ withRedis("Sentinel failovers", () => {
       const group = yield* groupOf(1, 60_000)
       const old = yield* Effect.promise(() => group.primary())
       const client = yield* open({ url: group.url })
+      // The replica may take over with no data at all. A client that has seen no commit has no gap then.
+      yield* client.set("a", "0")
       const gap = yield* Effect.forkChild(nextChange(client, yield* client.version))
       // Now the Sentinel cannot make it a replica.
       yield* ask(old, "ACL", "SETUSER", "default", "-slaveof", "-replicaof")
-      yield* Effect.promise(() => orderFailover(group))
+      yield* Effect.promise(() => orderFailover(old, group))
       const next = yield* Effect.promise(() => group.primary(old))
       assert.strictEqual((yield* Fiber.join(gap))._tag, "Gap")
       const calls = yield* scriptCalls(old)
@@ -160,16 +167,18 @@ withRedis("Sentinel failovers", () => {
 
   it.live("without its Sentinels, a store goes on only while no replica can have taken over", () =>
     Effect.gen(function* () {
-      const group = yield* groupOf(1, 3000)
+      const group = yield* groupOf(1, 60_000)
       const [primary, replica] = group.servers
-      const client = yield* open({ url: group.url, patienceMillis: 5000 })
-      const patiently = <A, E>(call: Effect.Effect<A, E>) => Effect.retry(call, { times: 10 })
+      const patiently = <A, E, R>(call: Effect.Effect<A, E, R>) => Effect.retry(call, { times: 10 })
+      const client = yield* patiently(open({ url: group.url, patienceMillis: 5000 }))
       // Longer than any evidence counts.
       const untilStale = Effect.sleep(3100)
       yield* Effect.promise(() => group.sentinels[0]!.stop())
       yield* untilStale
       yield* patiently(client.set("a", "1"))
       yield* ask(replica!, "REPLICAOF", "NO", "ONE")
+      const isAlone = async () => (await primary!.ask("INFO", "replication")).includes("connected_slaves:0")
+      yield* Effect.promise(() => until("a primary alone", async () => (await isAlone()) || undefined))
       yield* untilStale
       const calls = yield* scriptCalls(primary!)
       const { message } = yield* Effect.flip(client.set("a", "2"))
