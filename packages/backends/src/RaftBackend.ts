@@ -78,7 +78,8 @@ export interface Options extends Omit<RaftNode.Options, "machine" | "storage" | 
   readonly openMillis?: number | undefined
   /**
    * Time in which the cluster and its clients go on after a node has failed, in milliseconds. The defaults of
-   * `tickMillis`, `leaderWaitMillis` and the lease grow with it. The same on all nodes, from 200 to 120,000. Default 2,000.
+   * `tickMillis`, `leaderWaitMillis`, `founderWaitMillis` and the lease grow with it. The same on all nodes, from 200 to
+   * 120,000. Default 2,000.
    */
   readonly failoverMillis?: number | undefined
   readonly raftLimits?: RaftNode.Options["limits"] | undefined
@@ -118,6 +119,8 @@ export const make = Effect.fnUntraced(function* (
 const timesOf = ({ failoverMillis, raftLimits, ...given }: Options) => {
   const derived = timeoutsOf(failoverMillis)
   const { leaderWaitMillis = derived.leaseMillis, tickMillis = derived.tickMillis } = given
+  // The others call each second, however short the failover time is.
+  const { founderWaitMillis = 1000 + Math.max(500, derived.silenceMillis) } = given
   const electionMillis = 2 * tickMillis * (raftLimits?.electionTicks ?? defaultLimits.electionTicks)
   const message =
     failoverProblem(failoverMillis) ??
@@ -125,7 +128,7 @@ const timesOf = ({ failoverMillis, raftLimits, ...given }: Options) => {
       ? `An election may begin only after ${electionMillis} ms, more than half of failoverMillis (${failoverMillis}). Nothing was opened. Leave out tickMillis and electionTicks, or raise failoverMillis.`
       : undefined)
   return message === undefined
-    ? Effect.succeed({ leaderWaitMillis, tickMillis })
+    ? Effect.succeed({ founderWaitMillis, leaderWaitMillis, tickMillis })
     : Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
 }
 

@@ -85,6 +85,11 @@ export interface Options extends Pick<
   readonly tickMillis?: number
   /** How long a request waits for a leader, in milliseconds. Default 10,000. */
   readonly leaderWaitMillis?: number
+  /**
+   * How long a node with an empty log and only itself in `members` waits before it starts a new cluster, in milliseconds.
+   * It may have lost its disk; the nodes that joined it call each second. Only on TCP. Default 1,500.
+   */
+  readonly founderWaitMillis?: number
 }
 
 /**
@@ -256,10 +261,13 @@ const openResources = Effect.fnUntraced(function* (options: Options, cluster: st
   const { id, limits = {}, tickMillis = defaultTickMillis } = options
   const storage = yield* Context.get(yield* Layer.build(options.storage), LogStorageFactory).open
   yield* checkHasCluster(options, storage)
+  const isOnlyFounder = isFounder(id, options.members) && Object.keys(options.members).length === 1
   const connections = yield* options.transport.open({
     id,
     cluster,
     identity: () => running.finder?.profile.lineage?.identity,
+    // An only founder that has lost its disk learns of its cluster only from the questions of the others.
+    isStarting: () => isOnlyFounder && running.driver === undefined,
     maxMessageBytes: maxMessageBytes(limits),
     receive: (message) => running.driver?.receive(message),
     unreachable: (peer) => running.driver?.hint({ _tag: "Unreachable", peer }),
@@ -311,7 +319,7 @@ const currentEvents = ({ raft }: Driver): ReadonlyArray<RaftEvent> => {
 const meetOthers = Effect.fnUntraced(function* (
   driver: Driver,
   connections: Connections,
-  { id, join: seeds, members = {} }: Options,
+  { founderWaitMillis, id, join: seeds, members = {} }: Options,
   running: Running,
   { stop, warn }: Record<"stop" | "warn", (why: string) => void>
 ) {
@@ -322,7 +330,7 @@ const meetOthers = Effect.fnUntraced(function* (
     driver.end()
     stop(why)
   }
-  const finder = new PeerFinder(driver, connections, { members, seeds, warn, refuse })
+  const finder = new PeerFinder(driver, connections, { founderWaitMillis, members, seeds, warn, refuse })
   running.finder = finder
   const refusal = (yield* inRealTime(finder.start())) ?? early
   if (refusal !== undefined) return yield* startError(id, refusal)
@@ -407,7 +415,7 @@ const open = Effect.fnUntraced(function* (
 /**
  * Starts a node, which stops at the end of the scope. Fails if the options are wrong, its log cannot be opened, or the log
  * belongs to another cluster than the nodes that the options name. Waits up to 2 s for those that are silent. On TCP, an
- * only founder with an empty log waits 1.5 s, in case it has lost its disk and its cluster calls.
+ * only founder with an empty log waits `founderWaitMillis`, in case it has lost its disk and its cluster calls.
  */
 export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogStorageError, Scope.Scope> =>
   Effect.gen(function* () {

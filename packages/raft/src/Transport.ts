@@ -18,6 +18,8 @@ export interface Endpoint {
   readonly cluster: string
   /** The identity of the node's cluster, once it is known. Pass it along with each request. */
   readonly identity: () => number | undefined
+  /** While true, refuse lasting connections, but pass on requests. Nodes that are connected ask no questions. */
+  readonly isStarting?: () => boolean
   /** Longest message that the node may send, in bytes. */
   readonly maxMessageBytes: number
   /** Takes a message from another node. */

@@ -2,10 +2,11 @@
 import * as fs from "node:fs"
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
-import { Context, Effect, Exit, Schedule, Scope } from "effect"
+import { Context, Effect, Exit, Fiber, Schedule, Scope } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
+import type { Endpoint } from "@weft/raft/Transport"
 import * as RaftBackend from "../../src/RaftBackend.ts"
 import { Replica } from "../../src/Replica.ts"
 import { client, contents, memoryDirectory, value } from "../file/support.ts"
@@ -91,10 +92,12 @@ describe("a node with the wrong disk", () => {
       const { refusal, startAll } = yield* site()
       const alone = startAll(["c"], { members: { c: "c" } })
       yield* Effect.scoped(Effect.flatMap(alone, ([c]) => c!.set("alone")))
-      const [a] = yield* startAll(["a", "b"])
+      const [a, b] = yield* startAll(["a", "b"])
       assert.include(yield* refusal("c"), "which ran alone")
       assert.include(yield* refusal("c", { join: ["a"] }), "its log belongs to cluster")
       assert.isUndefined(yield* a!.get)
+      // Their next question would stop it.
+      yield* Effect.all([a!.stop, b!.stop])
       assert.strictEqual(yield* Effect.flatMap(alone, ([c]) => c!.get), "alone")
     }).pipe(Effect.scoped)
   )
@@ -121,17 +124,18 @@ describe("a lost disk", () => {
     }).pipe(Effect.scoped)
   )
 
-  it.live("of the only founder is filled by the nodes that joined it", () =>
+  it.live.each(["members", "join"] as const)("of the only founder is filled by the others, with %s", (how) =>
     Effect.gen(function* () {
       const at = yield* addresses
-      const { fill, lose, startAll } = yield* site((id) =>
+      const { fill, lose, optionsOf, startAll } = yield* site((id) =>
         id === "a" ? { members: { a: at.a }, tcp: {} } : { join: [at.a], tcp: { listen: at[id as "b"] } }
       )
       yield* fill("kept")
       lose("a")
       yield* startAll(["b", "c"])
-      const [a] = yield* startAll(["a"])
-      assert.strictEqual(yield* a!.get, "kept")
+      const { members: _, ...options } = optionsOf("a", { tcp: { listen: at.a }, founderWaitMillis: 120_000 })
+      const a = yield* start({ ...options, ...(how === "members" ? { members: { a: at.a } } : { join: [at.b] }) })
+      assert.strictEqual(yield* a.get, "kept")
     }).pipe(Effect.scoped)
   )
 })
@@ -139,11 +143,19 @@ describe("a lost disk", () => {
 describe("a lost majority", () => {
   it.live("stops the survivor and the empty nodes that meet it", () =>
     Effect.gen(function* () {
-      const { fill, lose, optionsOf } = yield* site()
+      const { fill, lose, optionsOf, transport } = yield* site()
       yield* fill("kept")
       lose("b", "c")
-      const starts = ids.map((id) => Effect.flip(start(optionsOf(id))))
-      const first = yield* Effect.raceAllFirst(starts)
+      // If the empty nodes were faster than the survivor, they would begin anew.
+      let endpoint: Endpoint | undefined
+      const watched = { open: (own: Endpoint) => transport.open((endpoint = own)) }
+      const survivor = yield* Effect.forkScoped(start(optionsOf("a", { transport: watched })))
+      yield* eventually(
+        Effect.sync(() => endpoint?.identity()),
+        (identity) => identity !== undefined
+      )
+      const starts = [Fiber.join(survivor), start(optionsOf("b")), start(optionsOf("c"))]
+      const first = yield* Effect.flip(Effect.raceAllFirst(starts))
       assert.match(first.message, /has lost its majority.*weft member recover/)
     }).pipe(Effect.scoped)
   )

@@ -19,6 +19,8 @@ export interface FinderOptions {
   readonly members: AddressBook
   /** The option `join`. */
   readonly seeds: ReadonlyArray<string> | undefined
+  /** The option `founderWaitMillis`. */
+  readonly founderWaitMillis: number | undefined
   readonly warn: (message: string) => void
   /** Stops the node. */
   readonly refuse: (why: string) => void
@@ -124,9 +126,10 @@ export class PeerFinder {
   private awaitJoiners(): Effect.Effect<void> {
     const { id, lineage, voters } = this.profile
     const isAlone = lineage === undefined && voters.length === 1 && voters[0] === id
+    const { founderWaitMillis = 1.5 * intervalMillis } = this.options
     // Only a transport between processes discovers addresses. In one process, the program knows what it has started.
     return isAlone && this.connections.discover !== undefined
-      ? Effect.asVoid(Effect.timeoutOption(Deferred.await(this.expected), 1.5 * intervalMillis))
+      ? Effect.asVoid(Effect.timeoutOption(Deferred.await(this.expected), founderWaitMillis))
       : Effect.void
   }
 

@@ -6,6 +6,7 @@
 import { Reader, Writer } from "../core/encoding/Bytes.ts"
 import { formatIdentity } from "../core/membership/Identity.ts"
 import type { NodeId } from "../core/Types.ts"
+import type { Endpoint } from "../Transport.ts"
 
 /**
  * What a connection carries. Messages with data have their own connection, so that heartbeats do not wait for them.
@@ -68,7 +69,7 @@ export const decodeHello = (bytes: Uint8Array): Hello => {
 /** Returns why a node refuses a connection, or `undefined`. */
 export const refusalOf = (
   hello: Hello,
-  self: { readonly id: NodeId; readonly cluster: string; readonly identity?: () => number | undefined }
+  self: Pick<Endpoint, "id" | "cluster" | "isStarting"> & Partial<Pick<Endpoint, "identity">>
 ): string | undefined => {
   const { cluster, from, identity, max, min, purpose, to } = hello
   if (min > protocols.max || max < protocols.min) {
@@ -85,7 +86,7 @@ export const refusalOf = (
     return `node "${self.id}" has a log of ${clusters}. Check the addresses, and the paths of the logs`
   }
   if (from === self.id) return `two nodes have the name "${from}", or a node has its own address as that of another`
-  return undefined
+  return self.isStarting?.() === true ? `node "${self.id}" is still starting` : undefined
 }
 
 /** The response to a `Hello`. */

@@ -44,6 +44,7 @@ const nodeFields = {
   openMillis: Count,
   tickMillis: Whole,
   leaderWaitMillis: Count,
+  founderWaitMillis: Count,
   leaseDriftBound: Settings.Amount,
   announceCommits: Flag,
   limits: Settings.StoreLimits,
