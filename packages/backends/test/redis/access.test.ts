@@ -3,7 +3,7 @@ import * as fs from "node:fs"
 import * as path from "node:path"
 import { createClient, createCluster, createSentinel } from "redis"
 import { assert, it } from "@effect/vitest"
-import { Effect, Fiber, Logger, Schema } from "effect"
+import { Effect, Fiber, Layer, Logger, Schema } from "effect"
 import { DQueue, Store } from "@weft/domain"
 import * as Backends from "../../src/Backends.ts"
 import { aclName, clusterCommands, neededCommands } from "../../src/internal/redis/commands.ts"
@@ -78,7 +78,7 @@ onRedis("access to Redis", ({ fresh, server: shared }) => {
       const logs: Array<string> = []
       const store = () => Store.layer(RedisBackend.layer({ url, namespace: "queue" }))
       const logger = Logger.layer([Logger.make(({ message }) => void logs.push(String(message)))])
-      const taker = yield* Effect.forkChild(queue.take.pipe(Effect.provide(store()), Effect.provide(logger)))
+      const taker = yield* Effect.forkChild(Effect.provide(queue.take, Layer.provideMerge(store(), logger)))
       const stream = yield* Effect.forkChild(Effect.flip(nextChange(client, yield* client.version)))
       yield* Effect.gen(function* () {
         const bothWait = async () => (await server.ask("INFO", "clients")).includes("blocked_clients:2") || undefined

@@ -1,6 +1,7 @@
 /** Opens a connection to the first of several servers that answers and reaches its store. */
 import * as net from "node:net"
 import * as tls from "node:tls"
+import * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -63,7 +64,8 @@ export const dial = (
       connect(server, credentials, sockets).pipe(
         Effect.timeoutOrElse({
           duration: connectMillis,
-          orElse: () => Effect.fail(new Error(`${server.host}:${server.port} was silent for ${connectMillis} ms`))
+          orElse: () =>
+            Effect.fail(new Cause.TimeoutError(`${server.host}:${server.port} was silent for ${connectMillis} ms`))
         }),
         Effect.catch((error) => Effect.succeed(error)),
         Effect.map((outcome) => {
