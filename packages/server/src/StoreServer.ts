@@ -19,8 +19,9 @@ import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { defaultMaxCalls, limited } from "./protocol/callLimits.ts"
-import type { Identity } from "./auth/identify.ts"
-import { checkSafety, listen, type ListenOptions } from "./serve/listen.ts"
+import type { Identity } from "./auth/Authenticator.ts"
+import { checkSafety } from "./auth/safety.ts"
+import { listen, type ListenOptions } from "./serve/listen.ts"
 import { watchStore } from "./serve/storeWatch.ts"
 import { checkFailover } from "./protocol/pings.ts"
 import { withAuditLog, openAudit } from "./auth/withAuditLog.ts"
@@ -32,8 +33,8 @@ import { MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { defaultPort, layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
 import { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"
 
-export { checkSafety } from "./serve/listen.ts"
-export { defaultPort }
+export type { Credentials } from "./serve/credentials.ts"
+export { checkSafety, defaultPort }
 
 export interface Options extends ListenOptions {
   /** Default {@link defaultPort}. 0: any free port. */

@@ -96,7 +96,7 @@ const options = {
     Flag.withDefault(false)
   ),
   json
-} satisfies Record<Exclude<keyof StoreServer.Options, "tls">, unknown> & Record<string, unknown>
+} satisfies Record<Exclude<keyof StoreServer.Options, "tls" | "updates">, unknown> & Record<string, unknown>
 
 type ServeOptions = Command.Command.Config.Infer<typeof options>
 

@@ -4,16 +4,17 @@
  *
  * 1. The client says which protocol it speaks.
  * 2. The server sends a random text, the challenge.
- * 3. The client sends the HMAC of the challenge under its token. So the token itself is never sent, and a recorded
- * proof is useless on another connection.
+ * 3. The client proves that it knows its token (`tokenProof.ts`). The token itself is never sent, and a recorded proof
+ * is useless on another connection.
  * 4. The server accepts or refuses. After that, both sides send the messages of `effect/rpc`.
  */
-import { createHmac, randomBytes, timingSafeEqual } from "node:crypto"
+import { randomBytes } from "node:crypto"
 import type { Socket } from "node:net"
 import * as Effect from "effect/Effect"
-import * as Redacted from "effect/Redacted"
+import type * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as StoreError from "@weft/domain/StoreError"
+import { proofOf, proven, type TokenCheck } from "./tokenProof.ts"
 
 /** Number of the protocol of these lines. */
 const version = 1
@@ -42,12 +43,6 @@ const FromServer = Schema.fromJsonString(
   })
 )
 
-/** Returns whether the client that is connecting knows `token`. */
-export type TokenCheck = (token: Redacted.Redacted) => boolean
-
-const hmac = (token: Redacted.Redacted, challenge: string): Buffer =>
-  createHmac("sha256", Redacted.value(token)).update(challenge).digest()
-
 /**
  * The server's side of the handshake. `identify` can ask which tokens the client knows. It gets `undefined` if the
  * client has none. If this fails, call `refuse`.
@@ -63,11 +58,7 @@ export const greet = <A>(
     const challenge = randomBytes(32).toString("hex")
     send(socket, FromServer, { challenge })
     const { proof } = yield* receive(socket, Proof)
-    const knowsToken = (given: Buffer) => (token: Redacted.Redacted) => {
-      const expected = hmac(token, challenge)
-      return given.length === expected.length && timingSafeEqual(given, expected)
-    }
-    const client = yield* identify(proof === undefined ? undefined : knowsToken(Buffer.from(proof, "hex")))
+    const client = yield* identify(proof === undefined ? undefined : proven(proof, challenge))
     send(socket, FromServer, state())
     return client
   })
@@ -88,7 +79,7 @@ export const introduce = (
     const { challenge, refused } = yield* receive(socket, FromServer)
     if (refused !== undefined) return yield* Effect.fail(refused)
     if (challenge === undefined) return yield* Effect.fail(noWeft("no challenge"))
-    send(socket, Proof, token === undefined ? {} : { proof: hmac(token, challenge).toString("hex") })
+    send(socket, Proof, token === undefined ? {} : { proof: proofOf(token, challenge) })
     const verdict = yield* receive(socket, FromServer)
     if (verdict.refused !== undefined) return yield* Effect.fail(verdict.refused)
     return verdict

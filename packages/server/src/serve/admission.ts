@@ -10,8 +10,9 @@ import * as Socket from "effect/socket/Socket"
 import * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
 import { batchWrites } from "../protocol/batchWrites.ts"
-import { greet, type ServerState, type TokenCheck, refuse } from "../protocol/handshake.ts"
-import { occasionally } from "./throttledLog.ts"
+import { greet, type ServerState, refuse } from "../protocol/handshake.ts"
+import type { TokenCheck } from "../protocol/tokenProof.ts"
+import type { Refused } from "./refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
 
 export interface Options {
@@ -27,23 +28,19 @@ export interface Options {
     socket: net.Socket,
     knowsToken: TokenCheck | undefined
   ) => Effect.Effect<Context.Context<never>, StoreError.Reason>
+  readonly refused: Refused
   readonly state: () => ServerState
   /** See `signsOfLife`. */
   readonly withSignsOfLife: (connection: Socket.Socket, socket: net.Socket) => Socket.Socket
 }
 
 const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
-const refusals = Metric.counter("weft_server_refused_clients_total", {
-  description: "Connections that were refused, by reason",
-  incremental: true
-})
 
 /** Returns a server that passes only connections of clients that may use it. */
 export const admitClients = (
   server: SocketServer.SocketServer["Service"],
-  { contextFor, handshakeMillis, maxConnections, state, withSignsOfLife }: Options
+  { contextFor, handshakeMillis, maxConnections, refused, state, withSignsOfLife }: Options
 ): SocketServer.SocketServer["Service"] => {
-  const warn = warnings()
   /** Those who have not said who they are, the oldest first. They must not keep the clients out. */
   const unauthenticated = new Set<net.Socket>()
   let open = 0
@@ -79,9 +76,9 @@ export const admitClients = (
             Effect.onInterrupt(admit(socket, context), () => Effect.sync(() => socket.destroy())),
             {
               onFailure: (reason) => {
-                const from = socket.remoteAddress ?? "a client that has left"
+                const who = socket.remoteAddress ?? "a client that has left"
                 refuse(socket, reason)
-                return warn(`${from}: ${reason.message}`, reason._tag)
+                return refused({ what: "client", reason: reason._tag, who, message: reason.message })
               },
               // Clients may leave at any time, or be killed.
               onSuccess: (services) => {
@@ -104,16 +101,6 @@ export const admitClients = (
         })
       )
   })
-}
-
-/** Counts refused clients, and warns of some. */
-const warnings = () => {
-  const warn = occasionally()
-  return (message: string, reason: string) =>
-    Effect.andThen(
-      Metric.update(Metric.withAttributes(refusals, { reason }), 1),
-      warn((count) => `Refused ${count === 1 ? "a client" : `${count} clients`}. The last one was ${message}`)
-    )
 }
 
 const full = (max: number): StoreError.Reason =>

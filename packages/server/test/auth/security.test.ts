@@ -103,7 +103,7 @@ describe("who may use a served store", () => {
         expect(shared.reason).toMatchObject({ _tag: "Denied", message: expect.stringContaining("the same token") })
         const broken = yield* Effect.flip(serve({ tls: { ...server, cert: "no certificate" } }))
         expect(broken.reason._tag).toBe("InvalidInput")
-        yield* serve({ host: "0.0.0.0", token })
+        yield* serve({ host: "0.0.0.0", token: Redacted.make("t".repeat(32)) })
         yield* serve({ host: "0.0.0.0", allowAnyone: true })
       })
     ))

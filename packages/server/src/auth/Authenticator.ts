@@ -1,0 +1,97 @@
+/**
+ * Finds out which user or administrator a client of a server is, by its token or its certificate. Ends the connections
+ * of a token that is revoked.
+ */
+import type { Socket } from "node:net"
+import { TLSSocket } from "node:tls"
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import * as StoreError from "@weft/domain/StoreError"
+import type { TokenCheck } from "../protocol/tokenProof.ts"
+import * as Tokens from "./Tokens.ts"
+
+export interface Identities {
+  readonly token?: Tokens.Accepted | undefined
+  readonly users?: Readonly<Record<string, Tokens.Accepted>> | undefined
+  readonly admin?: string | undefined
+}
+
+/** The name of a user, or `undefined` for an administrator. */
+export type Identity = string | undefined
+
+/** Each token, with the client that it stands for. */
+export const tokensOf = ({ token, users = {} }: Identities): ReadonlyArray<readonly [Identity, Redacted.Redacted]> =>
+  [[undefined, token ?? []] as const, ...Object.entries(users)].flatMap(([identity, accepted]) =>
+    [accepted].flat().map((each) => [identity, each] as const)
+  )
+
+/** Names a client in a message. */
+export const nameOf = (identity: Identity): string =>
+  identity === undefined ? "the administrator" : `user ${JSON.stringify(identity)}`
+
+/** A token that the server accepts, and the connections that were opened with it. */
+interface Grant {
+  readonly identity: Identity
+  readonly hash: Buffer
+  readonly sockets: Set<Socket>
+}
+
+export class Authenticator {
+  /** Whether clients need a token. It stays so when the last token is revoked. */
+  readonly needsToken: boolean
+  readonly #admin: string | undefined
+  /** By the hash as a string. */
+  #grants: ReadonlyMap<string, Grant> = new Map()
+
+  constructor(identities: Identities) {
+    this.needsToken = identities.token !== undefined || identities.users !== undefined
+    this.#admin = identities.admin
+    this.replace(identities)
+  }
+
+  /** Accepts only these tokens from now on. Closes the connections of all others, and returns their number. */
+  replace(identities: Identities): number {
+    const before = this.#grants
+    this.#grants = new Map(
+      tokensOf(identities).map(([identity, token]) => {
+        const text = Redacted.value(Tokens.hash(token))
+        const known = before.get(text)
+        if (known !== undefined && known.identity === identity) return [text, known]
+        return [text, { identity, hash: Buffer.from(text.slice(-64), "hex"), sockets: new Set() }]
+      })
+    )
+    const revoked = [...before].flatMap(([text, grant]) => (this.#grants.get(text) === grant ? [] : [...grant.sockets]))
+    for (const socket of revoked) socket.destroy()
+    return revoked.length
+  }
+
+  /**
+   * Tells who the client is. `knowsToken` is `undefined` if it has no token. If the server needs no token, the client's
+   * certificate counts, which TLS has checked.
+   */
+  identify(socket: Socket, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
+    return Effect.suspend(() => (this.needsToken ? this.#byToken(socket, knowsToken) : this.#byCertificate(socket)))
+  }
+
+  #byToken(socket: Socket, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
+    if (knowsToken === undefined)
+      return denied("needs a token. Put it into the URL (weft://TOKEN@host), or into WEFT_TOKEN for the command line")
+    const grant = [...this.#grants.values()].find(({ hash }) => knowsToken(hash))
+    if (grant === undefined) return denied("expects another token")
+    if (!socket.destroyed) {
+      grant.sockets.add(socket)
+      socket.once("close", () => grant.sockets.delete(socket))
+    }
+    return Effect.succeed(grant.identity)
+  }
+
+  #byCertificate(socket: Socket): Effect.Effect<Identity, StoreError.Reason> {
+    if (this.#admin === undefined) return Effect.undefined
+    const name = socket instanceof TLSSocket ? socket.getPeerCertificate().subject?.CN : undefined
+    if (typeof name !== "string" || name === "") return denied("needs a certificate with a common name")
+    return Effect.succeed(name === this.#admin ? undefined : name)
+  }
+}
+
+const denied = (what: string): Effect.Effect<never, StoreError.Reason> =>
+  Effect.fail(new StoreError.Denied({ message: `The server ${what}. Nothing was read or written` }))

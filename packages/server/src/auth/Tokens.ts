@@ -1,0 +1,39 @@
+/**
+ * Makes tokens for the clients of a server, and the hashes that the server keeps instead of them.
+ *
+ * ```ts
+ * const token = yield* Tokens.generate // for the client
+ * const server = StoreServer.layer({ users: { shop: Tokens.hash(token) } })
+ * ```
+ */
+import { randomBytes } from "node:crypto"
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import { hashOf } from "../protocol/tokenProof.ts"
+
+/** The tokens that a server accepts of one client: one or several, each as it is or as its {@link hash}. */
+export type Accepted = Redacted.Redacted | ReadonlyArray<Redacted.Redacted>
+
+/** Characters that a token needs if the server listens beyond its own machine. */
+export const minLength = 32
+
+const hashPrefix = "sha256:"
+
+/** Makes a token of 256 random bits. It needs no quotes in a shell or an address. */
+export const generate: Effect.Effect<Redacted.Redacted> = Effect.sync(() =>
+  Redacted.make(`weft_${randomBytes(32).toString("base64url")}`)
+)
+
+/** Whether this is a hash, and not a token. */
+export const isHash = (given: Redacted.Redacted): boolean => Redacted.value(given).startsWith(hashPrefix)
+
+/**
+ * Returns `sha256:` and 64 hex digits. A server accepts it in place of the token, but a client can't connect with it. A
+ * hash is returned as it is. It is not the output of `sha256sum`.
+ */
+export const hash = (token: Redacted.Redacted): Redacted.Redacted =>
+  isHash(token) ? token : Redacted.make(hashPrefix + hashOf(token).toString("hex"))
+
+/** Returns the first 8 digits of the hash. They name a token in lists and logs. */
+export const idOf = (token: Redacted.Redacted): string =>
+  Redacted.value(hash(token)).slice(hashPrefix.length, hashPrefix.length + 8)

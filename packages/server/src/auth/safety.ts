@@ -1,0 +1,72 @@
+/** Finds the settings of a server that would let the wrong client in, or that would have no effect. */
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import * as StoreError from "@weft/domain/StoreError"
+import { isLoopback } from "@weft/raft/internal"
+import { type Identities, nameOf, tokensOf } from "./Authenticator.ts"
+import * as Tokens from "./Tokens.ts"
+
+interface Options extends Identities {
+  readonly host?: string | undefined
+  readonly allowAnyone?: boolean | undefined
+  readonly tls?: { readonly ca?: string | undefined } | undefined
+}
+
+export interface Problem {
+  readonly danger: string
+  readonly advice: string
+}
+
+const makeOne = "Make one with `weft token create`"
+
+/** Returns why a server must not accept these tokens. */
+export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Problem | undefined => {
+  const hashes = new Set<string>()
+  for (const [identity, token] of tokensOf(identities)) {
+    const [text, hash] = [Redacted.value(token), Redacted.value(Tokens.hash(token))]
+    const subject = `A token of ${nameOf(identity)}`
+    if (text === "") return { danger: `A token is empty: that of ${nameOf(identity)}`, advice: makeOne }
+    if (!/^sha256:[0-9a-f]{64}$/.test(hash))
+      return { danger: `${subject} begins like a hash, but has not 64 hex digits after that`, advice: makeOne }
+    if (text.length < Tokens.minLength && !isLoopback(host))
+      return {
+        danger: `${subject} has fewer than ${Tokens.minLength} characters, so whoever reaches ${host} could guess it`,
+        advice: makeOne
+      }
+    if (hashes.has(hash))
+      return {
+        danger: `Two entries have the same token, so ${nameOf(identity)} could get the rights of another`,
+        advice: "Give each one its own"
+      }
+    hashes.add(hash)
+  }
+  return undefined
+}
+
+const problemOf = (options: Options): Problem | undefined => {
+  const { admin, allowAnyone, host = "127.0.0.1", tls, token, users } = options
+  const needsToken = token !== undefined || users !== undefined
+  if (needsToken && tokensOf(options).length === 0)
+    return {
+      danger: "The list of users is empty and there is no administrator's token, so no client could connect",
+      advice: "Add a user, or set a token (WEFT_TOKEN for `weft serve`)"
+    }
+  if (admin !== undefined && (needsToken || tls?.ca === undefined))
+    return {
+      danger: "`admin` (--admin) names a certificate, but clients are not identified by certificates here",
+      advice: "Leave it out, or set `tls.ca` (--tls-ca) and no tokens"
+    }
+  if (needsToken || isLoopback(host) || allowAnyone === true || tls?.ca !== undefined) return tokenProblem(options)
+  return {
+    danger: `Anyone who reaches ${host} could read and change the data`,
+    advice: "Set a token (WEFT_TOKEN for `weft serve`), ask for client certificates, or listen on 127.0.0.1"
+  }
+}
+
+/** Fails with `Denied` if anyone could use a server with these options, guess a token, or act as another user. */
+export const checkSafety = (options: Options): Effect.Effect<void, StoreError.StoreError> => {
+  const problem = problemOf(options)
+  if (problem === undefined) return Effect.void
+  const message = `${problem.danger}. The server was not started. ${problem.advice}`
+  return Effect.fail(StoreError.make(new StoreError.Denied({ message })))
+}

@@ -1,0 +1,35 @@
+/**
+ * How a client proves that it knows a token to a server that has only the token's hash, as in SCRAM (RFC 5802).
+ *
+ * The token gives a key, and the key gives the hash. The client sends the key, masked by the HMAC of the server's
+ * challenge under the hash. The server removes the mask and hashes the key. So neither the hash alone nor a recorded
+ * proof alone opens a connection. There is no salt and no stretching, because tokens are long and random.
+ */
+import { createHash, createHmac, timingSafeEqual } from "node:crypto"
+import * as Redacted from "effect/Redacted"
+
+/** Returns whether the client that is connecting knows the token with this hash. */
+export type TokenCheck = (hash: Buffer) => boolean
+
+const hmac = (key: string | Buffer, text: string): Buffer => createHmac("sha256", key).update(text).digest()
+const sha256 = (bytes: Uint8Array): Buffer => createHash("sha256").update(bytes).digest()
+const xor = (a: Buffer, b: Buffer): Uint8Array => a.map((byte, i) => byte ^ b[i]!)
+const keyOf = (token: Redacted.Redacted): Buffer => hmac(Redacted.value(token), "Client Key")
+
+export const hashOf = (token: Redacted.Redacted): Buffer => sha256(keyOf(token))
+
+/** The client's response to a challenge, in hex. */
+export const proofOf = (token: Redacted.Redacted, challenge: string): string =>
+  Buffer.from(xor(keyOf(token), hmac(hashOf(token), challenge))).toString("hex")
+
+/** Checks a response to a challenge. */
+export const proven = (proof: string, challenge: string): TokenCheck => {
+  const masked = Buffer.from(proof, "hex")
+  return (hash) => masked.length === hash.length && timingSafeEqual(sha256(xor(masked, hmac(hash, challenge))), hash)
+}
+
+/** Checks a token that a client has sent as it is, as browsers do. */
+export const presented = (token: Redacted.Redacted): TokenCheck => {
+  const given = hashOf(token)
+  return (hash) => timingSafeEqual(given, hash)
+}
