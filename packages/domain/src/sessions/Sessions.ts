@@ -217,17 +217,20 @@ class OpenSession implements Session {
 export const make = <Id = Store>(options?: {
   readonly store?: StoreKey<Id> | undefined
   readonly lease?: Duration.Input | undefined
+  /** For servers that hold sessions for clients. ASCII, and never used before. Default: a random one. */
+  readonly id?: string | undefined
 }): Effect.Effect<Session, StoreError, Id | Scope.Scope> =>
-  openSession((options?.store ?? Store) as StoreKey<Id>, options?.lease)
+  openSession((options?.store ?? Store) as StoreKey<Id>, options?.lease, options?.id)
 
 const openSession = <Id>(
   store: StoreKey<Id>,
-  lease: Duration.Input | undefined
+  lease: Duration.Input | undefined,
+  givenId?: string
 ): Effect.Effect<OpenSession, StoreError, Id | Scope.Scope> =>
   Effect.gen(function* () {
     const { engine }: StoreShape = yield* store
     const leaseMillis = yield* leaseOf(lease ?? (yield* Lease), engine.backend.capabilities.failoverMillis)
-    const id = yield* yield* SessionNames
+    const id = givenId ?? (yield* yield* SessionNames)
     const clock = yield* Clock.Clock
     const sentMillis = yield* monotonicMillis
     const origin = yield* Operation.make(store, "session.open", (tx) => {

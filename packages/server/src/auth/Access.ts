@@ -15,21 +15,12 @@ import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import type { Value } from "@weft/domain/core/values/Value"
 import { type CleanupAction, cleanupOf, prefixes } from "@weft/domain/core/sessions/SessionCells"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
-
-/** Names of collections. `shop*` stands for all names that begin with `shop`, and `*` for all. */
-export interface Rights {
-  readonly read: ReadonlyArray<string>
-  /** Users may also read what they may write. */
-  readonly write: ReadonlyArray<string>
-}
+import { reserved, type Rights } from "./needs.ts"
 
 interface KeyRange {
   readonly start: Key
   readonly end: Key
 }
-
-/** Collections whose names begin with this belong to the server. No right covers them. */
-export const reserved = "weft."
 
 const keysBelow = (prefix: Key): KeyRange => ({ start: prefix, end: prefixEnd(prefix) })
 
@@ -101,13 +92,6 @@ export class Access {
     return undefined
   }
 }
-
-/** Whether a user may use the collection `name`, or change it if `isWrite`. */
-export const mayUse = ({ read, write }: Rights, name: string, isWrite: boolean): boolean =>
-  !name.startsWith(reserved) &&
-  [...write, ...(isWrite ? [] : read)].some((right) =>
-    right.endsWith("*") ? name.startsWith(right.slice(0, -1)) : name === right
-  )
 
 /** The keys that a write changes, or makes other processes change. */
 const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {

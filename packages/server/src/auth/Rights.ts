@@ -13,22 +13,15 @@ import * as Schema from "effect/Schema"
 import { auditLog } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"
 import * as DTopic from "@weft/domain/DTopic"
-import { reserved } from "./Access.ts"
+import { Entry, reserved } from "./needs.ts"
+
+export { Entry } from "./needs.ts"
 
 /**
  * The user for whom a server runs a call. `Tcp.layerServer` provides it. With another transport, provide it yourself. With
  * `undefined`, the default, the call may do everything.
  */
 export const User = Context.Reference<string | undefined>("@weft/server/User", { defaultValue: () => undefined })
-
-const Names = Schema.Array(Schema.String)
-
-/** Names of collections. `shop*` stands for all names that begin with `shop`, and `*` for all. */
-export const Entry = Schema.Struct({
-  read: Names,
-  /** Users may also read what they may write. */
-  write: Names
-})
 
 /** The rights of each user, by name. A user without an entry may do nothing. */
 export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserved}rights`, {
@@ -43,7 +36,7 @@ export const Commit = Schema.Struct({
   session: Schema.String,
   sequence: Schema.Int,
   /** Names of the first 20 collections that it has written. `*`: it has deleted a range of keys of several. */
-  collections: Names
+  collections: Schema.Array(Schema.String)
 })
 
 /** Every commit of a client that has changed a collection, if the server has `audit`. Kept for 90 days. */

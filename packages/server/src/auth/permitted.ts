@@ -1,4 +1,4 @@
-/** Lets the calls of a user reach only the collections for which the user has a right (`Rights.ts`). */
+/** Lets the calls of a user reach only the collections, locks and functions for which the user has a right (`Rights.ts`). */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -8,9 +8,11 @@ import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import { Denied, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { mayUse } from "./Access.ts"
 import { outsideTransactions } from "@weft/domain/internal"
-import { rights } from "./Rights.ts"
+import { covers, missingRight, type Need } from "./needs.ts"
+import { rights, User } from "./Rights.ts"
+
+export type { Need } from "./needs.ts"
 
 export interface Target {
   /** The name of the collection. */
@@ -22,23 +24,59 @@ export interface Target {
   readonly waits: boolean
 }
 
+const needsOf = ({ isWrite, name }: Target): ReadonlyArray<Need> => [{ kind: "collection", name, isWrite }]
+
 /** Rights are in `Store`. Without that service, users may do nothing. */
-const isAllowed = (user: string, { isWrite, name }: Target): Effect.Effect<boolean, StoreError> =>
+const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+  Effect.flatMap(Effect.serviceOption(Store), (store) =>
+    Effect.flatMap(
+      Option.isNone(store) ? Effect.succeedNone : Effect.provideService(rights.get(user), Store, store.value),
+      (found) => {
+        const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
+        return missing === undefined
+          ? Effect.void
+          : Effect.fail(storeError(new Denied({ message: missingRight(user, missing) })))
+      }
+    )
+  )
+
+/** Waits until the user has lost a right, then fails with `Denied`. */
+const lossOfRight = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<never, StoreError> =>
   Effect.flatMap(Effect.serviceOption(Store), (store) =>
     Option.isNone(store)
-      ? Effect.succeed(false)
-      : rights.get(user).pipe(
-          Effect.map((found) => Option.isSome(found) && mayUse(found.value, name, isWrite)),
-          Effect.provideService(Store, store.value)
+      ? Effect.andThen(check(user, needs), Effect.never)
+      : outsideTransactions(
+          Effect.provideService(Tx.transact(Effect.andThen(check(user, needs), Tx.retry)), Store, store.value)
         )
   )
 
-const check = (user: string, target: Target): Effect.Effect<void, StoreError> =>
-  Effect.flatMap(isAllowed(user, target), (allowed) => (allowed ? Effect.void : Effect.fail(denied(user, target.name))))
+/**
+ * Fails with `Denied` unless `Rights.User` has all these rights. Within a transaction on `Store`, that transaction can't
+ * commit after the user has lost one. Costs a read, and nothing for an administrator.
+ */
+export const requireRights = (needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+  Effect.flatMap(User, (user) => (user === undefined ? Effect.void : check(user, needs)))
 
-/** Waits until the user has lost the right, then fails with `Denied`. */
-const lossOfRight = (user: string, target: Target): Effect.Effect<never, StoreError, any> =>
-  Tx.transact(Effect.andThen(check(user, target), Tx.retry))
+/** Runs a call if `Rights.User` has all these rights. If the user loses one, interrupts it and fails with `Denied`. */
+export const whileAllowed = <A, E, R>(
+  needs: ReadonlyArray<Need>,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> =>
+  Effect.flatMap(User, (user) =>
+    user === undefined
+      ? call
+      : Effect.andThen(outsideTransactions(check(user, needs)), interruptedBy(lossOfRight(user, needs), call))
+  )
+
+/** As `whileAllowed`, for a stream. */
+export const streamWhileAllowed = <A, E, R>(
+  needs: ReadonlyArray<Need>,
+  stream: Stream.Stream<A, E, R>
+): Stream.Stream<A, E | StoreError, R> =>
+  Stream.unwrap(Effect.map(User, (user) => (user === undefined ? stream : guardedStream(user, needs, stream))))
+
+const guardedStream = <A, E, R>(user: string, needs: ReadonlyArray<Need>, stream: Stream.Stream<A, E, R>) =>
+  Stream.unwrap(Effect.as(check(user, needs), Stream.interruptWhen(stream, lossOfRight(user, needs))))
 
 /**
  * Runs a call if the user has the right for it, else fails with `Denied`. How it checks depends on where the data is:
@@ -54,28 +92,28 @@ export const permitted = <A, E>(
   target: Target,
   call: Effect.Effect<A, E, any>
 ): Effect.Effect<A, E | StoreError, any> => {
-  if (target.store === Store) return Tx.transactWith(Effect.andThen(check(user, target), call), { label: target.name })
-  const checked = Effect.andThen(outsideTransactions(check(user, target)), call)
-  return target.store === undefined && target.waits
-    ? interruptedBy(outsideTransactions(lossOfRight(user, target)), checked)
-    : checked
+  const needs = needsOf(target)
+  if (target.store === Store) return Tx.transactWith(Effect.andThen(check(user, needs), call), { label: target.name })
+  const checked = Effect.andThen(outsideTransactions(check(user, needs)), call)
+  return target.store === undefined && target.waits ? interruptedBy(lossOfRight(user, needs), checked) : checked
 }
 
 /** Interrupts a call when `failure` fails, and fails with the same error. If the call has ended first, its result counts. */
-const interruptedBy = <A, E>(
-  failure: Effect.Effect<never, StoreError, any>,
-  call: Effect.Effect<A, E, any>
-): Effect.Effect<A, E | StoreError, any> =>
+const interruptedBy = <A, E, R>(
+  failure: Effect.Effect<never, StoreError>,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> =>
   Effect.gen(function* () {
     const fiber = yield* Effect.forkChild(call)
     let error: StoreError | undefined
-    yield* Effect.forkChild(
+    const watcher = yield* Effect.forkChild(
       Effect.flatMap(Effect.flip(failure), (reason) => {
         error = reason
         return Fiber.interrupt(fiber)
       })
     )
     const exit = yield* Fiber.await(fiber)
+    yield* Fiber.interrupt(watcher)
     return yield* error !== undefined && Exit.hasInterrupts(exit) ? Effect.fail(error) : exit
   })
 
@@ -84,12 +122,4 @@ export const permittedStream = <A>(
   user: string,
   target: Target,
   stream: Stream.Stream<A, StoreError, any>
-): Stream.Stream<A, StoreError, any> =>
-  Stream.unwrap(Effect.as(check(user, target), Stream.interruptWhen(stream, lossOfRight(user, target))))
-
-const denied = (user: string, name: string): StoreError =>
-  storeError(
-    new Denied({
-      message: `User ${JSON.stringify(user)} may not do this with ${JSON.stringify(name)}. Nothing was read or written. Ask an administrator for the right`
-    })
-  )
+): Stream.Stream<A, StoreError, any> => guardedStream(user, needsOf(target), stream)

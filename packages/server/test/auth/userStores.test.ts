@@ -13,7 +13,8 @@ import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { type CleanupAction, cleanupPrefix, cleanupValue, prefixes } from "@weft/domain/core/sessions/SessionCells"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import { Access, mayUse } from "../../src/auth/Access.ts"
+import { Access } from "../../src/auth/Access.ts"
+import { covers } from "../../src/auth/needs.ts"
 import { withRights } from "../../src/auth/withRights.ts"
 import { rights } from "../../src/auth/Rights.ts"
 import { run } from "../support/served.ts"
@@ -277,9 +278,9 @@ describe("a user who may write to one collection", () => {
   it("can't use the server's own collections, whatever its rights say", () => {
     for (const name of ["weft.rights", "weft.audit"]) {
       const all = { read: ["*", name], write: ["*", "weft*", name] }
-      expect(mayUse(all, name, false)).toBe(false)
+      expect(covers(all, { kind: "collection", name, isWrite: false })).toBe(false)
       expect(new Access(all).unreadableKey({ keys: [encodePart(name)], ranges: [] })).toBeDefined()
     }
-    expect(mayUse({ read: [], write: ["*"] }, "wefts", true)).toBe(true)
+    expect(covers({ read: [], write: ["*"] }, { kind: "collection", name: "wefts", isWrite: true })).toBe(true)
   })
 })

@@ -10,6 +10,14 @@
  *
  * `exists` and `heartbeat` are separate cells. Otherwise every heartbeat would conflict with the requests under the
  * session.
+ *
+ * The id names the owner of a session, if the store has a server with users:
+ *
+ * | id | opened by | who reaches its cells |
+ * |---|---|---|
+ * | `ada/name` | a process of the user Ada, over the raw store | Ada and administrators |
+ * | `ada:name` | a server, for a client of Ada's | administrators |
+ * | any other | an administrator, or a process without a server | administrators |
  */
 import type { Key } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
@@ -30,6 +38,15 @@ export const existsKey = (sid: string): Key => prefixes.exists + encodePart(sid)
 export const heartbeatKey = (sid: string): Key => prefixes.heartbeat + encodePart(sid)
 /** Prefix of a session's cleanup actions. */
 export const cleanupPrefix = (sid: string): Key => prefixes.cleanup + encodePart(sid)
+
+/** In ASCII, and without `/` and `:`. So no user's prefix begins with that of another. */
+const userPart = (user: string): string => encodeURIComponent(user.toWellFormed())
+
+/** What the ids of the sessions of a user's own processes begin with. Empty for an administrator. */
+export const ownPrefix = (user: string | undefined): string => (user === undefined ? "" : `${userPart(user)}/`)
+
+/** Returns the id of a session that a server holds for a client. `user` is `undefined` for an administrator. */
+export const heldFor = (user: string | undefined, name: string): string => `${userPart(user ?? "")}:${name}`
 
 /** A session, as the requests of its own process name it. */
 export interface SessionRef {

@@ -1,0 +1,74 @@
+/** The rights of a user, what calls need, and whether the one covers the other. Pure. */
+import * as Schema from "effect/Schema"
+import type { Part } from "@weft/domain/core/keys/Key"
+
+/** Collections whose names begin with this belong to the server. No right covers them. */
+export const reserved = "weft."
+
+/** `shop*` stands for all names that begin with `shop`, and `*` for all. */
+const Names = Schema.Array(Schema.String)
+
+/** What a user may do. In each name, `shop*` stands for all names that begin with `shop`, and `*` for all. */
+export const Entry = Schema.Struct({
+  /** Names of collections. */
+  read: Names,
+  /** Names of collections. Users may also read what they may write. */
+  write: Names,
+  /**
+   * Paths that the user may lock in every mode, with all below them, such as `/shop`. `tree` is a name. Default: the tree
+   * of `Lock.read` and `Lock.write`.
+   */
+  locks: Schema.optionalKey(
+    Schema.Array(Schema.Struct({ tree: Schema.optionalKey(Schema.String), path: Schema.String }))
+  ),
+  /** Names of mutexes, semaphores, locks with modes, latches, barriers and elections. */
+  coordination: Schema.optionalKey(Names),
+  /** Names of the functions and live queries of a server. These run with the server's rights. */
+  functions: Schema.optionalKey(Names)
+})
+
+export type Rights = typeof Entry.Type
+
+/** A right that a call needs. */
+export type Need =
+  | { readonly kind: "collection"; readonly name: string; readonly isWrite: boolean }
+  | { readonly kind: "lock"; readonly tree: string; readonly path: ReadonlyArray<Part> }
+  | { readonly kind: "coordination"; readonly name: string }
+  | { readonly kind: "function"; readonly name: string }
+
+const defaultTree = "default"
+
+const matches = (right: string, name: string): boolean =>
+  right.endsWith("*") ? name.startsWith(right.slice(0, -1)) : name === right
+
+const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
+
+/** Whether the rights cover what a call needs. */
+export const covers = ({ coordination = [], functions = [], locks = [], read, write }: Rights, need: Need): boolean => {
+  if (need.kind === "lock") {
+    return locks.some(
+      ({ path, tree = defaultTree }) =>
+        matches(tree, need.tree) && stepsOf(path).every((step, i) => step === need.path[i])
+    )
+  }
+  const isNamedIn = (names: ReadonlyArray<string>) => names.some((right) => matches(right, need.name))
+  if (need.kind !== "collection") return isNamedIn(need.kind === "function" ? functions : coordination)
+  return !need.name.startsWith(reserved) && (isNamedIn(write) || (!need.isWrite && isNamedIn(read)))
+}
+
+/** Tells a user which right is missing. It shows only what the user has sent. */
+export const missingRight = (user: string, need: Need): string => {
+  const [what, field] =
+    need.kind === "lock"
+      ? [
+          `lock ${JSON.stringify(`/${need.path.map(String).join("/")}`)} in the tree ${JSON.stringify(need.tree)}`,
+          "locks"
+        ]
+      : need.kind === "function"
+        ? [`call ${JSON.stringify(need.name)}`, "functions"]
+        : [
+            `do this with ${JSON.stringify(need.name)}`,
+            need.kind === "coordination" ? need.kind : need.isWrite ? "write" : "read"
+          ]
+  return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for the right ("${field}")`
+}
