@@ -42,7 +42,7 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs"),
     ...imports("server/src/protocol/*.ts", "../client/retry.ts", "../serve/listen.ts", "../StoreServer.ts"),
     ...imports("server/src/client/*.ts", "../serve/listen.ts", "../auth/Rights.ts", "../admin/load.ts", "../Tcp.ts"),
-    ...imports("server/src/client/*.ts", "../collections/tuples.ts", "@weft/server/StoreServer"),
+    ...imports("server/src/client/*.ts", "../collections/map.ts", "@weft/server/StoreServer"),
     ["server/src/RemoteStore.ts", `import { x } from "./StoreServer.ts"`],
     ...imports("backends/src/internal/redis/*.ts", "../file/Database.ts", "../../FileBackend.ts"),
     ...imports("backends/src/internal/file/maintenance/*.ts", "../../ceph/Head.ts"),

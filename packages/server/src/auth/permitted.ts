@@ -18,7 +18,7 @@ export interface Target {
   /** The name of the collection. */
   readonly name: string
   readonly isWrite: boolean
-  /** `undefined` for a tuple space in memory. */
+  /** `undefined` if the call runs outside of transactions. */
   readonly store: StoreKey<any> | undefined
   /** Whether the call may wait, for example until there is an item to take. */
   readonly waits: boolean
@@ -85,7 +85,7 @@ const guardedStream = <A, E, R>(user: string, needs: ReadonlyArray<Need>, stream
  *   lost the right.
  * - In another store: a transaction there can't read the rights. They are checked first. If `call` runs inside a
  *   transaction, each attempt checks them again.
- * - In a tuple space in memory: there are no attempts. So a call that waits is interrupted when the user loses the right.
+ * - Outside of transactions: there are no attempts. So a call that waits is interrupted when the user loses the right.
  */
 export const permitted = <A, E>(
   user: string,
@@ -97,6 +97,13 @@ export const permitted = <A, E>(
   const checked = Effect.andThen(outsideTransactions(check(user, needs)), call)
   return target.store === undefined && target.waits ? interruptedBy(lossOfRight(user, needs), checked) : checked
 }
+
+/** Checks the right of the user, then runs a part of a call. */
+export type Permit = <A, E>(run: Effect.Effect<A, E, any>) => Effect.Effect<A, E | StoreError, any>
+
+/** Does nothing without the right. */
+export const ifPermitted = (permit: Permit, run: Effect.Effect<unknown, StoreError, any>) =>
+  Effect.catchReason(Effect.asVoid(permit(run)), "StoreError", "Denied", () => Effect.void)
 
 /** Interrupts a call when `failure` fails, and fails with the same error. If the call has ended first, its result counts. */
 const interruptedBy = <A, E, R>(

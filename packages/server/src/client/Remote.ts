@@ -19,7 +19,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { wholeOption } from "@weft/domain/extension"
 import { NamespaceMismatch } from "@weft/domain/internal"
-import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
+import { CommitUnknown, make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { Transaction } from "@weft/domain/Transaction"
 import { make as makeClient, noHeaders } from "./calls.ts"
 import type { Mode } from "../protocol/Mode.ts"
@@ -125,8 +125,8 @@ export const make = (
   })
 
 /** Whether the server has read or taken too much for one response. */
-const isTooLong = ({ reason }: StoreError): boolean =>
-  reason._tag === "LimitExceeded" && reason.limit === "maxFrameBytes"
+const isTooLong = (error: unknown): boolean =>
+  error instanceof StoreError && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
 
 /** The defect of a remote call inside a transaction, which it can't join. */
 const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>

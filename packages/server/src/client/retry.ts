@@ -20,11 +20,11 @@ export const defaultRetry: Schedule.Schedule<unknown> = retryOf(timeoutsOf())
  * again.
  */
 export const isAnswer = (cause: Cause.Cause<unknown>): cause is Cause.Cause<StoreError> =>
-  cause.reasons.every(
-    (reason) =>
-      reason._tag === "Die" ||
-      (reason._tag === "Fail" && reason.error instanceof StoreError && reason.error.reason._tag !== "CommitUnknown")
-  )
+  cause.reasons.every((reason) => reason._tag === "Die" || (reason._tag === "Fail" && !isLoss(reason.error)))
+
+/** All other errors are those that an operation declares. */
+const isLoss = (error: unknown): boolean =>
+  error instanceof RpcClientError || (error instanceof StoreError && error.reason._tag === "CommitUnknown")
 
 /** Says why a call got no response. */
 export const whyUnanswered = (cause: Cause.Cause<unknown>): string => {
@@ -115,7 +115,7 @@ const retryAfter = <A>(loss: string, call: Effect.Effect<A, string>, retry: Sche
  */
 export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
   for (const failure of cause.reasons) {
-    if (failure._tag !== "Fail") continue
+    if (failure._tag !== "Fail" || !(failure.error instanceof StoreError)) continue
     const { reason } = failure.error
     if (reason._tag === "Unavailable" || (reason._tag === "LimitExceeded" && reason.limit === "maxCalls"))
       return failure.error

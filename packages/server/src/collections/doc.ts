@@ -12,8 +12,8 @@ import { DocNode, JsonCodec } from "@weft/domain/internal"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
-import { rpc, changesPayload, type OperationTable } from "./call.ts"
-import type { Listen, Send } from "./Send.ts"
+import { changesPayload } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 type Path = ReadonlyArray<string>
@@ -76,32 +76,30 @@ class PartCodec {
   }
 }
 
-export const docTable = (schema: Schema.Constraint): OperationTable => {
-  const parts = new PartCodec(schema)
+const docTable = (h: AnyDoc, parts: PartCodec) => {
   /** Runs it with the part of a path, and the value that was sent. */
-  const withPart = (
-    doc: AnyDoc,
+  const withPart = <A>(
     { path: keys, ...json }: PartJson & { readonly path: Path },
-    run: (part: AnyDoc, value: unknown) => Effect.Effect<any, any, any>
-  ): Effect.Effect<any, any, any> =>
+    run: (part: AnyDoc, value: unknown) => Effect.Effect<A, StoreError, any>
+  ): Effect.Effect<A, StoreError, any> =>
     Effect.flatMap(parts.fromJson(keys, json), (value) =>
       run(
-        keys.reduce((above, key) => above.at(key), doc),
+        keys.reduce((above, key) => above.at(key), h),
         value
       )
     )
   return {
-    get: rpc("read", path, Schema.Struct(part), (h, p) =>
-      withPart(h, p, ({ get }) => Effect.flatMap(get, (value) => parts.toJson(p.path, value)))
+    get: rpc("read", path, Schema.Struct(part), (p) =>
+      withPart(p, ({ get }) => Effect.flatMap(get, (value) => parts.toJson(p.path, value)))
     ),
-    set: rpc("write", { ...path, ...part }, Schema.Void, (h, p) => withPart(h, p, (doc, value) => doc.set(value))),
+    set: rpc("write", { ...path, ...part }, Schema.Void, (p) => withPart(p, (doc, value) => doc.set(value))),
     // Writes only if the part is still as it was read.
     replace: rpc(
       "write",
       { ...path, ...part, before: Schema.Struct(part) },
       Schema.Boolean,
-      (h, { before, ...p }) =>
-        withPart(h, p, (doc, value) =>
+      ({ before, ...p }) =>
+        withPart(p, (doc, value) =>
           Effect.flatMap(doc.get, (now) =>
             Effect.flatMap(parts.toJson(p.path, now), (json) =>
               Equal.equals(json, before)
@@ -113,42 +111,34 @@ export const docTable = (schema: Schema.Constraint): OperationTable => {
             )
           )
         ),
-      { transact: true }
+      { runs: "transaction" }
     ),
-    changes: rpc(
-      "feed",
-      { ...path, ...changesPayload },
-      changeOf(path.path, Schema.Struct(part)),
-      (h, { from, path: keys }) =>
-        Stream.unwrap(
-          withPart(h, { path: keys }, (doc) =>
-            Effect.succeed(
-              Stream.mapEffect(doc.changes({ from }), (change) =>
-                parts.change(change, (at, value) => parts.toJson(at, value))
-              )
+    changes: feed({ ...path, ...changesPayload }, changeOf(path.path, Schema.Struct(part)), ({ from, path: keys }) =>
+      Stream.unwrap(
+        withPart({ path: keys }, (doc) =>
+          Effect.succeed(
+            Stream.mapEffect(doc.changes({ from }), (change) =>
+              parts.change(change, (at, value) => parts.toJson(at, value))
             )
           )
         )
+      )
     )
   }
 }
 
+type DocTable = ReturnType<typeof docTable>
+
 /** `local` is the same part on the server's side, which knows the parts that there are. */
-export const docHandle = (
-  name: string,
-  send: Send,
-  listen: Listen,
-  schema: Schema.Constraint,
-  local: AnyDoc,
-  parts = new PartCodec(schema)
-): DDoc<any, Remote> => {
+const docHandle = (caller: Caller<DocTable>, local: AnyDoc, parts: PartCodec): DDoc<any, Remote> => {
+  const { listen, name, send } = caller
   const { path: keys } = local
-  const get = send("get", { path: keys }) as Effect.Effect<PartJson, StoreError, Remote>
+  const get = send("get", { path: keys })
   const sent = (value: unknown) => Effect.map(parts.toJson(keys, value), (json) => ({ path: keys, ...json }))
   return {
     name,
     path: keys,
-    at: (key) => docHandle(name, send, listen, schema, local.at(key), parts),
+    at: (key) => docHandle(caller, local.at(key), parts),
     get: Effect.flatMap(get, (json) => parts.fromJson(keys, json)),
     set: (value) => Effect.flatMap(sent(value), (payload) => send("set", payload)),
     update: (f) =>
@@ -161,8 +151,17 @@ export const docHandle = (
         })
       ),
     changes: (options) =>
-      Stream.mapEffect(listen({ path: keys, ...options }), (change) =>
+      Stream.mapEffect(listen("changes", { path: keys, ...options }), (change) =>
         parts.change(change, (at, json) => parts.fromJson(at, json))
       )
   }
 }
+
+export interface DocKind extends KindTypes {
+  readonly types: this["handle"] extends DDoc<infer A, infer R> ? Types<DocTable, DDoc<A, Remote>, R> : never
+}
+
+export const docKind = collectionKind<DocKind>(["DDoc"], (handle, { value }) => {
+  const parts = new PartCodec(value!)
+  return { table: docTable(handle, parts), client: (caller) => docHandle(caller, handle, parts) }
+})

@@ -9,16 +9,16 @@ import * as Schema from "effect/Schema"
 import type { AddOptions, DJobs } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import { cronOf, storedCron, StoredCron } from "@weft/domain/internal"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
-import { wire } from "../protocol/Wire.ts"
-import { rpc, type OperationTable } from "./call.ts"
-import { type Send, limitPayload } from "./Send.ts"
+import { wire, type Wire } from "../protocol/Wire.ts"
+import { limitPayload } from "./fields.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const State = Schema.Literals(["waiting", "delayed", "active", "completed", "dead"])
 const maybeNumber = Schema.optional(Schema.Number)
 
-const jobOf = (value: Schema.Top, result: Schema.Top) =>
+const jobOf = <A, B>(value: Wire<A>, result: Wire<B>) =>
   Schema.Struct({
     id: Schema.String,
     state: State,
@@ -36,10 +36,8 @@ const jobOf = (value: Schema.Top, result: Schema.Top) =>
     session: Schema.UndefinedOr(Schema.String)
   })
 
-/** The calls of a job queue, for the server. */
-export const jobsTable = (schema: Schema.Constraint, results: Schema.Constraint | undefined): OperationTable => {
-  const value = wire<any>(schema)
-  const job = jobOf(value, wire<any>(results ?? Schema.Unknown))
+const jobsTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>, result: Wire<B>) => {
+  const job = jobOf(value, result)
   const id = { id: Schema.String }
   return {
     add: rpc(
@@ -53,18 +51,18 @@ export const jobsTable = (schema: Schema.Constraint, results: Schema.Constraint 
         uniqueForMillis: maybeNumber
       },
       Schema.String,
-      (h, { atMillis, delayMillis, id, priority, uniqueForMillis, value }) =>
+      ({ atMillis, delayMillis, id, priority, uniqueForMillis, value }) =>
         h.add(value, { id, priority, delay: delayMillis, at: atMillis, uniqueFor: uniqueForMillis })
     ),
-    repeat: rpc("write", { ...id, cron: StoredCron, value, priority: maybeNumber }, Schema.Void, (h, p) =>
+    repeat: rpc("write", { ...id, cron: StoredCron, value, priority: maybeNumber }, Schema.Void, (p) =>
       h.repeat(p.id, cronOf(p.cron), p.value, { priority: p.priority })
     ),
-    get: rpc("read", id, Schema.Option(job), (h, p) => h.get(p.id)),
+    get: rpc("read", id, Schema.Option(job), (p) => h.get(p.id)),
     list: rpc(
       "read",
       { state: State, after: Schema.optional(job), limit: Schema.optionalKey(Schema.Int) },
       Schema.Array(job),
-      (h, { state, ...page }) => h.list(state, page)
+      ({ state, ...page }) => h.list(state, page)
     ),
     counts: rpc(
       "read",
@@ -76,15 +74,17 @@ export const jobsTable = (schema: Schema.Constraint, results: Schema.Constraint 
         completed: Schema.Int,
         dead: Schema.Int
       }),
-      (h) => h.counts
+      () => h.counts
     ),
-    remove: rpc("write", id, Schema.Boolean, (h, p) => h.remove(p.id)),
-    retry: rpc("write", id, Schema.Boolean, (h, p) => h.retry(p.id))
+    remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
+    retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id))
   }
 }
 
+type JobsTable<A, B> = ReturnType<typeof jobsTable<A, B>>
+
 /** Times are sent in milliseconds. */
-const timesOf = ({ at, delay, uniqueFor }: AddOptions): Effect.Effect<object, StoreError> =>
+const timesOf = ({ at, delay, uniqueFor }: AddOptions) =>
   Effect.gen(function* () {
     const start = at === undefined ? Option.none() : DateTime.make(at)
     if (at !== undefined && Option.isNone(start)) {
@@ -99,8 +99,9 @@ const timesOf = ({ at, delay, uniqueFor }: AddOptions): Effect.Effect<object, St
     }
   })
 
-/** A client's handle of a job queue. */
-export const jobsHandle = (name: string, send: Send): Omit<DJobs<any, any, Remote>, "worker" | "process"> => ({
+type RemoteJobs<A, B> = Omit<DJobs<A, B, Remote>, "worker" | "process">
+
+const jobsHandle = <A, B>({ name, send }: Caller<JobsTable<A, B>>): RemoteJobs<A, B> => ({
   name,
   add: (value, options: AddOptions = {}) => {
     const { id, priority } = options
@@ -110,7 +111,18 @@ export const jobsHandle = (name: string, send: Send): Omit<DJobs<any, any, Remot
     send("repeat", { id, cron: storedCron(cron), value, priority: options?.priority }),
   get: (id) => send("get", { id }),
   list: (state, { after, limit } = {}) => send("list", { state, after, ...limitPayload(limit) }),
-  counts: send("counts"),
+  counts: send("counts", {}),
   remove: (id) => send("remove", { id }),
   retry: (id) => send("retry", { id })
 })
+
+export interface JobsKind extends KindTypes {
+  readonly types: this["handle"] extends DJobs<infer A, infer B, infer R>
+    ? Types<JobsTable<A, B>, RemoteJobs<A, B>, R>
+    : never
+}
+
+export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { result, value }) => ({
+  table: jobsTable(handle, wire(value!), wire(result ?? Schema.Unknown)),
+  client: jobsHandle
+}))

@@ -9,29 +9,25 @@ import * as Stream from "effect/Stream"
 import { JsonCodec } from "@weft/domain/internal"
 import { chunkBytes, inChunks } from "../protocol/readChunks.ts"
 import { wire } from "../protocol/Wire.ts"
-import type { OperationTable, RemoteOperation } from "./call.ts"
+import type { Call, Feed, Table } from "./Kind.ts"
 
-export const withListChunks = (table: OperationTable): OperationTable => {
-  const lists = Object.entries(table).filter(([, operation]) => readsList(operation))
-  return { ...table, ...Object.fromEntries(lists.map(([name, operation]) => [inChunks(name), twinOf(operation)])) }
+export const withListChunks = (table: Table): Table => {
+  const twins = Object.entries(table).flatMap(([name, operation]) =>
+    operation.mode === "read" && SchemaAST.isArrays(operation.success.ast) ? [[inChunks(name), twinOf(operation)]] : []
+  )
+  return { ...table, ...Object.fromEntries(twins) }
 }
 
-const readsList = ({ mode, success: { ast } }: RemoteOperation): boolean => mode === "read" && SchemaAST.isArrays(ast)
-
-const twinOf = ({ payload, run, success }: RemoteOperation): RemoteOperation => {
-  const toJson = Schema.encodeSync(JsonCodec.of(wire<ReadonlyArray<unknown>>(success)))
+const twinOf = <P, A, E>(list: Call<P, ReadonlyArray<A>, E>): Feed<P, ReadonlyArray<A>, E> => {
+  const toJson = Schema.encodeSync(JsonCodec.of(wire<ReadonlyArray<A>>(list.success)))
   // The serialization is the user's choice. No other one is much longer than JSON.
-  const sizeOf = (element: unknown) => JSON.stringify(toJson([element])).length
+  const sizeOf = (element: A) => JSON.stringify(toJson([element])).length
   return {
+    ...list,
     mode: "feed",
-    payload,
-    success,
-    run: (...call) =>
+    run: (payload, server) =>
       Stream.unwrap(
-        // Only the mode `feed` returns a stream.
-        Effect.map(run(...call) as Effect.Effect<ReadonlyArray<unknown>, unknown>, (list) =>
-          Stream.fromIterable(chunksOf(list, sizeOf), { chunkSize: 1 })
-        )
+        Effect.map(list.run(payload, server), (all) => Stream.fromIterable(chunksOf(all, sizeOf), { chunkSize: 1 }))
       )
   }
 }

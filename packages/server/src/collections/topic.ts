@@ -1,58 +1,54 @@
 /** Topics (`DTopic`) over RPC: the operations of the server, and the handle of a client. */
-import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Schema from "effect/Schema"
-import type { DTopic, Message, Subscription } from "@weft/domain/DTopic"
-import type { StoreKey } from "@weft/domain/extension"
+import type { DTopic, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
-import * as Tx from "@weft/domain/Tx"
 import type { Remote } from "../client/Remote.ts"
-import { StampWire, wire } from "../protocol/Wire.ts"
-import { rpc, limitField, type OperationTable } from "./call.ts"
-import { untilReady } from "./queueOperations.ts"
-import { type Listen, type Send, limitPayload } from "./Send.ts"
+import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
+import { limitField, limitPayload } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
-export const topicTable = (schema: Schema.Constraint, store: StoreKey<any>): OperationTable => {
-  const value = wire<any>(schema)
+/** The local handle also gives a subscription by its name. */
+interface LocalTopic<A> extends DTopic<A, any> {
+  readonly subscription: (name: string) => Subscription<A, any>
+}
+
+const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
   const message = Schema.Struct({ value, position: StampWire, hasMissed: Schema.Boolean })
   const name = { name: Schema.String }
   const from = { from: Schema.optional(From) }
   return {
-    publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (h, p) => h.publishAll(p.values)),
-    messages: rpc("feed", from, message, (h, p) => h.messages(p)),
-    subscribe: rpc("write", { ...name, ...from }, Schema.Void, (h, p) => Effect.asVoid(h.subscribe(p.name, p))),
-    next: rpc("wait", name, message, (h, p) => untilReady(h.subscription(p.name).take)),
+    publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values)),
+    messages: feed(from, message, (p) => h.messages(p)),
+    subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) => Effect.asVoid(h.subscribe(p.name, p))),
+    next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
     // Moves on only if the message is still the next one.
     done: rpc(
       "write",
       { ...name, position: StampWire },
       Schema.Void,
-      (h, p) => {
-        const taken = Effect.flatMap(h.subscription(p.name).take as Effect.Effect<Message<unknown>>, ({ position }) =>
-          Equal.equals({ ...position }, { ...p.position }) ? Effect.void : new SubscriptionMoved()
+      (p, server) => {
+        // A branch that would wait changes nothing.
+        const taken = Effect.flatMap(h.subscription(p.name).take, ({ position }) =>
+          server.check(Equal.equals({ ...position }, { ...p.position }))
         )
-        const moved = Tx.transactWith(
-          Tx.orElse(taken, () => Effect.void),
-          { store }
-        )
-        return Effect.catchTag(moved, "Moved", () => Effect.void)
+        return Effect.asVoid(server.orNone(taken))
       },
-      { transact: true }
+      { runs: "transaction" }
     ),
-    seek: rpc("write", { ...name, to: From }, Schema.Void, (h, p) => h.subscription(p.name).seek(p.to)),
-    unsubscribe: rpc("write", name, Schema.Void, (h, p) => h.subscription(p.name).remove),
-    subscriptions: rpc("read", {}, Schema.Array(Schema.String), (h) => h.subscriptions),
-    values: rpc("read", limitField, Schema.Array(value), (h, p) => h.values(p.limit)),
-    trim: rpc("write", { to: Schema.Union([StampWire, Last]) }, Schema.Void, (h, p) => h.trim(p.to))
+    seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
+    unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
+    subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
+    values: rpc("read", limitField, Schema.Array(value), (p) => h.values(p.limit)),
+    trim: rpc("write", { to: Schema.Union([StampWire, Last]) }, Schema.Void, (p) => h.trim(p.to))
   }
 }
 
-/** Somebody has moved the subscription in the meantime. */
-class SubscriptionMoved extends Data.TaggedError("Moved")<{}> {}
+type TopicTable<A> = ReturnType<typeof topicTable<A>>
 
 /** Takes of a subscription join transactions, so a client has none. */
 export type RemoteSubscription<A> = Omit<Subscription<A, Remote>, "take">
@@ -63,12 +59,12 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>
 }
 
-export const topicHandle = (name: string, send: Send, listen: Listen): RemoteTopic<any> => {
-  const publishAll = (values: Iterable<unknown>) => send("publishAll", { values: Array.from(values) })
-  const subscription = (name: string): RemoteSubscription<any> => ({
+const topicHandle = <A>({ listen, name, send }: Caller<TopicTable<A>>): RemoteTopic<A> => {
+  const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
+  const subscription = (name: string): RemoteSubscription<A> => ({
     name,
     process: (handler) =>
-      Effect.flatMap(send("next", { name }) as Effect.Effect<Message<any>, StoreError, Remote>, (message) =>
+      Effect.flatMap(send("next", { name }), (message) =>
         Effect.tap(
           Effect.suspend(() => handler(message)),
           send("done", { name, position: message.position })
@@ -81,10 +77,19 @@ export const topicHandle = (name: string, send: Send, listen: Listen): RemoteTop
     name,
     publish: (value) => publishAll([value]),
     publishAll,
-    messages: (options) => listen(options, "messages"),
+    messages: (options = {}) => listen("messages", options),
     subscribe: (name, options) => Effect.as(send("subscribe", { name, ...options }), subscription(name)),
-    subscriptions: send("subscriptions"),
+    subscriptions: send("subscriptions", {}),
     values: (limit) => send("values", limitPayload(limit)),
     trim: (to) => send("trim", { to })
   }
 }
+
+export interface TopicKind extends KindTypes {
+  readonly types: this["handle"] extends DTopic<infer A, infer R> ? Types<TopicTable<A>, RemoteTopic<A>, R> : never
+}
+
+export const topicKind = collectionKind<TopicKind>(["DTopic"], (handle, { value }) => ({
+  table: topicTable(handle, wire(value!)),
+  client: topicHandle
+}))

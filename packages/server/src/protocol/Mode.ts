@@ -9,3 +9,9 @@
  * - `feed`: a stream.
  */
 export type Mode = "read" | "write" | "take" | "await" | "wait" | "feed"
+
+/** Whether calls have an id, so that they take effect once. */
+export const writes = (mode: Mode): boolean => mode === "write" || mode === "take" || mode === "await"
+
+/** Whether calls may take any time. */
+export const waits = (mode: Mode): boolean => mode === "wait" || mode === "await" || mode === "feed"

@@ -24,6 +24,9 @@ export interface Wire<A> extends Schema.Codec<A, any> {
   readonly "~type.make": A
 }
 
+/** Any Schema of values `A`. */
+type Typed<A> = Schema.Constraint & { readonly Type: A }
+
 /** Casts a Schema to one that decodes to `A`. */
 export const wire = <A>(schema: Schema.Constraint): Wire<A> => schema as unknown as Wire<A> // one name for what `Schema.*` builds
 
@@ -71,7 +74,7 @@ export const StampWire: Wire<Stamp> = wire(
 /** Milliseconds. `Infinity` means forever. */
 export const timeToLive = { timeToLiveMillis: Schema.optionalKey(Schema.Number) }
 
-export const rangeOf = <K>(key: Schema.Constraint): Wire<Range<K>> => {
+export const rangeOf = <K>(key: Typed<K>): Wire<Range<K>> => {
   const bound = Schema.optional(wire<K>(key))
   return wire(
     Schema.Struct({
@@ -102,7 +105,7 @@ export const omittable = <S extends Schema.Constraint>(schema: S) =>
 const unreadableOf = (key: Schema.Constraint) => ({ key: omittable(wire(key)), error: StoreError })
 
 /** An element of `follow`. */
-export const followedOf = <K, V>(key: Schema.Constraint, value: Schema.Constraint): Wire<Followed<K, V>> =>
+export const followedOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Followed<K, V>> =>
   wire(
     Schema.Union([
       Schema.TaggedStruct("Snapshot", {
@@ -115,7 +118,8 @@ export const followedOf = <K, V>(key: Schema.Constraint, value: Schema.Constrain
   )
 
 /** Converts the values of a change. */
-export const mapValues = <K>(change: Change<K, any>, convert: (key: K, value: any) => unknown): Change<K, any> => {
+export const mapValues = <K, V, W>(given: Change<K, V>, convert: (key: K, value: V) => W): Change<K, W> => {
+  const change: Change<K, any> = given
   if (change._tag === "Gap") return change
   return {
     ...change,
@@ -128,7 +132,7 @@ export const mapValues = <K>(change: Change<K, any>, convert: (key: K, value: an
 export const Origin = Schema.Struct({ session: Schema.String, sequence: Schema.Int })
 
 /** A change of a collection. */
-export const changeOf = <K, V>(key: Schema.Constraint, value: Schema.Constraint): Wire<Change<K, V>> => {
+export const changeOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Change<K, V>> => {
   const base = {
     key: wire<K>(key),
     version: Schema.Int,

@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
 import type { StoreError } from "@weft/domain/StoreError"
-import { ifPermitted, type Permit } from "../collections/call.ts"
+import { ifPermitted, type Permit } from "../auth/permitted.ts"
 import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
 
 /** The last call of a series. */

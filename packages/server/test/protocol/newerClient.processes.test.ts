@@ -29,13 +29,11 @@ const changes: Readonly<Record<string, ReadonlyArray<readonly [find: RegExp, rep
     [/(payload = \{ requests: requests)/, "$1.map((each) => ({ ...each, urgency: 3 }))"],
     [/    outcome: \(id\) => (.*)"Store\.outcome", \{ id \}(.*)/, '$&,\n    describe: $1"Store.describe", undefined$2']
   ],
-  "collections/operations.ts": [
+  "collections/map.ts": [
     [/const at = \{ key: k,/, "const at = { urgency: Schema.Number, key: k,"],
-    [/    has: (\w+)\("read", \{ key: k \}/, '    describe: $1("write", {}, Schema.Void, () => Effect.void),\n$&']
-  ],
-  "collections/handles.ts": [
+    [/    has: (\w+)\("read", \{ key: k \}/, '    describe: $1("write", {}, Schema.Void, () => Effect.void),\n$&'],
     [/(send\("set", \{ key, value) \}/, "$1, urgency: 3 }"],
-    [/    has: \(key\) => send/, '    describe: send("describe"),\n$&']
+    [/    has: \(key\) => send/, '    describe: send("describe", {}),\n$&']
   ]
 }
 

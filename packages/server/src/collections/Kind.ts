@@ -1,0 +1,176 @@
+/**
+ * What a server offers over RPC is a record of members, and each member is of one kind: a map, a queue, a tuple space and
+ * so on. A kind has a table of operations, and a function that makes the client's handle from it. The Schemas in the
+ * table give the types of both sides, so a wrong one does not compile.
+ *
+ * Browsers import the tables. So a table imports nothing that only a server runs: it gets that as `ServerCall`.
+ */
+import type * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
+import type { OfferOptions } from "@weft/domain/DQueue"
+import type { StoreKey } from "@weft/domain/extension"
+import { Description } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Permit } from "../auth/permitted.ts"
+import type { Remote } from "../client/Remote.ts"
+import type { CallId } from "../protocol/callId.ts"
+import type { Mode } from "../protocol/Mode.ts"
+import type { RecentCalls } from "../serve/RecentCalls.ts"
+
+/** What a server lends to an operation for one call. */
+export interface ServerCall {
+  /** The id of a call that writes, if the client has sent one. */
+  readonly id: CallId | undefined
+  /** For operations that run `unguarded`. */
+  readonly permit: Permit
+  /** Deduplicates the calls of a member that lives in the server's memory. */
+  readonly recentCalls: RecentCalls
+  /** Inside a transaction: runs an operation, or returns `None` if it would have to wait. */
+  orNone<A, E>(operation: Effect.Effect<A, E, any>): Effect.Effect<Option.Option<A>, E | StoreError, any>
+  /** Inside a transaction: waits for a change unless the condition holds. */
+  check(condition: boolean): Effect.Effect<void, never, any>
+  /** Requeues what the call with this id has taken from the member's store. */
+  requeue(id: CallId): Effect.Effect<void, StoreError, any>
+}
+
+/**
+ * How a server runs an operation. Without this option, it checks the right and runs the operation in one transaction. A
+ * call that writes stores its result there, so that it takes effect once. The transaction of a `wait` changes nothing.
+ *
+ * - `transaction`: the same, and it needs a transaction even without a user and an id, because it has several steps.
+ * - `standalone`: outside of transactions, and again if the client retries. The server checks the right first, and
+ *   interrupts a waiting call when the right ends.
+ * - `unguarded`: like `standalone`, but the operation calls `permit` itself. So a retried call can get its result
+ *   without the right.
+ */
+export type Runs = "transaction" | "standalone" | "unguarded"
+
+interface Options<ES> {
+  /** The errors of the operation besides `StoreError`. */
+  readonly error?: ES | undefined
+  readonly runs?: Runs | undefined
+  /** The right that a user needs. Default: `write` in the modes that write. */
+  readonly right?: "read" | "write" | undefined
+}
+
+interface Described extends Options<Schema.Constraint> {
+  readonly payload: Schema.Struct.Fields
+  readonly success: Schema.Constraint
+}
+
+/** An operation with the payload `P`, one result `A`, and the errors `E` and `StoreError`. */
+export interface Call<in out P, out A, out E> extends Described {
+  readonly mode: Exclude<Mode, "feed">
+  readonly run: (payload: P, server: ServerCall) => Effect.Effect<A, E | StoreError, any>
+}
+
+/** An operation whose result is a stream. */
+export interface Feed<in out P, out A, out E> extends Described {
+  readonly mode: "feed"
+  readonly run: (payload: P, server: ServerCall) => Stream.Stream<A, E | StoreError, any>
+}
+
+export type Operation = Call<any, any, any> | Feed<any, any, any>
+
+/** The operations of a member, by name. */
+export type Table = Readonly<Record<string, Operation>>
+
+/** Describes an operation with one result. */
+export const rpc = <
+  const F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint = Schema.Never
+>(
+  mode: Exclude<Mode, "feed">,
+  payload: F,
+  success: S,
+  run: NoInfer<Call<Schema.Struct.Type<F>, S["Type"], ES["Type"]>["run"]>,
+  options?: Options<ES>
+): NoInfer<Call<Schema.Struct.Type<F>, S["Type"], ES["Type"]>> => ({ mode, payload, success, run, ...options })
+
+/** Describes an operation whose result is a stream of `element`. */
+export const feed = <
+  const F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint = Schema.Never
+>(
+  payload: F,
+  element: S,
+  run: NoInfer<Feed<Schema.Struct.Type<F>, S["Type"], ES["Type"]>["run"]>,
+  options?: Omit<Options<ES>, "runs">
+): NoInfer<Feed<Schema.Struct.Type<F>, S["Type"], ES["Type"]>> => ({
+  mode: "feed",
+  payload,
+  success: element,
+  run,
+  ...options
+})
+
+/** The payload, the result and the own errors of an operation. */
+type PartsOf<O> = O extends Call<infer P, infer A, infer E> | Feed<infer P, infer A, infer E>
+  ? { readonly payload: P; readonly success: A; readonly error: E }
+  : never
+
+type NamesOf<T, O> = { [N in keyof T]: T[N] extends O ? N : never }[keyof T] & string
+
+/** Calls the operations of a table `T`. */
+export interface Caller<T> {
+  /** The name of the member. */
+  readonly name: string
+  /** Calls an operation with one result. The times of `options` join the payload, in milliseconds. */
+  readonly send: <N extends NamesOf<T, { readonly mode: Call<any, any, any>["mode"] }>>(
+    operation: N,
+    payload: PartsOf<T[N]>["payload"],
+    options?: OfferOptions
+  ) => Effect.Effect<PartsOf<T[N]>["success"], PartsOf<T[N]>["error"] | StoreError, Remote>
+  /** Opens a stream. */
+  readonly listen: <N extends NamesOf<T, { readonly mode: "feed" }>>(
+    operation: N,
+    payload: PartsOf<T[N]>["payload"]
+  ) => Stream.Stream<PartsOf<T[N]>["success"], PartsOf<T[N]>["error"] | StoreError, Remote>
+}
+
+/** One member of a record, as RPC sees it. */
+export interface Member {
+  /** The name by which users have rights. */
+  readonly name: string
+  /** `undefined` if it lives in the memory of the server. */
+  readonly store: StoreKey<any> | undefined
+  readonly table: Table
+  /** Makes the handle of a client. */
+  readonly client: (caller: Caller<any>) => unknown
+}
+
+/** The types of a member: its table, the handle of a client, and the services that the server needs for it. */
+export interface Types<out T, out Handle, out R> {
+  readonly table: T
+  readonly client: Handle
+  readonly services: R
+}
+
+/** A function on types. `types` is the `Types` of `this["handle"]`, or `never` if that is of another kind. */
+export interface KindTypes {
+  readonly handle: unknown
+  readonly types: unknown
+}
+
+export interface Kind<out T extends KindTypes> {
+  /** Returns `undefined` for a handle of another kind. */
+  readonly memberOf: (handle: any) => Member | undefined
+  readonly "~types"?: T
+}
+
+export const kind = <T extends KindTypes>(memberOf: Kind<T>["memberOf"]): Kind<T> => ({ memberOf })
+
+/** A kind of `@weft/domain`. The Schemas in the description of a collection are those that its `make` requires. */
+export const collectionKind = <T extends KindTypes>(
+  names: ReadonlyArray<Description.Description["kind"]>,
+  make: (handle: any, description: Description.Description) => Pick<Member, "client" | "table">
+): Kind<T> =>
+  kind((handle) => {
+    const description = Description.of(handle)
+    if (description === undefined || !names.includes(description.kind)) return undefined
+    return { name: handle.name, store: description.base.store, ...make(handle, description) }
+  })

@@ -1,0 +1,41 @@
+/** Byte arrays (`DBytes`) over RPC. */
+import * as Schema from "effect/Schema"
+import type { DBytes } from "@weft/domain/DBytes"
+import type { Remote } from "../client/Remote.ts"
+import { changeOf, omittable } from "../protocol/Wire.ts"
+import { changesPayload } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+
+const bytesTable = (h: DBytes<any>) => {
+  const bytes = Schema.Uint8ArrayFromBase64
+  const bound = omittable(Schema.Int)
+  return {
+    size: rpc("read", {}, Schema.Int, () => h.size),
+    read: rpc("read", { from: bound, until: bound }, bytes, (p) => h.read(p)),
+    write: rpc("write", { offset: Schema.Int, bytes }, Schema.Void, (p) => h.write(p.offset, p.bytes)),
+    append: rpc("write", { bytes }, Schema.Void, (p) => h.append(p.bytes)),
+    resize: rpc("write", { size: Schema.Int }, Schema.Void, (p) => h.resize(p.size)),
+    changes: feed(changesPayload, changeOf(Schema.Int, bytes), (p) => h.changes(p))
+  }
+}
+
+type BytesTable = ReturnType<typeof bytesTable>
+
+const bytesHandle = ({ listen, name, send }: Caller<BytesTable>): DBytes<Remote> => ({
+  name,
+  size: send("size", {}),
+  read: (part = {}) => send("read", part),
+  write: (offset, bytes) => send("write", { offset, bytes }),
+  append: (bytes) => send("append", { bytes }),
+  resize: (size) => send("resize", { size }),
+  changes: (options = {}) => listen("changes", options)
+})
+
+export interface BytesKind extends KindTypes {
+  readonly types: this["handle"] extends DBytes<infer R> ? Types<BytesTable, DBytes<Remote>, R> : never
+}
+
+export const bytesKind = collectionKind<BytesKind>(["DBytes"], (handle) => ({
+  table: bytesTable(handle),
+  client: bytesHandle
+}))

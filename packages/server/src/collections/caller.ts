@@ -1,0 +1,36 @@
+/** Makes the two functions by which a client's handle calls the operations of its table. */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import type { OfferOptions } from "@weft/domain/DQueue"
+import { millisOf } from "@weft/domain/extension"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Remote } from "../client/Remote.ts"
+import { inChunks } from "../protocol/readChunks.ts"
+import type { Caller, Member } from "./Kind.ts"
+
+const timesInMillis = ({ delay, timeToLive }: OfferOptions): Effect.Effect<object, StoreError> =>
+  Effect.try({
+    try: () => ({
+      ...(delay === undefined ? {} : { delayMillis: millisOf("A delay", delay) }),
+      ...(timeToLive === undefined ? {} : { timeToLiveMillis: millisOf("A time to live", timeToLive) })
+    }),
+    // `millisOf` throws only `StoreError`.
+    catch: (error) => error as StoreError
+  })
+
+/** Returns the caller of a member whose calls are tagged `tag.operation`. */
+export const callerOf = (tag: string, { name, table }: Member): Caller<any> => ({
+  name,
+  send: (operation, payload: any, options) => {
+    const label = `${tag}.${operation}`
+    const { mode } = table[operation]!
+    const twin = inChunks(operation)
+    if (twin in table) return Effect.flatMap(Remote, ({ list }) => list(label, `${tag}.${twin}`, payload))
+    return options === undefined
+      ? Effect.flatMap(Remote, ({ call }) => call(label, mode, payload))
+      : Effect.flatMap(timesInMillis(options), (millis) =>
+          Effect.flatMap(Remote, ({ call }) => call(label, mode, { ...payload, ...millis }))
+        )
+  },
+  listen: (operation, payload) => Stream.unwrap(Effect.map(Remote, ({ feed }) => feed(`${tag}.${operation}`, payload)))
+})

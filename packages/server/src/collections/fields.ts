@@ -1,0 +1,40 @@
+/** Fields of payloads, and operations, that several kinds share. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import { Origin } from "../protocol/Wire.ts"
+import { rpc } from "./Kind.ts"
+
+/** A `CallId`. */
+export const callIdFields = { series: Schema.String, sequence: Schema.Int }
+export const limitField = { limit: Schema.optionalKey(Schema.Int) }
+export const Version = Schema.Int
+export const Expected = Schema.Union([Schema.Literal("empty"), Version])
+export const changesPayload = {
+  from: Schema.optional(
+    Schema.Union([Version, Schema.Struct({ version: Version, index: Schema.Int, origin: Schema.optional(Origin) })])
+  )
+}
+
+/** The payload of a call with an optional limit. */
+export const limitPayload = (limit: number | undefined) => (limit === undefined ? {} : { limit })
+
+export const rangePayload = <R>(range: R | undefined): { readonly range?: R } => (range === undefined ? {} : { range })
+
+/** Converts options from the wire to `SetOptions`. */
+export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonly delayMillis?: number }) => ({
+  ...(payload.timeToLiveMillis === undefined ? {} : { timeToLive: payload.timeToLiveMillis }),
+  ...(payload.delayMillis === undefined ? {} : { delay: payload.delayMillis })
+})
+
+/** Requeues what an earlier call of this client took, if its caller was interrupted before the result arrived. */
+export const requeue = rpc("read", callIdFields, Schema.Void, (id, server) => server.requeue(id), {
+  runs: "unguarded",
+  right: "write"
+})
+
+/** Runs `write` if the condition holds. Returns whether it did. */
+export const onlyIf = <E, R>(
+  condition: Effect.Effect<boolean, E, R>,
+  write: () => Effect.Effect<unknown, E, R>
+): Effect.Effect<boolean, E, R> =>
+  Effect.flatMap(condition, (holds) => (holds ? Effect.as(write(), true) : Effect.succeed(false)))

@@ -1,0 +1,80 @@
+/**
+ * Lists the kinds of members that a server offers over RPC, and derives the types for a record of members from their
+ * tables.
+ */
+import type * as Schema from "effect/Schema"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcSchema from "effect/rpc/RpcSchema"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Wire } from "../protocol/Wire.ts"
+import { bytesKind } from "./bytes.ts"
+import { counterKind } from "./counter.ts"
+import { docKind } from "./doc.ts"
+import { jobsKind } from "./jobs.ts"
+import type { Call, Feed, Kind, Types } from "./Kind.ts"
+import { listKind } from "./list.ts"
+import { localTuplesKind } from "./localTuples.ts"
+import { mapKind } from "./map.ts"
+import { queueKind } from "./queue.ts"
+import { refKind } from "./ref.ts"
+import { setKind } from "./set.ts"
+import { structKind } from "./struct.ts"
+import { topicKind } from "./topic.ts"
+
+/** A handle is of the first kind that accepts it. */
+export const kinds = [
+  mapKind,
+  queueKind,
+  setKind,
+  refKind,
+  counterKind,
+  structKind,
+  listKind,
+  jobsKind,
+  topicKind,
+  bytesKind,
+  docKind,
+  localTuplesKind
+] as const
+
+type FirstOf<H, Kinds> = Kinds extends readonly [Kind<infer T>, ...infer Rest]
+  ? (T & { readonly handle: H })["types"] extends infer Found
+    ? [Found] extends [never]
+      ? FirstOf<H, Rest>
+      : Found
+    : never
+  : never
+
+/** `never` if `H` is of no kind. */
+type TypesOf<H> = Extract<FirstOf<H, typeof kinds>, Types<unknown, unknown, unknown>>
+
+type RpcOf<Tag extends string, O> =
+  O extends Call<infer P, infer A, infer E>
+    ? Rpc.Rpc<Tag, Wire<P>, Wire<A>, Wire<E | StoreError>>
+    : O extends Feed<infer P, infer A, infer E>
+      ? Rpc.Rpc<Tag, Wire<P>, RpcSchema.Stream<Wire<A>, Wire<E | StoreError>>, typeof Schema.Never>
+      : never
+
+type RpcsOf<N extends string, T> = { [O in keyof T & string]: RpcOf<`${N}.${O}`, T[O]> }[keyof T & string]
+
+/** The RPCs of a record of collections: `"users.get"`, `"inbox.offer"` and so on. */
+export type Rpcs<C> = { [N in keyof C & string]: RpcsOf<N, TypesOf<C[N]>["table"]> }[keyof C & string]
+
+/** The same record with handles that call a server. */
+export type Client<C> = { readonly [N in keyof C]: TypesOf<C[N]>["client"] }
+
+/** The stores that the handlers need. */
+export type Services<C> = { [N in keyof C]: TypesOf<C[N]>["services"] }[keyof C]
+
+type StoreId = { readonly key: `@weft/Store/${string}` }
+
+/**
+ * Rejects what is not a collection, and collections whose values need services to be encoded. The type is the message.
+ */
+export type Check<C> = {
+  readonly [N in keyof C]: [TypesOf<C[N]>] extends [never]
+    ? "This has no calls over RPC. Give the handles of collections"
+    : [Exclude<TypesOf<C[N]>["services"], StoreId>] extends [never]
+      ? C[N]
+      : "The values of this collection need services to be encoded: they cannot go over RPC"
+}

@@ -1,0 +1,62 @@
+/** Lists (`DList`) over RPC. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import type { DList } from "@weft/domain/DList"
+import type { Remote } from "../client/Remote.ts"
+import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
+import { changesPayload } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+
+const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
+  const at = { index: Schema.Int }
+  const many = { values: Schema.Array(value) }
+  const bound = omittable(Schema.Int)
+  return {
+    get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index)),
+    set: rpc("write", { ...at, value }, Schema.Option(value), (p) => h.set(p.index, p.value)),
+    appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values)),
+    prependAll: rpc("write", many, Schema.Void, (p) => h.prependAll(p.values)),
+    insert: rpc("write", { ...at, value }, Schema.Boolean, (p) => h.insert(p.index, p.value)),
+    remove: rpc("write", at, Schema.Option(value), (p) => h.remove(p.index)),
+    values: rpc("read", { from: bound, until: bound }, Schema.Array(value), (p) => h.values(p)),
+    size: rpc("read", {}, Schema.Int, () => h.size),
+    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    changes: feed(changesPayload, changeOf(Schema.Int, value), (p) => h.changes(p))
+  }
+}
+
+type ListTable<A> = ReturnType<typeof listTable<A>>
+
+const listHandle = <A>({ listen, name, send }: Caller<ListTable<A>>): DList<A, Remote> => {
+  const appendAll = (values: Iterable<A>) => send("appendAll", { values: Array.from(values) })
+  const prependAll = (values: Iterable<A>) => send("prependAll", { values: Array.from(values) })
+  const remove = (index: number) => send("remove", { index })
+  const size = send("size", {})
+  return {
+    name,
+    get: (index) => send("get", { index }),
+    set: (index, value) => send("set", { index, value }),
+    append: (value) => appendAll([value]),
+    appendAll,
+    prepend: (value) => prependAll([value]),
+    prependAll,
+    insert: (index, value) => send("insert", { index, value }),
+    remove,
+    removeFirst: remove(0),
+    removeLast: remove(-1),
+    values: (slice = {}) => send("values", slice),
+    size,
+    isEmpty: Effect.map(size, (count) => count === 0),
+    clear: send("clear", {}),
+    changes: (options = {}) => listen("changes", options)
+  }
+}
+
+export interface ListKind extends KindTypes {
+  readonly types: this["handle"] extends DList<infer A, infer R> ? Types<ListTable<A>, DList<A, Remote>, R> : never
+}
+
+export const listKind = collectionKind<ListKind>(["DList"], (handle, { value }) => ({
+  table: listTable(handle, wire(value!)),
+  client: listHandle
+}))

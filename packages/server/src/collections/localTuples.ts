@@ -1,0 +1,139 @@
+/**
+ * Tuple spaces in the memory of a server, over RPC: the operations of the server, and the handle of a client. A
+ * template, which says which tuples match, is sent as JSON.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { isLocal } from "@weft/tuplespace/LocalTupleSpace"
+import { fromData, toData } from "@weft/tuplespace/TemplateData"
+import type { LocalTupleSpace, TupleSpace } from "@weft/tuplespace/TupleSpace"
+import type { Remote } from "../client/Remote.ts"
+import { timeToLive, wire } from "../protocol/Wire.ts"
+import { callIdFields, optionsOf } from "./fields.ts"
+import { type Caller, feed, kind, type KindTypes, rpc, type Types } from "./Kind.ts"
+
+const invalid = (name: string, detail: string): StoreError =>
+  storeError(new InvalidInput({ message: `Invalid template for "${name}": ${detail}. No tuple was taken` }))
+
+interface WithTemplate {
+  readonly template: string
+}
+
+const unguarded = { runs: "unguarded" } as const
+
+const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, any>) => {
+  const tuple = wire<T>(space.definition.tuple)
+  const template = { template: Schema.String }
+  const notice = Schema.Union([
+    Schema.TaggedStruct("Out", { tuple }),
+    Schema.TaggedStruct("Missed", { count: Schema.Int })
+  ])
+  const templateOf = (payload: WithTemplate): Effect.Effect<any, StoreError> =>
+    Effect.try({
+      try: () => fromData(JSON.parse(payload.template)),
+      catch: (error) => invalid(space.name, String(error))
+    })
+  return {
+    out: rpc(
+      "write",
+      { tuple, ...timeToLive },
+      Schema.Void,
+      (p, { id, permit, recentCalls }) =>
+        recentCalls.once(id, (done) =>
+          permit(Effect.uninterruptible(Effect.map(space.out(p.tuple, optionsOf(p)), () => done(undefined))))
+        ),
+      unguarded
+    ),
+    take: rpc(
+      "await",
+      template,
+      tuple,
+      (p, { id, permit, recentCalls }) =>
+        recentCalls.once(id, (done) =>
+          permit(
+            Effect.flatMap(templateOf(p), (fields) =>
+              space.takeFor(fields, undefined, ([first], requeue) => done(first!, Effect.sync(requeue)))
+            )
+          )
+        ),
+      unguarded
+    ),
+    takeUpTo: rpc(
+      "take",
+      { ...template, max: Schema.Number },
+      Schema.Array(tuple),
+      (p, { id, permit, recentCalls }) =>
+        recentCalls.once(id, (done) =>
+          permit(
+            Effect.flatMap(templateOf(p), (fields) =>
+              space.takeFor(fields, p.max, (all, requeue) => done(all, Effect.sync(requeue)))
+            )
+          )
+        ),
+      unguarded
+    ),
+    read: rpc("wait", template, tuple, (p) => Effect.flatMap(templateOf(p), space.read)),
+    readIfPresent: rpc("read", template, Schema.Option(tuple), (p) =>
+      Effect.flatMap(templateOf(p), space.readIfPresent)
+    ),
+    readAll: rpc("read", template, Schema.Array(tuple), (p) => Effect.flatMap(templateOf(p), space.readAll)),
+    count: rpc("read", template, Schema.Int, (p) => Effect.flatMap(templateOf(p), space.count)),
+    notify: feed(template, notice, (p) => Stream.unwrap(Effect.map(templateOf(p), space.notify))),
+    requeue: rpc("read", callIdFields, Schema.Void, (p, { permit, recentCalls }) => recentCalls.requeue(p, permit), {
+      ...unguarded,
+      right: "write"
+    })
+  }
+}
+
+/** A tuple space of a server. Only processes of the server itself can lease tuples or move them to other spaces. */
+export type RemoteTupleSpace<T extends ReadonlyArray<unknown>, Ps> = Omit<
+  TupleSpace<T, Ps, Remote>,
+  "collect" | "copyCollect" | "interests" | "takeDeadLetters" | "takeLeased"
+>
+
+type TupleTable<T extends ReadonlyArray<unknown>> = ReturnType<typeof tupleTable<T>>
+
+const tupleHandle = ({ listen, name, send }: Caller<TupleTable<any>>): RemoteTupleSpace<any, any> => {
+  const encoded = (template: unknown): WithTemplate | StoreError => {
+    const data = Array.isArray(template) ? toData(template) : undefined
+    return data === undefined
+      ? invalid(name, "it is no array, or has a Schema that the server does not know. Use where(predicate)")
+      : { template: JSON.stringify(data) }
+  }
+  const ask =
+    (call: (payload: WithTemplate) => Effect.Effect<any, StoreError, Remote>) =>
+    (template: unknown): Effect.Effect<any, StoreError, Remote> => {
+      const payload = encoded(template)
+      return "template" in payload ? call(payload) : Effect.fail(payload)
+    }
+  const takeIfPresent = ask((p) => send("takeUpTo", { ...p, max: 1 }))
+  return {
+    name,
+    out: (tuple: any, options?: object) => send("out", { tuple }, options),
+    take: ask((p) => send("take", p)),
+    read: ask((p) => send("read", p)),
+    takeIfPresent: (template) => Effect.map(takeIfPresent(template), ([first]) => Option.fromUndefinedOr(first)),
+    readIfPresent: ask((p) => send("readIfPresent", p)),
+    takeAll: ask((p) => send("takeUpTo", { ...p, max: Number.MAX_SAFE_INTEGER })),
+    readAll: ask((p) => send("readAll", p)),
+    count: ask((p) => send("count", p)),
+    notify: (template) => {
+      const payload = encoded(template)
+      return "template" in payload ? listen("notify", payload) : Stream.fail(payload)
+    }
+  }
+}
+
+export interface LocalTuplesKind extends KindTypes {
+  readonly types: this["handle"] extends LocalTupleSpace<infer T, infer Ps>
+    ? Types<TupleTable<T>, RemoteTupleSpace<T, Ps>, never>
+    : never
+}
+
+export const localTuplesKind = kind<LocalTuplesKind>((handle) =>
+  isLocal(handle) ? { name: handle.name, store: undefined, table: tupleTable(handle), client: tupleHandle } : undefined
+)

@@ -1,0 +1,222 @@
+/** Maps (`DMap`) and their indexes over RPC. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type { DMap, MapIndex } from "@weft/domain/DMap"
+import type { Range } from "@weft/domain/KeyRange"
+import { StoreError } from "@weft/domain/StoreError"
+import type { Remote } from "../client/Remote.ts"
+import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
+import {
+  changesPayload,
+  Expected,
+  limitField,
+  limitPayload,
+  onlyIf,
+  optionsOf,
+  rangePayload,
+  requeue,
+  Version
+} from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+
+/** The Schemas of what a map or an index returns for a range. */
+const listsOf = <K, V>(k: Wire<K>, v: Wire<V>) => {
+  const entry = Schema.Tuple([k, v])
+  const cursor = Schema.UndefinedOr(Schema.String)
+  return {
+    entry,
+    results: Schema.Array(Schema.Tuple([k, Schema.Result(v, StoreError)])),
+    page: Schema.Struct({ entries: Schema.Array(entry), next: cursor, previous: cursor })
+  }
+}
+
+const atPage = <K>(key: Wire<K>) => ({ range: Schema.optionalKey(rangeOf(key)), cursor: omittable(Schema.String) })
+
+/** `page` refuses a range without a limit. */
+const pageOf = <K>({ cursor, range }: { readonly range?: Range<K>; readonly cursor?: string | undefined }) => ({
+  ...range,
+  limit: range?.limit ?? Number.NaN,
+  cursor
+})
+
+const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
+  const { entry, page, results } = listsOf(k, v)
+  const range = { range: Schema.optionalKey(rangeOf(k)) }
+  const at = { key: k, value: v, ...timeToLive }
+  const isAt = (key: K, version: number) =>
+    Effect.map(
+      h.getVersioned(key),
+      Option.exists((found) => found.version === version)
+    )
+  return {
+    get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key)),
+    getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (p) => h.getMany(p.keys)),
+    has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key)),
+    getVersioned: rpc("read", { key: k }, Schema.Option(Schema.Struct({ value: v, version: Version })), (p) =>
+      h.getVersioned(p.key)
+    ),
+    set: rpc("write", at, Schema.Void, (p) => h.set(p.key, p.value, optionsOf(p))),
+    getAndSet: rpc("write", at, Schema.Option(v), (p) => h.getAndSet(p.key, p.value, optionsOf(p))),
+    setMany: rpc("write", { entries: Schema.Array(entry), ...timeToLive }, Schema.Void, (p) =>
+      h.setMany(p.entries, optionsOf(p))
+    ),
+    getOrSet: rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, optionsOf(p))),
+    compareAndSet: rpc("write", { ...at, expected: Expected }, Schema.Boolean, (p) =>
+      h.compareAndSet(p.key, p.expected, p.value, optionsOf(p))
+    ),
+    /** Replaces the value if it is at `version`. Keeps its expiry time, unless there is a time to live. */
+    replace: rpc(
+      "write",
+      { ...at, version: Version },
+      Schema.Boolean,
+      (p) => onlyIf(isAt(p.key, p.version), () => h.modify(p.key, () => p.value, optionsOf(p))),
+      { runs: "transaction" }
+    ),
+    compareAndRemove: rpc(
+      "write",
+      { key: k, version: Version },
+      Schema.Boolean,
+      (p) => onlyIf(isAt(p.key, p.version), () => h.remove(p.key)),
+      { runs: "transaction" }
+    ),
+    remove: rpc("take", { key: k }, Schema.Option(v), (p) => h.remove(p.key)),
+    removeMany: rpc("write", { keys: Schema.Array(k) }, Schema.Int, (p) => h.removeMany(p.keys)),
+    entries: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
+    results: rpc("read", range, results, (p) => h.results(p.range)),
+    page: rpc("read", atPage(k), page, (p) => h.page(pageOf(p))),
+    first: rpc("read", range, Schema.Option(entry), (p) => h.first(p.range)),
+    takeFirst: rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range)),
+    keys: rpc("read", range, Schema.Array(k), (p) => h.keys(p.range)),
+    size: rpc("read", {}, Schema.Int, () => h.size),
+    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
+    requeue,
+    changes: feed(changesPayload, changeOf(k, v), (p) => h.changes(p)),
+    stream: feed(range, entry, (p) => h.stream(p.range)),
+    follow: feed({}, followedOf(k, v), () => h.follow)
+  }
+}
+
+type MapTable<K, V> = ReturnType<typeof mapTable<K, V>>
+
+const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K, V, Remote> => {
+  const getVersioned = (key: K) => send("getVersioned", { key })
+  const entries = (range?: Range<K>) => send("entries", rangePayload(range))
+  return {
+    name,
+    get: (key) => send("get", { key }),
+    getMany: (keys) => send("getMany", { keys: Array.from(keys) }),
+    has: (key) => send("has", { key }),
+    getVersioned,
+    set: (key, value, options) => send("set", { key, value }, options),
+    getAndSet: (key, value, options) => send("getAndSet", { key, value }, options),
+    setMany: (given, options) => send("setMany", { entries: Array.from(given) }, options),
+    getOrSet: (key, value, options) => Effect.suspend(() => send("getOrSet", { key, value: value() }, options)),
+    compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value }, options),
+    remove: (key) => send("remove", { key }),
+    removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
+    modify: (key, f, options) =>
+      retryUntilWritten(
+        name,
+        Effect.flatMap(getVersioned(key), (seen) =>
+          Option.isNone(seen)
+            ? Effect.succeedSome(Option.none())
+            : Effect.suspend(() => {
+                const { value, version } = seen.value
+                return ifWritten(send("replace", { key, version, value: f(value) }, options), Option.some(value))
+              })
+        )
+      ),
+    modifyAt: (key, f, options) =>
+      retryUntilWritten<void>(
+        name,
+        Effect.flatMap(getVersioned(key), (seen) => {
+          const next = f(Option.map(seen, ({ value }) => value))
+          if (Option.isNone(seen)) {
+            if (Option.isNone(next)) return Effect.succeedSome(undefined)
+            return ifWritten(send("compareAndSet", { key, expected: "empty", value: next.value }, options), undefined)
+          }
+          const { version } = seen.value
+          if (Option.isNone(next)) return ifWritten(send("compareAndRemove", { key, version }), undefined)
+          return ifWritten(send("replace", { key, version, value: next.value }, options), undefined)
+        })
+      ),
+    entries,
+    results: (range) => send("results", rangePayload(range)),
+    page: ({ cursor, ...range }) => send("page", { range, cursor }),
+    keys: (range) => send("keys", rangePayload(range)),
+    values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
+    first: (range) => send("first", rangePayload(range)),
+    takeFirst: (range) => send("takeFirst", rangePayload(range)),
+    size: send("size", {}),
+    isEmpty: Effect.map(send("first", {}), Option.isNone),
+    clear: send("clear", {}),
+    evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
+    changes: (options = {}) => listen("changes", options),
+    stream: (range) => listen("stream", rangePayload(range)),
+    follow: listen("follow", {})
+  }
+}
+
+/** The operations of the index `N` are `by.N` and so on. */
+const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => {
+  const { entry, page, results } = listsOf(k, v)
+  const range = { range: Schema.optionalKey(rangeOf(i)) }
+  return {
+    by: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
+    resultsBy: rpc("read", range, results, (p) => h.results(p.range)),
+    pageBy: rpc("read", atPage(i), page, (p) => h.page(pageOf(p)))
+  }
+}
+
+type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
+
+const indexHandle = <I, K, V>({ send }: Caller<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
+  entries: (range) => send("by", rangePayload(range)),
+  get: (key) => send("by", { range: { from: key, through: key } }),
+  results: (range) => send("resultsBy", rangePayload(range)),
+  page: ({ cursor, ...range }) => send("pageBy", { range, cursor })
+})
+
+type IndexTables<By> = {
+  readonly [T in `${keyof IndexTable<never, never, never>}.${keyof By & string}`]: T extends `${infer O}.${infer N}`
+    ? By[N & keyof By] extends MapIndex<infer I, infer K, infer V, any>
+      ? IndexTable<I, K, V>[O & keyof IndexTable<I, K, V>]
+      : never
+    : never
+}
+
+type RemoteIndexes<By> = {
+  readonly [N in keyof By]: By[N] extends MapIndex<infer I, infer K, infer V, any> ? MapIndex<I, K, V, Remote> : never
+}
+
+export interface MapKind extends KindTypes {
+  readonly types: this["handle"] extends DMap<infer K, infer V, infer R>
+    ? this["handle"] extends { readonly by: infer By }
+      ? Types<MapTable<K, V> & IndexTables<By>, DMap<K, V, Remote> & { readonly by: RemoteIndexes<By> }, R>
+      : Types<MapTable<K, V>, DMap<K, V, Remote>, R>
+    : never
+}
+
+export const mapKind = collectionKind<MapKind>(["DMap"], (handle, { indexes, key, value }) => {
+  const [k, v] = [wire(key!), wire(value!)]
+  const table = mapTable(handle, k, v)
+  if (indexes === undefined) return { table, client: mapHandle }
+  const ofIndexes = Object.entries(indexes).flatMap(([index, schema]) =>
+    Object.entries(indexTable(handle.by[index], wire(schema), k, v)).map(([name, call]) => [`${name}.${index}`, call])
+  )
+  const by = (caller: Caller<any>, index: string) =>
+    indexHandle({
+      ...caller,
+      send: (operation, payload): Effect.Effect<any, any, Remote> => caller.send(`${operation}.${index}`, payload)
+    })
+  return {
+    table: { ...table, ...Object.fromEntries(ofIndexes) },
+    client: (caller) => ({
+      ...mapHandle(caller),
+      by: Object.fromEntries(Object.keys(indexes).map((index) => [index, by(caller, index)]))
+    })
+  }
+})

@@ -1,0 +1,47 @@
+/** Derives the members and the RPC group from a record of collections. Client and server share this. */
+import * as Schema from "effect/Schema"
+import * as Rpc from "effect/rpc/Rpc"
+import * as RpcGroup from "effect/rpc/RpcGroup"
+import { JsonCodec } from "@weft/domain/internal"
+import { StoreError } from "@weft/domain/StoreError"
+import { wire } from "../protocol/Wire.ts"
+import type { Member, Operation } from "./Kind.ts"
+import { kinds } from "./kinds.ts"
+import { withListChunks } from "./listChunks.ts"
+
+export interface Plan {
+  /** By their names in the record. The calls of a member are tagged `tag.operation`. */
+  readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
+  readonly group: RpcGroup.RpcGroup<any>
+}
+
+const memberOf = (tag: string, handle: unknown): Member => {
+  for (const kind of kinds) {
+    const member = kind.memberOf(handle)
+    if (member !== undefined) return { ...member, table: withListChunks(member.table) }
+  }
+  throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
+}
+
+const rpcOf = (tag: string, { error, mode, payload, success }: Operation) =>
+  Rpc.make(tag, {
+    payload: JsonCodec.unambiguous(Schema.Struct(payload)),
+    success: JsonCodec.unambiguous(wire(success)),
+    error: error === undefined ? StoreError : JsonCodec.unambiguous(Schema.Union([StoreError, wire(error)])),
+    stream: mode === "feed"
+  })
+
+const plans = new WeakMap<object, Plan>()
+
+/** Makes the plan of a record once. Throws `TypeError` if a member is of no kind. */
+export const planOf = (collections: object): Plan => {
+  const known = plans.get(collections)
+  if (known !== undefined) return known
+  const members = Object.entries(collections).map(([tag, handle]) => [tag, memberOf(tag, handle)] as const)
+  const rpcs = members.flatMap(([tag, { table }]) =>
+    Object.entries(table).map(([name, operation]) => rpcOf(`${tag}.${name}`, operation))
+  )
+  const plan = { members, group: RpcGroup.make(...rpcs) }
+  plans.set(collections, plan)
+  return plan
+}

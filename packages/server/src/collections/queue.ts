@@ -1,0 +1,176 @@
+/**
+ * Queues (`DQueue`, `DPriorityQueue`) over RPC.
+ *
+ * An operation that may wait has two calls. One does it, or returns `None` if it would have to wait. The other ends in
+ * `Ready`, and waits until the first would succeed. So a caller that is interrupted while it waits has taken nothing.
+ */
+import * as Array from "effect/Array"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import type { DPriorityQueue, PriorityOptions } from "@weft/domain/DPriorityQueue"
+import type { DQueue } from "@weft/domain/DQueue"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Remote } from "../client/Remote.ts"
+import { changeOf, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
+import { changesPayload, limitField, limitPayload, optionsOf, requeue } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+
+/** Converts options from the wire to `PriorityOptions`. */
+const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({
+  ...optionsOf(payload),
+  priority: payload.priority
+})
+
+/** Also for priority queues. Others ignore the priority. */
+const queueTable = <A>(h: DPriorityQueue<A, any>, value: Wire<A>) => {
+  const values = Schema.Array(value)
+  const offering = {
+    delayMillis: Schema.optionalKey(Schema.Number),
+    priority: Schema.optional(Schema.Number),
+    ...timeToLive
+  }
+  /** `schema` is the number of the schema that the item was written under. `bytes` is the item as it is stored. */
+  const undelivered = Schema.Array(
+    Schema.Struct({
+      stamp: StampWire,
+      value: Schema.Option(value),
+      deliveries: Schema.Int,
+      failure: Schema.UndefinedOr(Schema.String),
+      dueMillis: Schema.UndefinedOr(Schema.Number),
+      schema: Schema.Int,
+      bytes: Schema.Uint8ArrayFromBase64
+    })
+  )
+  /** Which dead letters: the oldest, up to this number, or those with these stamps. */
+  const which = { which: Schema.optionalKey(Schema.Union([Schema.Int, Schema.Array(StampWire)])) }
+  const between = { min: Schema.Int, max: Schema.Int }
+  return {
+    offer: rpc(
+      "write",
+      { value, ...offering },
+      Schema.Option(Schema.Boolean),
+      (p, server) => server.orNone(h.offer(p.value, toOfferOptions(p))),
+      { runs: "transaction" }
+    ),
+    offerReady: rpc("wait", {}, Schema.Void, (_, server) => Effect.flatMap(h.isFull, (full) => server.check(!full))),
+    offerIfRoom: rpc("write", { value, ...offering }, Schema.Boolean, (p) => h.offerIfRoom(p.value, toOfferOptions(p))),
+    offerAll: rpc(
+      "write",
+      { values, ...offering },
+      Schema.Option(values),
+      (p, server) => server.orNone(h.offerAll(p.values, toOfferOptions(p))),
+      { runs: "transaction" }
+    ),
+    offerAllReady: rpc("wait", { values }, Schema.Void, (p) => Effect.asVoid(h.offerAll(p.values))),
+    takeBetween: rpc(
+      "take",
+      between,
+      Schema.Option(values),
+      (p, server) => server.orNone(h.takeBetween(p.min, p.max)),
+      {
+        runs: "transaction"
+      }
+    ),
+    takeBetweenReady: rpc("wait", between, Schema.Void, (p) => Effect.asVoid(h.takeBetween(p.min, p.max))),
+    pollUpTo: rpc("take", { max: Schema.Int }, values, (p) => h.pollUpTo(p.max)),
+    peek: rpc("read", {}, Schema.Option(value), () => h.peek),
+    values: rpc("read", limitField, values, (p) => h.values(p.limit)),
+    size: rpc("read", {}, Schema.Int, () => h.size),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
+    isFull: rpc("read", {}, Schema.Boolean, () => h.isFull),
+    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p.limit)),
+    deadLetters: rpc("read", { ...limitField, after: Schema.optionalKey(StampWire) }, undelivered, (p) =>
+      h.deadLetters(p)
+    ),
+    reviveDeadLetters: rpc("write", which, Schema.Int, (p) => h.reviveDeadLetters(p.which)),
+    clearDeadLetters: rpc("write", which, Schema.Int, (p) => h.clearDeadLetters(p.which)),
+    requeue,
+    changes: feed(changesPayload, changeOf(StampWire, value), (p) => h.changes(p))
+  }
+}
+
+type QueueTable<A> = ReturnType<typeof queueTable<A>>
+
+/** `attempt` runs the operation, and `ready` waits until it can succeed. */
+const untilDone = <A>(
+  attempt: Effect.Effect<Option.Option<A>, StoreError, Remote>,
+  ready: Effect.Effect<void, StoreError, Remote>
+): Effect.Effect<A, StoreError, Remote> =>
+  Effect.gen(function* () {
+    while (true) {
+      const done = yield* attempt
+      if (Option.isSome(done)) return done.value
+      yield* ready
+    }
+  })
+
+const priorityOf = (options: PriorityOptions | undefined) =>
+  options?.priority === undefined ? {} : { priority: options.priority }
+
+type AcknowledgedTakes = "process" | "takeAcknowledged"
+
+const queueHandle = <A>({
+  listen,
+  name,
+  send
+}: Caller<QueueTable<A>>): Omit<DPriorityQueue<A, Remote>, AcknowledgedTakes> => {
+  const takeBetween = (min: number, max: number) =>
+    untilDone(send("takeBetween", { min, max }), send("takeBetweenReady", { min, max }))
+  const take = Effect.map(takeBetween(1, 1), (taken) => taken[0]!)
+  return {
+    name,
+    offer: (value, options?: PriorityOptions) =>
+      untilDone(send("offer", { value, ...priorityOf(options) }, options), send("offerReady", {})),
+    offerIfRoom: (value, options?: PriorityOptions) => send("offerIfRoom", { value, ...priorityOf(options) }, options),
+    offerAll: (given, options) => {
+      const values = Array.fromIterable(given)
+      return untilDone(send("offerAll", { values, ...priorityOf(options) }, options), send("offerAllReady", { values }))
+    },
+    take,
+    takeN: (count) => takeBetween(count, count),
+    takeBetween,
+    poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
+    pollUpTo: (max) => send("pollUpTo", { max }),
+    peek: send("peek", {}),
+    values: (limit) => send("values", limitPayload(limit)),
+    size: send("size", {}),
+    isEmpty: send("isEmpty", {}),
+    isFull: send("isFull", {}),
+    clear: send("clear", {}),
+    stream: Stream.fromEffectRepeat(take),
+    delayed: (limit) => send("delayed", limitPayload(limit)),
+    deadLetters: ({ after, limit } = {}) =>
+      send("deadLetters", { ...limitPayload(limit), ...(after === undefined ? {} : { after }) }),
+    reviveDeadLetters: (which) => send("reviveDeadLetters", which === undefined ? {} : { which }),
+    clearDeadLetters: (which) => send("clearDeadLetters", which === undefined ? {} : { which }),
+    changes: (options = {}) => listen("changes", options)
+  }
+}
+
+/** The compiler takes the two kinds of queues for the same, because a priority is optional. */
+type HasPriorities<H> = H extends { readonly offerAll: (values: any, options?: infer O) => unknown }
+  ? "priority" extends keyof NonNullable<O>
+    ? true
+    : false
+  : false
+
+export interface QueueKind extends KindTypes {
+  readonly types: this["handle"] extends DQueue<infer A, infer R>
+    ? Types<
+        QueueTable<A>,
+        Omit<
+          HasPriorities<this["handle"]> extends true ? DPriorityQueue<A, Remote> : DQueue<A, Remote>,
+          AcknowledgedTakes
+        >,
+        R
+      >
+    : never
+}
+
+export const queueKind = collectionKind<QueueKind>(["DQueue", "DPriorityQueue"], (handle, { value }) => ({
+  table: queueTable(handle, wire(value!)),
+  client: queueHandle
+}))

@@ -1,0 +1,73 @@
+/** References (`DRef`) over RPC. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import type { SetOptions } from "@weft/domain/DMap"
+import type { DRef } from "@weft/domain/DRef"
+import type { Remote } from "../client/Remote.ts"
+import { changeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
+import { changesPayload, Expected, onlyIf, optionsOf, Version } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+
+const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
+  const isAt = (version: number) => Effect.map(h.getVersioned, (found) => found.version === version)
+  return {
+    get: rpc("read", {}, value, () => h.get),
+    getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned),
+    set: rpc("write", { value, ...timeToLive }, Schema.Void, (p) => h.set(p.value, optionsOf(p))),
+    getAndSet: rpc("write", { value, ...timeToLive }, value, (p) => h.getAndSet(p.value, optionsOf(p))),
+    compareAndSet: rpc("write", { value, expected: Expected, ...timeToLive }, Schema.Boolean, (p) =>
+      h.compareAndSet(p.expected, p.value, optionsOf(p))
+    ),
+    /** Replaces the value that `getVersioned` returned with `version`, including the initial value. */
+    replace: rpc(
+      "write",
+      { value, version: Version },
+      Schema.Boolean,
+      (p) => onlyIf(isAt(p.version), () => h.update(() => p.value)),
+      { runs: "transaction" }
+    ),
+    reset: rpc("write", {}, Schema.Void, () => h.reset),
+    changes: feed(changesPayload, changeOf(Schema.Void, value), (p) => h.changes(p))
+  }
+}
+
+type RefTable<A> = ReturnType<typeof refTable<A>>
+
+const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>): DRef<A, Remote> => {
+  const update = <B>(f: (value: A) => readonly [B, A]) =>
+    retryUntilWritten<B>(
+      name,
+      Effect.flatMap(send("getVersioned", {}), ({ value, version }) => {
+        const [result, next] = f(value)
+        return ifWritten(send("replace", { version, value: next }), result)
+      })
+    )
+  return {
+    name,
+    get: send("get", {}),
+    getVersioned: send("getVersioned", {}),
+    set: (value, options?: SetOptions) => send("set", { value }, options),
+    getAndSet: (value, options) => send("getAndSet", { value }, options),
+    update: (f) => update((value) => [undefined, f(value)]),
+    updateAndGet: (f) =>
+      update((value) => {
+        const next = f(value)
+        return [next, next]
+      }),
+    getAndUpdate: (f) => update((value) => [value, f(value)]),
+    modify: update,
+    compareAndSet: (expected, value, options) => send("compareAndSet", { expected, value }, options),
+    reset: send("reset", {}),
+    changes: (options = {}) => listen("changes", options)
+  }
+}
+
+export interface RefKind extends KindTypes {
+  readonly types: this["handle"] extends DRef<infer A, infer R> ? Types<RefTable<A>, DRef<A, Remote>, R> : never
+}
+
+export const refKind = collectionKind<RefKind>(["DRef"], (handle, { value }) => ({
+  table: refTable(handle, wire(value!)),
+  client: refHandle
+}))

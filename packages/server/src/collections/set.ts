@@ -1,0 +1,60 @@
+/** Sets (`DSet`) over RPC. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type { SetOptions } from "@weft/domain/DMap"
+import type { DSet } from "@weft/domain/DSet"
+import type { Remote } from "../client/Remote.ts"
+import { changeOf, followedOf, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
+import { changesPayload, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+
+const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
+  const range = { range: Schema.optionalKey(rangeOf(value)) }
+  const many = { values: Schema.Array(value) }
+  return {
+    has: rpc("read", { value }, Schema.Boolean, (p) => h.has(p.value)),
+    add: rpc("write", { value, ...timeToLive }, Schema.Boolean, (p) => h.add(p.value, optionsOf(p))),
+    addMany: rpc("write", { ...many, ...timeToLive }, Schema.Int, (p) => h.addMany(p.values, optionsOf(p))),
+    remove: rpc("take", { value }, Schema.Boolean, (p) => h.remove(p.value)),
+    removeMany: rpc("write", many, Schema.Int, (p) => h.removeMany(p.values)),
+    values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
+    first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
+    takeFirst: rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range)),
+    size: rpc("read", {}, Schema.Int, () => h.size),
+    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
+    requeue,
+    changes: feed(changesPayload, changeOf(value, Schema.Void), (p) => h.changes(p)),
+    follow: feed({}, followedOf(value, Schema.Void), () => h.follow)
+  }
+}
+
+type SetTable<A> = ReturnType<typeof setTable<A>>
+
+const setHandle = <A>({ listen, name, send }: Caller<SetTable<A>>): DSet<A, Remote> => ({
+  name,
+  has: (value) => send("has", { value }),
+  add: (value, options?: SetOptions) => send("add", { value }, options),
+  addMany: (values, options) => send("addMany", { values: Array.from(values) }, options),
+  remove: (value) => send("remove", { value }),
+  removeMany: (values) => send("removeMany", { values: Array.from(values) }),
+  values: (range) => send("values", rangePayload(range)),
+  first: (range) => send("first", rangePayload(range)),
+  takeFirst: (range) => send("takeFirst", rangePayload(range)),
+  size: send("size", {}),
+  isEmpty: Effect.map(send("first", {}), Option.isNone),
+  clear: send("clear", {}),
+  evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
+  changes: (options = {}) => listen("changes", options),
+  follow: listen("follow", {})
+})
+
+export interface SetKind extends KindTypes {
+  readonly types: this["handle"] extends DSet<infer A, infer R> ? Types<SetTable<A>, DSet<A, Remote>, R> : never
+}
+
+export const setKind = collectionKind<SetKind>(["DSet"], (handle, { key }) => ({
+  table: setTable(handle, wire(key!)),
+  client: setHandle
+}))

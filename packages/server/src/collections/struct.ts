@@ -1,0 +1,79 @@
+/** Structs (`DStruct`) over RPC. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import type { DStruct } from "@weft/domain/DStruct"
+import type { Remote } from "../client/Remote.ts"
+import { changeOf, mapValues, wire } from "../protocol/Wire.ts"
+import { changesPayload, onlyIf } from "./fields.ts"
+import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
+
+/** A part of a struct with one field. */
+const partWith = <A>(field: keyof A, value: unknown) => ({ [field]: value }) as Partial<A> // a computed key has no type
+
+const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct.Fields) => {
+  const optional = Object.entries(fields).map(([name, schema]) => [name, Schema.optionalKey(schema)] as const)
+  const some = wire<Partial<A>>(Schema.Struct(Object.fromEntries(optional)))
+  const equal = Schema.toEquivalence(some)
+  const has = (expected: Partial<A>) =>
+    Effect.map(h.get, (whole: any) => {
+      const found: any = Object.fromEntries(Object.keys(expected).map((name) => [name, whole[name]]))
+      return equal(found, expected)
+    })
+  return {
+    get: rpc("read", {}, wire<A>(Schema.Struct(fields)), () => h.get),
+    patch: rpc("write", { fields: some }, Schema.Void, (p) => h.patch(p.fields)),
+    /** Sets `fields` if the fields of `expected` have these values. */
+    patchIf: rpc(
+      "write",
+      { expected: some, fields: some },
+      Schema.Boolean,
+      (p) => onlyIf(has(p.expected), () => h.patch(p.fields)),
+      { runs: "transaction" }
+    ),
+    reset: rpc("write", {}, Schema.Void, () => h.reset),
+    /** Each value has the name of its field with it, which decides how it is decoded. */
+    changes: feed(changesPayload, changeOf(wire<keyof A & string>(Schema.String), some), (p) =>
+      Stream.map(h.changes(p), (change) => mapValues(change, partWith<A>))
+    )
+  }
+}
+
+type StructTable<A extends object> = ReturnType<typeof structTable<A>>
+
+const structHandle = <A extends object>({ listen, name, send }: Caller<StructTable<A>>): DStruct<A, Remote> => {
+  const get = send("get", {})
+  const getField = <F extends keyof A>(field: F) => Effect.map(get, (whole) => whole[field])
+  return {
+    name,
+    get,
+    getField,
+    setField: (field, value) => send("patch", { fields: partWith<A>(field, value) }),
+    patch: (fields) => send("patch", { fields }),
+    modifyField: (field, f) =>
+      retryUntilWritten(
+        name,
+        Effect.flatMap(getField(field), (value) =>
+          ifWritten(
+            send("patchIf", { expected: partWith<A>(field, value), fields: partWith<A>(field, f(value)) }),
+            value
+          )
+        )
+      ),
+    reset: send("reset", {}),
+    changes: (options = {}) =>
+      Stream.map(listen("changes", options), (change) => mapValues(change, (field, part): any => part[field]))
+  }
+}
+
+export interface StructKind extends KindTypes {
+  readonly types: this["handle"] extends DStruct<infer A, infer R>
+    ? Types<StructTable<A>, DStruct<A, Remote>, R>
+    : never
+}
+
+export const structKind = collectionKind<StructKind>(["DStruct"], (handle, { fields }) => ({
+  table: structTable(handle, fields!),
+  client: structHandle
+}))

@@ -1,0 +1,132 @@
+/** Runs the operations of the tables in `collections/` on a server: with rights, limits and deduplication. */
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
+import type * as Layer from "effect/Layer"
+import type * as Rpc from "effect/rpc/Rpc"
+import { type StoreKey, wholeOption } from "@weft/domain/extension"
+import { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
+import type { Permit } from "../auth/permitted.ts"
+import type { Call, Member, Operation, ServerCall } from "../collections/Kind.ts"
+import type { Check, Rpcs, Services } from "../collections/kinds.ts"
+import { planOf } from "../collections/plan.ts"
+import { type CallId, fromHeaders } from "../protocol/callId.ts"
+import { defaultMaxCalls } from "../protocol/callLimits.ts"
+import { waits, writes } from "../protocol/Mode.ts"
+import { wire } from "../protocol/Wire.ts"
+import * as idempotency from "./idempotency.ts"
+import { guards } from "./middleware.ts"
+import { RecentCalls } from "./RecentCalls.ts"
+
+/** Options of a server of collections. */
+export interface ServerOptions {
+  /**
+   * Calls, waits and streams that each connection may have in flight. The next one fails with `LimitExceeded`. Default
+   * 10,000.
+   */
+  readonly maxCalls?: number | undefined
+}
+
+/** All servers of a member in this process share them. */
+const recentCalls = new WeakMap<Member, RecentCalls>()
+
+class MemberCall implements ServerCall {
+  readonly #member: Member
+  readonly id: CallId | undefined
+  readonly permit: Permit
+
+  constructor(member: Member, id: CallId | undefined, permit: Permit) {
+    this.#member = member
+    this.id = id
+    this.permit = permit
+  }
+
+  get recentCalls(): RecentCalls {
+    let calls = recentCalls.get(this.#member)
+    if (calls === undefined) recentCalls.set(this.#member, (calls = new RecentCalls()))
+    return calls
+  }
+
+  orNone<A, E>(operation: Effect.Effect<A, E, any>) {
+    return Tx.orElse(Effect.asSome(operation), () => Effect.succeedNone)
+  }
+
+  check(condition: boolean) {
+    return Tx.check(condition)
+  }
+
+  requeue(id: CallId) {
+    return idempotency.requeue(this.#member.store!, id, this.permit)
+  }
+}
+
+/** Ends a transaction that would have succeeded, so that it changes nothing. */
+class Ready extends Data.TaggedError("Ready")<{ readonly result: unknown }> {}
+
+/** Waits until an operation would succeed, and returns its result. Changes nothing. */
+const dryRun = (operation: Effect.Effect<unknown, any, any>, label: string, store: StoreKey<any>) =>
+  Effect.flatMap(operation, (result) => new Ready({ result })).pipe(
+    Tx.transactWith({ label, store }),
+    Effect.catchIf(
+      (error) => error instanceof Ready,
+      ({ result }) => Effect.succeed(result)
+    )
+  )
+
+/** The store in whose transaction an operation runs, if any. */
+const storeOf = ({ store }: Member, { runs }: Operation) =>
+  runs === "standalone" || runs === "unguarded" ? undefined : store
+
+/** Returns what runs around an operation and the check of its right. */
+const wrapperOf = (
+  label: string,
+  store: StoreKey<any> | undefined,
+  { mode, runs, success }: Call<any, any, any>
+): ((id: CallId | undefined, run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>) => {
+  if (store === undefined) return (_, run) => run
+  const transact = runs === "transaction"
+  if (writes(mode))
+    return idempotency.deduplicate({ label, store, success: wire(success), takes: mode === "take", transact })
+  if (mode === "wait") return (_, run) => dryRun(run, label, store)
+  return (_, run) => (transact ? Tx.transactWith(run, { label, store }) : run)
+}
+
+const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Member, operation: Operation) => {
+  const { mode, right = writes(mode) ? "write" : "read", runs } = operation
+  const store = storeOf(member, operation)
+  const target = { name: member.name, isWrite: right === "write", store, waits: waits(mode) }
+  if (operation.mode === "feed") {
+    return guard.stream(label, target, (payload, _, permit) =>
+      permit(operation.run(payload, new MemberCall(member, undefined, identity)))
+    )
+  }
+  const around = wrapperOf(label, store, operation)
+  return guard.call(label, target, (payload, { headers }, permit) => {
+    const id = writes(mode) ? fromHeaders(headers) : undefined
+    if (id instanceof StoreError) return Effect.fail(id)
+    // The guard passes the errors of the operation on.
+    const run = operation.run(payload, new MemberCall(member, id, permit as Permit))
+    return runs === "unguarded" ? run : around(id, permit(run))
+  })
+}
+
+/**
+ * Serves the group of a record of collections from their stores. A client that `Rights.User` names may use only the
+ * collections that `Rights.rights` allows.
+ */
+export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>(
+  collections: C & Check<C>,
+  { maxCalls = defaultMaxCalls }: ServerOptions = {}
+): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
+  const { group, members } = planOf(collections)
+  const guard = guards(wholeOption("maxCalls", maxCalls))
+  const handlers = members.flatMap(([tag, member]) =>
+    Object.entries(member.table).map(([name, operation]) => {
+      const label = `${tag}.${name}`
+      return [label, handlerOf(guard, label, member, operation)] as const
+    })
+  )
+  // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.
+  return group.toLayer(Object.fromEntries(handlers) as never) as Layer.Layer<any, never, any>
+}

@@ -1,0 +1,62 @@
+/** The tables give the types of servers and clients. The compiler checks this file, too. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import type * as Rpc from "effect/rpc/Rpc"
+import { expect, expectTypeOf, it } from "vitest"
+import { DCounter, DMap, DPriorityQueue, DQueue } from "@weft/domain"
+import type { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type Caller, feed, rpc } from "../../src/collections/Kind.ts"
+import * as Collections from "../../src/Collections.ts"
+
+class Negative extends Schema.TaggedError<Negative>()("Negative", {}) {}
+
+it("refuses an operation that does not fit its Schemas, and a call that does not fit its operation", () => {
+  const counter = DCounter.make("counter")
+  // @ts-expect-error The result is a number.
+  rpc("read", {}, Schema.String, () => counter.get)
+  // @ts-expect-error `add` takes a number.
+  rpc("write", { delta: Schema.String }, Schema.Void, (p) => counter.add(p.delta))
+  // @ts-expect-error The error is not declared.
+  rpc("read", {}, Schema.Void, () => Effect.fail(new Negative()))
+  // @ts-expect-error The elements are numbers.
+  feed({}, Schema.String, () => Stream.make(1))
+  const table = {
+    add: rpc("write", { delta: Schema.Int }, Schema.Number, () => Effect.fail(new Negative()), { error: Negative })
+  }
+  const handle = ({ listen, send }: Caller<typeof table>) => {
+    // @ts-expect-error The field is missing.
+    void send("add", {})
+    // @ts-expect-error It is no stream.
+    void listen("add", { delta: 1 })
+    return send("add", { delta: 1 })
+  }
+  expectTypeOf(handle).returns.toEqualTypeOf<Effect.Effect<number, Negative | StoreError, Collections.Remote>>()
+})
+
+it("derives the RPCs, the handles and the services of a record", () => {
+  const collections = {
+    users: DMap.indexed("users", {
+      key: Schema.BigInt,
+      value: Schema.String,
+      indexes: { length: { key: Schema.Int, of: (name) => [name.length] } }
+    }),
+    inbox: DQueue.make("inbox", { value: Schema.Date }),
+    alarms: DPriorityQueue.make("alarms", { value: Schema.Date })
+  }
+  type Of<Tag> = Extract<Collections.Rpcs<typeof collections>, { readonly _tag: Tag }>
+  expectTypeOf<Rpc.Payload<Of<"users.get">>>().toEqualTypeOf<{ readonly key: bigint }>()
+  expectTypeOf<Rpc.Success<Of<"users.get">>>().toEqualTypeOf<Option.Option<string>>()
+  expectTypeOf<Rpc.Success<Of<"users.by.length">>>().toEqualTypeOf<ReadonlyArray<readonly [bigint, string]>>()
+  expectTypeOf<Rpc.Error<Of<"inbox.peek">>>().toEqualTypeOf<StoreError>()
+  expectTypeOf<Collections.Services<typeof collections>>().toEqualTypeOf<Store>()
+  const { alarms, inbox } = Collections.remote(collections)
+  void alarms.offer(new Date(0), { priority: 1 })
+  // @ts-expect-error Only priority queues have priorities.
+  void inbox.offer(new Date(0), { priority: 1 })
+  // @ts-expect-error A Layer is of no kind.
+  expect(() => Collections.rpcs({ layer: Layer.empty })).toThrow('"layer" is no collection')
+})
