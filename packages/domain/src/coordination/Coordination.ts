@@ -11,6 +11,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import type { Coordination, NamedStatus } from "./CoordinationTypes.ts"
 import { makeSemaphore } from "./internal/semaphore.ts"
 import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
+import { type Tool, withLockDescription } from "../locks/internal/LockDescription.ts"
 import { StoreBarrier, StoreElection, StoreLatch } from "./internal/StoreSynchronizers.ts"
 import { requests as requestsIn, StoreModeLock } from "./internal/StoreModeLock.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
@@ -36,19 +37,28 @@ export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> =>
   const maxWaiters = options.maxWaiters ?? defaultMaxWaiters
   const tree = StoreLock.make("coordination", { store, maxWaiters })
   const elections = StoreLock.make("elections", { store, maxWaiters })
-  return {
-    mutex: (name, requestOptions) => tree.request({ write: [[name]] }, requestOptions),
-    readWriteLock: (name, requestOptions) => ({
-      name,
-      read: tree.request({ read: [[name]] }, requestOptions),
-      write: tree.request({ write: [[name]] }, requestOptions)
-    }),
-    semaphore: (name, { permits }) => makeSemaphore(name, permits, { store, maxWaiters }),
-    modes: (name, modes) => new StoreModeLock(name, "lock with modes", modes, { store, maxWaiters }),
-    latch: (name, { count }) => new StoreLatch(name, count, store),
-    barrier: (name, { parties }) => new StoreBarrier(name, parties, store),
-    election: (name) => new StoreElection(name, elections, store)
-  }
+  const described = <A extends object>(handle: A, tool?: Tool): A =>
+    withLockDescription(handle, { kind: "coordination", options, tool })
+  return described<Coordination<Id>>({
+    mutex: (name, request) => described(tree.request({ write: [[name]] }, request), { kind: "mutex", name, request }),
+    readWriteLock: (name, request) =>
+      described(
+        { name, read: tree.request({ read: [[name]] }, request), write: tree.request({ write: [[name]] }, request) },
+        { kind: "readWriteLock", name, request }
+      ),
+    semaphore: (name, { permits }) =>
+      described(makeSemaphore(name, permits, { store, maxWaiters }), { kind: "semaphore", name, permits }),
+    modes: (name, modes) =>
+      described(new StoreModeLock(name, "lock with modes", modes, { store, maxWaiters }), {
+        kind: "modes",
+        name,
+        modes
+      }),
+    latch: (name, { count }) => described(new StoreLatch(name, count, store), { kind: "latch", name, count }),
+    barrier: (name, { parties }) =>
+      described(new StoreBarrier(name, parties, store), { kind: "barrier", name, parties }),
+    election: (name) => described(new StoreElection(name, elections, store), { kind: "election", name })
+  })
 }
 
 /** Returns who holds or waits for any semaphore or lock with modes. `Lock.names` has all other locks. Reads a cell for each. */

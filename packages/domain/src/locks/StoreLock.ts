@@ -16,13 +16,15 @@ import * as Semaphore from "effect/Semaphore"
 import { type Key, KeyError, type Part } from "../core/keys/Key.ts"
 import { recoverAbandoned } from "../sessions/recovery.ts"
 import type { Range } from "../core/commits/Commit.ts"
-import { stampBytes } from "../core/keys/KeyCodec.ts"
 import * as Cells from "../core/locks/LockCells.ts"
 import * as Rules from "../core/locks/LockRules.ts"
 import type { NodeMode } from "../core/locks/LockRules.ts"
 import type { Unlock } from "../core/sessions/SessionCells.ts"
 import { treeLocksOf, HeldLock, type LockTarget, ownConflict } from "./internal/HeldLock.ts"
-import { ownerOf, type Requester, requestUnderSession } from "../sessions/requestUnderSession.ts"
+import { heldIfGranted } from "./internal/HeldRecord.ts"
+import { withLockDescription } from "./internal/LockDescription.ts"
+import { ownerOf } from "../sessions/SessionEnd.ts"
+import { enqueue, type Requester, requestUnderSession } from "../sessions/requestUnderSession.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
 import { heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
@@ -31,7 +33,6 @@ import * as lockOps from "./internal/lockOps.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
-import { versioned } from "../transaction/run/withVersion.ts"
 import * as Lock from "./LockTree.ts"
 import { Store } from "../transaction/Store.ts"
 import * as StoreError from "../backend/StoreError.ts"
@@ -50,7 +51,7 @@ export interface Options<P, Id = Store> {
 
 /** Makes a tree of locks in a store. All trees of one name in one store are the same tree. */
 export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P, Id> = {}): Lock.Tree<P, Id> =>
-  new StoreTree(name, options)
+  withLockDescription(new StoreTree(name, options), { kind: "tree", name, options })
 
 /** Returns the names of all trees in which somebody holds or waits for a lock. Reads one cell for each. */
 export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | undefined } = {}) =>
@@ -199,22 +200,27 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       let first: TxView | undefined
       let mayBeFree = true
       return Effect.flatMap(
-        versioned(store, `lock.${tree}.request`, (tx) => {
-          const looks = mayBeFree && tx === (first ??= tx)
-          const request = looks
-            ? lockOps.request(tx, requester.session, cleanup, conflictRanges)
-            : lockOps.request(tx, requester.session, waiting, undefined)
-          if (!looks || request?.isGranted !== false) return request
-          // Queues without having looked. Otherwise it would be a conflict if the lock was released meanwhile.
-          mayBeFree = false
-          return tx.startOver()
-        }),
-        ({ value, version }): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> => {
-          if (value === undefined) return Effect.succeed(undefined)
-          const stamp = (requester.stamp = stampBytes(version, value.index))
-          const held = new HeldLock(target, requester.session, stamp, cleanup)
-          if (value.isGranted) {
-            held.recordGrant(version)
+        enqueue(
+          store,
+          `lock.${tree}.request`,
+          requester,
+          (tx) => {
+            const looks = mayBeFree && tx === (first ??= tx)
+            const request = looks
+              ? lockOps.request(tx, requester.session, cleanup, conflictRanges)
+              : lockOps.request(tx, requester.session, waiting, undefined)
+            if (!looks || request?.isGranted !== false) return request
+            // Queues without having looked. Otherwise it would be a conflict if the lock was released meanwhile.
+            mayBeFree = false
+            return tx.startOver()
+          },
+          conflictRanges
+        ),
+        (queued): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> => {
+          if (queued === undefined) return Effect.succeed(undefined)
+          const held = new HeldLock(target, requester.session, queued.stamp, cleanup)
+          if (queued.isGranted) {
+            held.recordGrant(queued.version)
             return Effect.succeed(held)
           }
           const deadlockCheck = waiting.holding.length === 0 ? Effect.void : held.failOnDeadlock()
@@ -234,22 +240,18 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     { conflictRanges, nodes }: NodesToLock,
     options: LockRequest
   ): Effect.Effect<HeldLock<Id> | undefined, Failure, Id> {
-    const request = this.makeRequest(nodes, options, (target, requester, cleanup) =>
-      Effect.map(
-        versioned(target.store, `lock.${target.tree}.requestIfFree`, (tx) =>
-          lockOps.isFree(tx, conflictRanges, requester.session.existsKey)
-            ? { index: lockOps.append(tx, requester.session, cleanup) }
-            : void recoverAbandoned(tx, target.store)
-        ),
-        ({ value, version }) => {
-          if (value === undefined) return { held: undefined }
-          if (value.index === undefined) return undefined
-          const held = new HeldLock(target, requester.session, stampBytes(version, value.index), cleanup)
-          held.recordGrant(version)
-          return { held }
-        }
+    const request = this.makeRequest(nodes, options, (target, requester, cleanup) => {
+      const { session } = requester
+      const appendIfFree = (tx: TxView) => {
+        if (lockOps.isFree(tx, conflictRanges, session.existsKey)) return lockOps.request(tx, session, cleanup, [])
+        recoverAbandoned(tx, target.store)
+        return "taken" as const
+      }
+      return Effect.flatMap(
+        enqueue(target.store, `lock.${target.tree}.requestIfFree`, requester, appendIfFree, conflictRanges),
+        (queued) => heldIfGranted(queued, (stamp) => new HeldLock(target, session, stamp, cleanup))
       )
-    )
+    })
     return Effect.map(request, ({ held }) => held)
   }
 
@@ -273,10 +275,10 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
         (requester) => {
           const { engine, nonce, session } = requester
           const stampsOf = (held: ReadonlyArray<object>) => treeLocksOf(engine, held).map(({ stamp }) => stamp)
-          const holding = stampsOf(Context.get(fiber.context, Lock.Holding))
+          const holding = requester.client === undefined ? stampsOf(Context.get(fiber.context, Lock.Holding)) : []
           const owner = options.owner ?? ownerOf(session, fiber)
           const cleanup: Unlock = { kind: "unlock", tree: prefix, nodes, holding, owner, nonce }
-          // Only while it waits, a request also stores the locks of its scope, because these may be many.
+          // Only while it waits, a request also stores the locks of its scope or its client, because these may be many.
           const waiting: Unlock = { ...cleanup, holding: stampsOf(heldLocksOf(fiber)) }
           return ask({ tree: name, prefix, store, engine }, requester, cleanup, waiting)
         },

@@ -21,7 +21,6 @@ import * as Deferred from "effect/Deferred"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Schema from "effect/Schema"
 import * as Scope from "effect/Scope"
 import { refuseDuringRestore } from "../backup/restoreMarker.ts"
 import type { Range } from "../core/commits/Commit.ts"
@@ -30,77 +29,27 @@ import { type Key, prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { tokenAt, type TokenOrigin } from "../core/locks/TokenRules.ts"
 import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
-import { leaseProblem, timeoutsOf } from "../core/sessions/Timeouts.ts"
+import { timeoutsOf } from "../core/sessions/Timeouts.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
-import { inMillis } from "../transaction/run/durations.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
 import { Fences } from "../transaction/run/LockFences.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
+import { leaseOf, OfClient, type Session } from "./sessionContext.ts"
+import { Lease, newEpoch, SessionEnd } from "./SessionEnd.ts"
 import * as sessionOps from "./sessionOps.ts"
 import { inBackground } from "../transaction/engine/timers.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { SessionNames } from "../transaction/engine/SessionNames.ts"
 import { Store } from "../transaction/Store.ts"
-import { closedError, InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { closedError, type StoreError } from "../backend/StoreError.ts"
 import { Transaction } from "../transaction/Transaction.ts"
 
-/**
- * The session has ended. It was closed, it sent no heartbeat for a lease, or the store began a new epoch. What it held is
- * released.
- */
-export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost", {
-  message: Schema.String,
-  session: Schema.String
-}) {}
-
-/**
- * How long a session lives without a heartbeat. A shorter lease detects dead processes sooner but costs more
- * heartbeats. Default: five times the store's `failoverMillis`, so 10 seconds. If that option is set, a lease of less
- * than three times as much fails with `InvalidInput`.
- */
-export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain/Sessions/Lease", {
-  defaultValue: () => undefined
-})
-
-/** What `weft lock list` calls this process, such as `billing on host 3`. Default: a part of its session's id. */
-export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", {
-  defaultValue: () => undefined
-})
+export type { Session } from "./sessionContext.ts"
+export { Lease, Owner, SessionLost } from "./SessionEnd.ts"
 
 /** Cleanup actions to run in one transaction. */
 const maxActions = 64
-
-/** An open session. */
-export interface Session {
-  readonly id: string
-  /** Lease in milliseconds. */
-  readonly leaseMillis: number
-  /** Every transaction under the session must read this key. If it is missing, the session has ended. */
-  readonly existsKey: Key
-  readonly isLost: () => boolean
-  /** Returns whether it is lost because the store has begun a new epoch, and so may have lost commits. */
-  readonly isOutdated: () => boolean
-  /** Where its fencing tokens begin. It changes only in a new epoch, or while the store has no session. */
-  readonly firstToken: number
-  /** Returns the fencing token for a grant at a version. `undefined` if the version is of another epoch. */
-  readonly tokenAt: (version: Version) => number | undefined
-  /**
-   * Returns the longest time for which the event loop of this process was blocked during the session, in milliseconds.
-   */
-  readonly longestBlock: Effect.Effect<number>
-  /** Returns a key for a cleanup action, unique within the session. */
-  readonly nextSlot: () => Key
-  /** Waits for the end of the session, then fails. */
-  readonly lost: Effect.Effect<never, SessionLost>
-  /**
-   * Calls `listener` once when the session ends, or at once if it has ended. The returned function unsubscribes.
-   * `listener` must not throw.
-   */
-  readonly whenLost: (listener: () => void) => () => void
-  /** Runs work that is interrupted if the session ends. */
-  readonly guard: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E | SessionLost, R>
-}
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, session: Session): boolean => Cells.isOpen(tx, session)
@@ -121,20 +70,14 @@ export const dropCleanup = (tx: TxView, session: Session, slot: Key): void =>
 
 const monotonicMillis: Effect.Effect<number> = Effect.map(Clock.monotonicTimeNanos, (nanos) => Number(nanos) / 1e6)
 
-const newEpoch = "the store began a new epoch, so it may have lost commits"
-
-class OpenSession implements Session {
-  readonly id: string
+class OpenSession extends SessionEnd implements Session {
   readonly leaseMillis: number
   readonly existsKey: Key
-  readonly ended: Deferred.Deferred<never, SessionLost> = Deferred.makeUnsafe()
   /** Monotonic time at which the last acknowledged heartbeat was sent, in milliseconds. */
   sentMillis = 0
   /** Monotonic time at which the fiber of the heartbeats is due to go on, in milliseconds. */
   dueMillis = Number.POSITIVE_INFINITY
   private blockedMillis = 0
-  #lost = false
-  readonly #lostListeners = new Set<() => void>()
 
   readonly epoch: number
   readonly firstToken: number
@@ -142,35 +85,26 @@ class OpenSession implements Session {
   readonly #origin: TokenOrigin
 
   constructor(id: string, leaseMillis: number, engine: Engine, origin: TokenOrigin) {
+    super(id)
     this.epoch = epochOf(origin.version)
     this.firstToken = origin.token
     this.#engine = engine
     this.#origin = origin
-    this.id = id
     this.leaseMillis = leaseMillis
     this.existsKey = Cells.existsKey(id)
   }
 
   #slots = 0
 
-  isLost = (): boolean => this.#lost || this.isOutdated()
-
   isOutdated = (): boolean => this.#engine.epoch > this.epoch
 
   tokenAt = (version: Version): number | undefined =>
     epochOf(version) === this.epoch ? tokenAt(this.#origin, version) : undefined
 
-  /** Completed when the session has ended, and so has all work that `whenLost` interrupts. */
-  readonly #idle: Deferred.Deferred<void> = Deferred.makeUnsafe()
-
   /** After a new epoch, waits for the end of the interrupted work. So the next holder does not overlap with it. */
   readonly awaitWork: Effect.Effect<void> = Effect.suspend(() =>
-    this.isOutdated() ? Effect.asVoid(Effect.timeoutOption(Deferred.await(this.#idle), this.leaseMillis)) : Effect.void
+    this.isOutdated() ? Effect.asVoid(Effect.timeoutOption(this.idle, this.leaseMillis)) : Effect.void
   )
-
-  #noteIdle(): void {
-    if (this.#lost && this.#lostListeners.size === 0) Deferred.doneUnsafe(this.#idle, Effect.void)
-  }
 
   nextSlot = (): Key => encodePart(this.#slots++)
 
@@ -186,31 +120,6 @@ class OpenSession implements Session {
   readonly longestBlock: Effect.Effect<number> = Effect.map(monotonicMillis, (now) =>
     Math.max(this.blockedMillis, now - this.dueMillis)
   )
-
-  get lost(): Effect.Effect<never, SessionLost> {
-    return Deferred.await(this.ended)
-  }
-
-  whenLost = (listener: () => void): (() => void) => {
-    if (this.#lost) listener()
-    else this.#lostListeners.add(listener)
-    return () => {
-      this.#lostListeners.delete(listener)
-      this.#noteIdle()
-    }
-  }
-
-  guard = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E | SessionLost, R> =>
-    Effect.raceFirst(self, this.lost)
-
-  end(why: string): void {
-    if (this.#lost) return
-    this.#lost = true
-    const message = `Session ${this.id} has ended: ${this.isOutdated() ? newEpoch : why}. Work under it was interrupted, and everything it held is released`
-    Deferred.doneUnsafe(this.ended, Effect.fail(new SessionLost({ message, session: this.id })))
-    for (const listener of this.#lostListeners) listener()
-    this.#noteIdle()
-  }
 }
 
 /** Opens a session until the scope closes. From then on this process observes the others. */
@@ -250,21 +159,6 @@ const openSession = <Id>(
     yield* Effect.forkScoped(inBackground(observeOthers(store, session)))
     yield* Effect.forkScoped(inBackground(closeInNewEpoch(store, engine, session)))
     return session
-  })
-
-/**
- * A lease must be finite, or the locks of a dead process would never be released. A lease of 0 would be lost at once.
- */
-const leaseOf = (
-  lease: Duration.Input | undefined,
-  failoverMillis: number | undefined
-): Effect.Effect<number, StoreError> =>
-  Effect.flatMap(inMillis("A lease", lease ?? timeoutsOf(failoverMillis).leaseMillis), (millis) => {
-    const message =
-      millis > 0 && millis < Number.POSITIVE_INFINITY
-        ? leaseProblem(millis, failoverMillis)
-        : `A lease must be longer than 0 and must end, not ${millis} ms. The session was not opened`
-    return message === undefined ? Effect.succeed(millis) : Effect.fail(storeError(new InvalidInput({ message })))
   })
 
 const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<void, StoreError, Id> => {
@@ -353,7 +247,12 @@ const observeOthers = <Id>(
 
 /** Observes other processes from one without a session, until it has one. */
 export const observe = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
-  observeOthers(store, { isLost: () => true, leaseMillis: timeoutsOf().leaseMillis })
+  Effect.flatMap(Lease, (lease) =>
+    Effect.flatMap(
+      Effect.orElseSucceed(leaseOf(lease, undefined), () => timeoutsOf().leaseMillis),
+      (leaseMillis) => observeOthers(store, { isLost: () => true, leaseMillis })
+    )
+  )
 
 /** Removes a session and runs its cleanup. Returns false if it has sent a heartbeat since, or has ended already. */
 export const remove = <Id>(
@@ -414,7 +313,7 @@ const cleanUpOrphans = <Id>(
 /** Marks a shared session as ended, so the next use opens another one. */
 export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<void, never, Id> =>
   Effect.map(store, ({ engine }: StoreShape) => {
-    if (session instanceof OpenSession) session.end("another process removed it")
+    if (session instanceof SessionEnd) session.end("another process removed it")
     const sharedSession = shared.get(engine)
     if (sharedSession?.session === session) sharedSession.session = undefined
   })
@@ -430,10 +329,12 @@ const shared = new WeakMap<Engine, SharedSession>()
 
 /**
  * Returns the session that this process shares for all its work in a store. It is opened at the first use, opened again
- * after a loss, and closed with the store.
+ * after a loss, and closed with the store. In a server's handler of a call with a session, returns that of the client.
  */
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreError, Id> =>
   Effect.withFiber(({ context }) => {
+    const ofClient = Context.get(context, OfClient)
+    if (ofClient?.store.key === store.key) return ofClient.session
     const { engine } = Context.getUnsafe(context, store)
     let sharedSession = shared.get(engine)
     if (sharedSession === undefined) {

@@ -12,14 +12,14 @@ import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../Coordina
 import { recoverAbandoned } from "../../sessions/recovery.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import { definitionOf, type Modes } from "../../core/locks/ModeRules.ts"
 import type * as Lock from "../../locks/LockTree.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
-import { ownerOf, type Requester, requestUnderSession } from "../../sessions/requestUnderSession.ts"
-import { type HeldRecordOptions, HeldRecord } from "../../locks/internal/HeldRecord.ts"
+import { ownerOf } from "../../sessions/SessionEnd.ts"
+import { enqueue, type Requester, requestUnderSession } from "../../sessions/requestUnderSession.ts"
+import { type HeldRecordOptions, heldIfGranted, HeldRecord } from "../../locks/internal/HeldRecord.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
 import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
@@ -57,6 +57,10 @@ class HeldModeRequest<Id> extends HeldRecord<Id> {
       const { queue, store, label } = this
       return withinQuota(this.waitBehind(found), { label, prefix: queue.prefix, store, max: maxWaiters }, this)
     })
+  }
+
+  get isGranted(): Effect.Effect<boolean, Failure, Id> {
+    return Effect.map(this.tryGrant(false), (found) => found === "granted")
   }
 
   /**
@@ -177,15 +181,14 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
     const { queue, store, maxWaiters } = this
     return this.request(mode, options, (requester, wanted) =>
       Effect.flatMap(
-        versioned(store, `${queue.label}.request`, (tx) =>
+        enqueue(store, `${queue.label}.request`, requester, (tx) =>
           modeOps.request(tx, queue, requester.session, requester.nonce, wanted)
         ),
-        ({ value, version }): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> => {
-          if (value === undefined) return Effect.succeed(undefined)
-          const held = this.toHeld(requester, version, value.index, wanted.owner)
-          requester.stamp = held.stamp
-          held.recordGrant(version)
-          if (value.granted) return Effect.succeed(held)
+        (queued): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> => {
+          if (queued === undefined) return Effect.succeed(undefined)
+          const held = this.toHeld(requester, queued.stamp, wanted.owner)
+          held.recordGrant(queued.version)
+          if (queued.isGranted) return Effect.succeed(held)
           const deadlockCheck = wanted.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
           return Effect.as(
             Effect.andThen(
@@ -202,34 +205,21 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private acquireIfFree(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> {
     const { queue, store } = this
     const requested = this.request(mode, options, (requester, wanted) =>
-      Effect.map(
-        versioned(store, `${queue.label}.requestIfFree`, (tx) => {
+      Effect.flatMap(
+        enqueue(store, `${queue.label}.requestIfFree`, requester, (tx) => {
           const result = modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, wanted)
-          if (result.index !== undefined && result.index < 0) recoverAbandoned(tx, store)
+          if (result === "taken") recoverAbandoned(tx, store)
           return result
         }),
-        ({ value: { index }, version }) => {
-          if (index === undefined) return undefined
-          if (index < 0) return { held: undefined }
-          const held = this.toHeld(requester, version, index, wanted.owner)
-          held.recordGrant(version)
-          return { held }
-        }
+        (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, wanted.owner))
       )
     )
     return Effect.map(requested, ({ held }) => held)
   }
 
-  private toHeld({ engine, session }: Requester, version: number, index: number, owner: string): HeldModeRequest<Id> {
+  private toHeld({ engine, session }: Requester, stamp: Key, owner: string): HeldModeRequest<Id> {
     const { queue, store } = this
-    return new HeldModeRequest(queue, {
-      label: queue.label,
-      store,
-      engine,
-      session,
-      stamp: stampBytes(version, index),
-      owner
-    })
+    return new HeldModeRequest(queue, { label: queue.label, store, engine, session, stamp, owner })
   }
 
   /** Makes a request under this process's session. If it doesn't complete, it is removed. */
@@ -247,11 +237,13 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
         queue.label,
         restore,
         (requester) => {
-          const holding = heldLocksOf(fiber).flatMap((held) =>
-            held instanceof HeldModeRequest && held.engine === requester.engine && held.queue.prefix === queue.prefix
-              ? [held.stamp]
-              : []
-          )
+          const holding =
+            requester.client?.holding ??
+            heldLocksOf(fiber).flatMap((held) =>
+              held instanceof HeldModeRequest && held.engine === requester.engine && held.queue.prefix === queue.prefix
+                ? [held.stamp]
+                : []
+            )
           const named = owner ?? ownerOf(requester.session, fiber)
           return ask(requester, { mode, weight, owner: named, holding })
         },

@@ -6,14 +6,14 @@ import * as Stream from "effect/Stream"
 import { type Barrier, type Election, type Latch, type Passage, maxParties, type Term } from "../CoordinationTypes.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
 import { type Remove, type Ticket, cleanupValue } from "../../core/sessions/SessionCells.ts"
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import * as Lock from "../../locks/LockTree.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { ownerOf, requestUnderSession } from "../../sessions/requestUnderSession.ts"
+import { ownerOf } from "../../sessions/SessionEnd.ts"
+import { type Appended, enqueue, type Requester, requestUnderSession } from "../../sessions/requestUnderSession.ts"
 import type { HeldRecord } from "../../locks/internal/HeldRecord.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
 import type { Restore } from "../../locks/internal/heldLocks.ts"
@@ -22,7 +22,6 @@ import * as modeOps from "./modeOps.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
-import { versioned } from "../../transaction/run/withVersion.ts"
 
 type Failure = Lock.LockError | StoreError
 
@@ -63,9 +62,6 @@ export class StoreLatch<Id> implements Latch<Id> {
   }
 }
 
-/** Result of an arrival: it passed, it waits under a stamp, or its session has ended. */
-type ArrivalResult = { readonly passage: Passage } | { readonly index: number } | undefined
-
 export class StoreBarrier<Id> implements Barrier<Id> {
   readonly name: string
   readonly parties: number
@@ -85,23 +81,26 @@ export class StoreBarrier<Id> implements Barrier<Id> {
         store,
         label,
         restore,
-        (requester) =>
-          Effect.flatMap(
-            versioned(store, `${label}.arrive`, (tx) => this.arrive(tx, requester.session, requester.nonce)),
-            ({ value, version }): Effect.Effect<Passage | undefined, Failure, Id> => {
-              if (value === undefined) return Effect.succeed(undefined)
-              if ("passage" in value) return Effect.succeed(value.passage)
-              const stamp = (requester.stamp = stampBytes(version, value.index))
-              const passed = Operation.make(store, `${label}.await`, (tx) =>
-                this.awaitRelease(tx, requester.session, stamp)
-              )
-              return Effect.flatMap(passed, (passage) =>
-                passage === undefined
-                  ? Effect.fail(lockErrors.lost(`position at the barrier "${name}"`))
-                  : Effect.succeed(passage)
-              )
-            }
-          ),
+        (requester) => {
+          let passage: Passage | undefined
+          const arrival = enqueue(store, `${label}.arrive`, requester, (tx) => {
+            const result = this.arrive(tx, requester)
+            if (result === undefined || !("generation" in result)) return result
+            passage = result
+            return "passed" as const
+          })
+          return Effect.flatMap(arrival, (queued): Effect.Effect<Passage | undefined, Failure, Id> => {
+            if (typeof queued !== "object") return Effect.succeed(queued && passage)
+            const passed = Operation.make(store, `${label}.await`, (tx) =>
+              this.awaitRelease(tx, requester, queued.stamp)
+            )
+            return Effect.flatMap(passed, (found) =>
+              found === undefined
+                ? Effect.fail(lockErrors.lost(`position at the barrier "${name}"`))
+                : Effect.succeed(found)
+            )
+          })
+        },
         (tx, { nonce, session, stamp }) => {
           const records = Cells.barrierRecordPrefix(session.id)
           if (stamp === undefined) modeOps.releaseByNonce(tx, records, nonce)
@@ -113,7 +112,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
   }
 
   /** Arrives. The last party releases the others in the same commit, so none is left behind. */
-  private arrive(tx: TxView, session: Sessions.Session, nonce: string): ArrivalResult {
+  private arrive(tx: TxView, { client, nonce, session }: Requester): Passage | Appended | undefined {
     if (!Sessions.exists(tx, session)) return undefined
     const start = Cells.arrivalPrefix(this.prefix)
     const others = tx.range({ start, end: prefixEnd(start), limit: this.parties })
@@ -121,13 +120,14 @@ export class StoreBarrier<Id> implements Barrier<Id> {
       const { parties } = Cells.fromValue<Cells.ArrivalValue>(value)
       if (parties !== this.parties) throw lockErrors.otherParties(this.name, parties, this.parties)
     }
-    if (others.length < this.parties - 1) {
+    const append = (prefix: Key, value: Cells.ArrivalValue | Cells.ReleaseValue): Appended => {
       const index = tx.nextIndex()
-      const cleanup: Ticket = { kind: "ticket", prefix: start, nonce }
+      const cleanup: Ticket = { kind: "ticket", prefix, nonce }
       tx.append(Cells.barrierRecordPrefix(session.id), index, "", cleanupValue(cleanup))
-      tx.append(start, index, "", Cells.toValue({ sid: session.id, parties: this.parties, nonce }))
-      return { index }
+      tx.append(prefix, index, "", Cells.toValue(value))
+      return { index, isGranted: false }
     }
+    if (others.length < this.parties - 1) return append(start, { sid: session.id, parties: this.parties, nonce })
     const generationKey = Cells.generationKey(this.prefix)
     const counter = tx.get(generationKey)
     const generation = counter === undefined ? 0 : (toCounter(counter) ?? 0)
@@ -142,19 +142,24 @@ export class StoreBarrier<Id> implements Barrier<Id> {
       const cleanup: Remove = { kind: "remove", keys: [passed], nonce: theirs }
       tx.set(Cells.barrierRecordPrefix(sid) + stamp, cleanupValue(cleanup))
     }
-    return { passage: { generation, index: this.parties - 1 } }
+    const passage = { generation, index: this.parties - 1 }
+    // A client may ask again, so its passage is stored like those of the others.
+    return client === undefined ? passage : append(Cells.releasePrefix(this.prefix), passage)
   }
 
-  /** Waits until this party is released, then deletes its cells. Returns `undefined` if they are gone. */
-  private awaitRelease(tx: TxView, session: Sessions.Session, stamp: Key): Passage | undefined {
+  /**
+   * Waits until this party is released, then deletes its cells. Those of a client stay until it has its response. Returns
+   * `undefined` if they are gone.
+   */
+  private awaitRelease(tx: TxView, { client, session }: Requester, stamp: Key): Passage | undefined {
     const key = Cells.releasePrefix(this.prefix) + stamp
+    tx.prefetch([key, Cells.barrierRecordPrefix(session.id) + stamp], [])
     const value = tx.get(key)
     if (value === undefined) {
       if (tx.get(Cells.arrivalPrefix(this.prefix) + stamp) === undefined) return undefined
       throw retry
     }
-    tx.delete(key)
-    tx.delete(Cells.barrierRecordPrefix(session.id) + stamp)
+    if (client === undefined) modeOps.release(tx, Cells.barrierRecordPrefix(session.id) + stamp)
     return Cells.fromValue<Cells.ReleaseValue>(value)
   }
 }
@@ -198,6 +203,8 @@ export class StoreElection<Id> implements Election<Id> {
         const begin = Operation.make(this.store, `election.${this.name}.begin`, (tx) => {
           const value = tx.get(key)
           const before = value && Cells.fromValue<Cells.TermValue>(value)
+          // A client that asks again gets the term that it has begun.
+          if (before?.record === held.recordKey) return { number: before.number, leader, token: before.token }
           const { firstToken } = held.session
           // Later terms than the stored one may be lost. No number is above its token, so the new token is above them all.
           const number = before?.firstToken === firstToken ? before.number + 1 : held.token

@@ -8,6 +8,7 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
 import { type Modes, tally, reasonNeverGranted } from "../../core/locks/ModeRules.ts"
 import { type Remove, type Ticket, cleanupOf, cleanupValue } from "../../core/sessions/SessionCells.ts"
+import type { Appended } from "../../sessions/requestUnderSession.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { NamedStatus } from "../CoordinationTypes.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
@@ -94,27 +95,27 @@ export const request = (
   session: Sessions.Session,
   nonce: string,
   fields: RequestFields
-): { readonly index: number; readonly granted: boolean } | undefined => {
+): Appended | undefined => {
   if (!Sessions.exists(tx, session)) return undefined
   // Read only the first position, so that simultaneous requests don't conflict with each other.
   const [first] = tx.range({ start: queue.prefix, end: prefixEnd(queue.prefix), limit: 1 })
   if (first !== undefined) checkDefinition(queue, Cells.fromValue(first.value))
   const granted = first === undefined && isCompatible(queue, fields, [])
-  return { index: append(tx, queue, session.id, nonce, fields, granted), granted }
+  return { index: append(tx, queue, session.id, nonce, fields, granted), isGranted: granted }
 }
 
-/** As `request`, but writes nothing unless the request is granted. The index is then -1. */
+/** As `request`, but writes nothing unless the request is granted. Otherwise returns `taken`. */
 export const requestIfFree = (
   tx: TxView,
   queue: LockQueue,
   session: Sessions.Session,
   nonce: string,
   fields: RequestFields
-): { readonly index: number | undefined } => {
+): Appended | "taken" | undefined => {
   const all = readRequests(tx, queue)
-  if (!all.every(({ granted }) => granted) || !isCompatible(queue, fields, all)) return { index: -1 }
-  if (!Sessions.exists(tx, session)) return { index: undefined }
-  return { index: append(tx, queue, session.id, nonce, fields, true) }
+  if (!all.every(({ granted }) => granted) || !isCompatible(queue, fields, all)) return "taken"
+  if (!Sessions.exists(tx, session)) return undefined
+  return { index: append(tx, queue, session.id, nonce, fields, true), isGranted: true }
 }
 
 /**

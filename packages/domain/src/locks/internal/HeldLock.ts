@@ -4,12 +4,13 @@
  */
 import * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"
-import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
 import type { NodeMode } from "../../core/locks/LockRules.ts"
 import type { Unlock } from "../../core/sessions/SessionCells.ts"
 import type * as Lock from "../LockTree.ts"
+import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import { enqueue, type Requester } from "../../sessions/requestUnderSession.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type * as StoreError from "../../backend/StoreError.ts"
 import { withinQuota } from "./WaiterQuota.ts"
@@ -59,6 +60,11 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       const { prefix, store } = this.target
       return withinQuota(this.waitBehind(behind), { label: this.label, prefix, store, max: maxWaiters }, this)
     })
+  }
+
+  /** [7, 8] Looks once whether the request is granted. */
+  get isGranted(): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
+    return Effect.map(this.findBlocker(), (behind) => behind === undefined)
   }
 
   /**
@@ -143,12 +149,15 @@ export class HeldLock<Id> extends HeldRecord<Id> {
         upgrades: this.stamp
       }
       const { store, tree } = this.target
+      const client = fiber.getRef(ClientRequests.Current)
+      const requester: Requester = { engine: this.engine, session: this.session, nonce, stamp: undefined, client }
       const steps = Effect.flatMap(
-        versioned(store, `lock.${tree}.upgrade`, (tx) => lockOps.append(tx, this.session, cleanup)),
-        ({ value, version }): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> => {
-          if (value === undefined) return Effect.fail(lost(this.label))
-          const stamp = stampBytes(version, value)
-          const reservationKey = Cells.recordPrefix(this.session.id) + stamp
+        enqueue(store, `lock.${tree}.upgrade`, requester, (tx) =>
+          lockOps.request(tx, this.session, cleanup, undefined)
+        ),
+        (queued): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> => {
+          if (queued === undefined) return Effect.fail(lost(this.label))
+          const reservationKey = Cells.recordPrefix(this.session.id) + queued.stamp
           return Effect.andThen(this.failOnDeadlock(reservationKey), this.applyUpgrade(reservationKey, changed))
         }
       )
@@ -159,7 +168,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       })
       return outsideLocks(
         Effect.onExit(steps, (exit) => {
-          if (exit._tag === "Success") return Effect.void
+          if (exit._tag === "Success" || client !== undefined) return Effect.void
           this.nodes = before
           return releaseInBackground(store, cancel, exit)
         })

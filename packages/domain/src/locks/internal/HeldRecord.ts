@@ -3,20 +3,21 @@
  * process's session. Transactions under the lock read the record, so they can't commit once it is gone. Work under the
  * lock is interrupted when it is lost.
  */
-import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import * as Lock from "../LockTree.ts"
+import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { LockError } from "../LockTree.ts"
+import type { Queued } from "../../sessions/requestUnderSession.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { type Fence, Fences } from "../../transaction/run/LockFences.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import type { Restore } from "./heldLocks.ts"
-import { lost, notHeld } from "./lockErrors.ts"
+import { Guard } from "./Guard.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 
 export interface HeldRecordOptions<Id> {
@@ -29,8 +30,7 @@ export interface HeldRecordOptions<Id> {
   readonly owner: string
 }
 
-export abstract class HeldRecord<Id> implements Fence {
-  readonly label: string
+export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
   readonly engine: Engine
   readonly store: StoreKey<Id>
   readonly session: Sessions.Session
@@ -38,13 +38,9 @@ export abstract class HeldRecord<Id> implements Fence {
   readonly recordKey: Key
   readonly owner: string
   token = -1
-  private released = false
-  private isGone = false
-  /** Callbacks of the work that runs under the lock, called when it is lost. */
-  private lostListeners: Set<() => void> | undefined = undefined
 
   constructor(held: HeldRecordOptions<Id>, recordPrefix: Key) {
-    this.label = held.label
+    super(held.label)
     this.engine = held.engine
     this.store = held.store
     this.session = held.session
@@ -60,84 +56,41 @@ export abstract class HeldRecord<Id> implements Fence {
     return token !== undefined
   }
 
-  isReleased(): boolean {
-    return this.released
+  protected fence<R>(context: Context.Context<R>): Context.Context<R> {
+    return Context.add(context, Fences, [...Context.get(context, Fences), this])
   }
 
-  isHeld(): boolean {
-    return !this.released && !this.isLost
-  }
-
-  private get isLost(): boolean {
-    return this.isGone || this.session.isLost()
-  }
-
-  markLost(): void {
-    this.isGone = true
-    for (const onLost of this.lostListeners ?? []) onLost()
-  }
-
-  /** Calls `onLost` when the lock is lost, or at once if it already is. The returned function unsubscribes. */
-  private whenLost(onLost: () => void): () => void {
-    if (this.isGone) onLost()
-    const listeners = (this.lostListeners ??= new Set())
-    listeners.add(onLost)
-    const unsubscribe = this.session.whenLost(onLost)
-    return () => {
-      listeners.delete(onLost)
-      unsubscribe()
-    }
-  }
+  /** Looks once whether the request is granted. */
+  abstract get isGranted(): Effect.Effect<boolean, LockError | StoreError, Id>
 
   /** Deletes the record and its tickets. */
   protected abstract deleteRecord(tx: TxView): void
 
   /**
    * Releases the lock. Never fails: if the store doesn't answer, the release is retried in the background until the
-   * session ends.
+   * session ends. A lock that a server has taken for a client stays until the client releases it.
    */
   get release(): Effect.Effect<void, never, Id> {
-    return Effect.suspend(() => {
+    return Effect.withFiber((fiber) => {
       this.released = true
+      if (fiber.getRef(ClientRequests.Current) !== undefined) return Effect.void
       const deleted = Operation.makeRelaxed(this.store, `${this.label}.release`, (tx) => this.deleteRecord(tx))
       return releaseInBackground(this.store, deleted)
     })
   }
+}
 
-  /** Runs the work under the lock, then releases it. The work is interrupted if the lock is lost. */
-  run<A, E, R>(self: Effect.Effect<A, E, R>, restore: Restore): Effect.Effect<A, E | Lock.LockError, R | Id> {
-    return Effect.onExit(restore(this.guard(self)), () => this.release)
-  }
-
-  /** Runs the work under the lock, in a fiber of its own that is interrupted if the lock is lost. */
-  guard<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E | Lock.LockError, R> {
-    return Effect.suspend((): Effect.Effect<A, E | Lock.LockError, R> => {
-      if (this.released) return Effect.fail(notHeld(this.label))
-      let isInterrupted = false
-      const inside = Effect.withFiber((child) => {
-        child.addObserver(
-          this.whenLost(() => {
-            isInterrupted = true
-            child.interruptUnsafe()
-          })
-        )
-        return Effect.updateContext(self, (context: Context.Context<R>) =>
-          context.pipe(
-            Context.add(Fences, [...Context.get(context, Fences), this]),
-            Context.add(Lock.Holding, [...Context.get(context, Lock.Holding), this])
-          )
-        )
-      })
-      // A race with one participant: interrupting this fiber interrupts the child and waits for it.
-      return Effect.matchCauseEffect(Effect.raceAllFirst([inside]), {
-        onSuccess: (value): Effect.Effect<A, E | Lock.LockError> =>
-          isInterrupted ? Effect.fail(lost(this.label)) : Effect.succeed(value),
-        // A transaction that finds the lock gone ends with an interruption.
-        onFailure: (cause): Effect.Effect<A, E | Lock.LockError> =>
-          isInterrupted || (this.isLost && Cause.hasInterruptsOnly(cause))
-            ? Effect.fail(lost(this.label))
-            : Effect.failCause(cause)
-      })
-    })
-  }
+/**
+ * Returns the result of a request that does not wait, or `undefined` if its session has ended. An earlier copy of a
+ * client's request may be in the queue, granted or not.
+ */
+export const heldIfGranted = <Id, H extends HeldRecord<Id>>(
+  queued: Queued | "taken" | undefined,
+  toHeld: (stamp: Key) => H & HeldRecord<Id>
+): Effect.Effect<{ readonly held: H | undefined } | undefined, LockError | StoreError, Id> => {
+  if (typeof queued !== "object") return Effect.succeed(queued && { held: undefined })
+  const held = toHeld(queued.stamp)
+  if (!queued.isGranted) return Effect.map(held.isGranted, (isGranted) => ({ held: isGranted ? held : undefined }))
+  held.recordGrant(queued.version)
+  return Effect.succeed({ held })
 }

@@ -13,6 +13,7 @@ import * as Semaphore from "effect/Semaphore"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import * as Cells from "../../core/locks/WaiterQuotaCells.ts"
+import { OfClient } from "../../sessions/sessionContext.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
@@ -47,6 +48,20 @@ export interface WaitingProcess {
  * commit only if the reservation has to grow.
  */
 export const withinQuota = <A, E, Id>(
+  self: Effect.Effect<A, E, Id>,
+  queue: LimitedQueue<Id>,
+  process: WaitingProcess
+): Effect.Effect<A, E | StoreError, Id> =>
+  Effect.withFiber((fiber) =>
+    fiber.getRef(OfClient) === undefined
+      ? counted(self, queue, process)
+      : // A server reserves for all its clients together. With a block for each, only 256 of them could wait.
+        Effect.flatMap(Effect.provideService(Sessions.current(queue.store), OfClient, undefined), (session) =>
+          counted(self, queue, { engine: process.engine, session })
+        )
+  )
+
+const counted = <A, E, Id>(
   self: Effect.Effect<A, E, Id>,
   queue: LimitedQueue<Id>,
   { engine, session }: WaitingProcess

@@ -1,0 +1,168 @@
+/**
+ * Takes, changes and releases locks for the client of a server, under the client's session (`ClientSessions.ts`). All
+ * state is in the store, and each function is idempotent for its request id. So any server can continue what another
+ * one has begun.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { barrierRecordPrefix, modesRecordPrefix } from "../../core/locks/CoordinationCells.ts"
+import * as Cells from "../../core/locks/LockCells.ts"
+import * as Rules from "../../core/locks/LockRules.ts"
+import { cleanupOf, type Unlock } from "../../core/sessions/SessionCells.ts"
+import { HeldLock } from "../../locks/internal/HeldLock.ts"
+import type { HeldRecord } from "../../locks/internal/HeldRecord.ts"
+import * as lockErrors from "../../locks/internal/lockErrors.ts"
+import * as lockOps from "../../locks/internal/lockOps.ts"
+import * as Lock from "../../locks/LockTree.ts"
+import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import type { ClientRequest, RequestId } from "../../sessions/ClientRequests.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { versioned } from "../../transaction/run/withVersion.ts"
+import * as modeOps from "./modeOps.ts"
+
+type Failure = Lock.LockError | StoreError
+
+/** The kinds of records that a request can have in its session. */
+export type RecordKind = "lock" | "modes" | "barrier"
+
+const recordPrefixes = { lock: Cells.recordPrefix, modes: modesRecordPrefix, barrier: barrierRecordPrefix }
+
+/** Returns the key of the record that transactions under a lock read. */
+export const recordKey = (sid: string, kind: RecordKind, stamp: Key): Key => recordPrefixes[kind](sid) + stamp
+
+export interface Grant {
+  readonly stamp: Key
+  readonly token: number
+}
+
+/** Returns the grant of the innermost lock. */
+export const grant: Effect.Effect<Grant> = Effect.map(Lock.Holding, (holding) => {
+  // A server takes only locks in a store.
+  const { stamp, token } = holding.at(-1) as HeldRecord<unknown>
+  return { stamp, token }
+})
+
+/**
+ * Runs `self`, which requests one lock or arrives at one barrier, for a client. What it takes stays until `release`, also
+ * if it fails or is interrupted. `tree` is the name of the lock's tree, if it is in one.
+ */
+export const request = <A, Id>(
+  store: StoreKey<Id>,
+  tree: string | undefined,
+  client: ClientRequest,
+  self: Effect.Effect<A, Failure, Id>
+): Effect.Effect<A, Failure, Id> => {
+  const requested = Effect.provideService(self, ClientRequests.Current, client)
+  if (tree === undefined || client.holding.length === 0) return requested
+  return Effect.flatMap(load(store, tree, client.holding), (held) =>
+    Effect.provideService(requested, Lock.Holding, held)
+  )
+}
+
+/** Reads those of the client's locks in a tree that it still has. Their tokens are as of now. */
+const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, tree: string, stamps: ReadonlyArray<Key>) {
+  const session = yield* Sessions.current(store)
+  const { engine } = Context.getUnsafe(yield* Effect.context(), store)
+  const target = { tree, prefix: Cells.treePrefix(tree), store, engine }
+  const { value: records, version } = yield* versioned(store, `lock.${tree}.held`, (tx) => {
+    const keys = stamps.map((stamp) => recordKey(session.id, "lock", stamp))
+    tx.prefetch(keys, [])
+    return keys.map((key) => recordIn(tx, target.prefix, key))
+  })
+  return records.flatMap((record, i) => {
+    const held = record && new HeldLock(target, session, stamps[i]!, record)
+    return held?.recordGrant(version) ? [held] : []
+  })
+})
+
+/** A client may name the record of another tree, or that of an upgrade. */
+const recordIn = (tx: TxView, tree: Key, key: Key): Unlock | undefined => {
+  const value = tx.get(key)
+  // The records of tree locks have this kind.
+  const record = value && (cleanupOf(value) as Unlock)
+  return record?.tree === tree && record.upgrades === undefined ? record : undefined
+}
+
+/** Ends a request, whether it holds, waits, or has not come yet. */
+export const release = <Id>(
+  store: StoreKey<Id>,
+  kind: RecordKind,
+  id: RequestId
+): Effect.Effect<void, StoreError, Id> =>
+  Effect.flatMap(Sessions.current(store), (session) =>
+    Operation.makeRelaxed(store, "lock.release", (tx) => end(tx, session, kind, id))
+  )
+
+const end = (tx: TxView, session: Sessions.Session, kind: RecordKind, id: RequestId): void => {
+  const stamp = ClientRequests.end(tx, session, id)
+  if (stamp === undefined) return
+  if (kind === "lock") lockOps.release(tx, recordKey(session.id, kind, stamp))
+  else modeOps.release(tx, recordKey(session.id, kind, stamp))
+}
+
+/** A change of a held lock in a tree. */
+export interface Change {
+  readonly tree: string
+  /** Stamp of the lock. */
+  readonly stamp: Key
+  readonly claims: Required<Lock.Claims>
+}
+
+const nodesOf = ({ read, write }: Change["claims"]) => Rules.expand(read.map(Lock.chain), write.map(Lock.chain))
+
+const labelOf = (tree: string): string => `lock tree "${tree}"`
+
+/** Extends a lock, and returns its new token. If that fails, the client must `downgrade`. */
+export const upgrade = <Id>(
+  store: StoreKey<Id>,
+  { claims, stamp, tree }: Change,
+  client: ClientRequest
+): Effect.Effect<number, Failure, Id> => {
+  const attempt = Effect.flatMap(load(store, tree, [stamp]), ([held]) =>
+    held === undefined
+      ? Effect.fail(lockErrors.lost(labelOf(tree)))
+      : // The token of a request that still waits would be that of a grant.
+        Effect.flatMap(held.isGranted, (isGranted) =>
+          isGranted
+            ? Effect.map(held.upgrade(nodesOf(claims)), () => held.token)
+            : Effect.fail(lockErrors.notHeld(labelOf(tree)))
+        )
+  )
+  const others = { id: client.id, holding: client.holding.filter((other) => other !== stamp) }
+  // Another server may have completed the upgrade meanwhile. Then its reservation is gone, but the lock is not.
+  return request(
+    store,
+    tree,
+    others,
+    Effect.catchReason(attempt, "LockError", "LockLost", () => attempt)
+  )
+}
+
+/** Reduces a lock. The same commit ends the upgrade that the client has `abandoned`. */
+export const downgrade = <Id>(
+  store: StoreKey<Id>,
+  { claims, stamp, tree }: Change,
+  id: RequestId,
+  abandoned: RequestId | undefined
+): Effect.Effect<void, Failure, Id> =>
+  Effect.flatMap(Sessions.current(store), (session) => {
+    const nodes = nodesOf(claims)
+    const key = recordKey(session.id, "lock", stamp)
+    const reduce = Operation.make(store, `lock.${tree}.downgrade`, (tx) => {
+      if (abandoned !== undefined) end(tx, session, "lock", abandoned)
+      const record = recordIn(tx, Cells.treePrefix(tree), key)
+      if (record === undefined) return false
+      // A copy must not undo a later upgrade.
+      if (ClientRequests.find(tx, session, id) !== undefined) return true
+      const uncovered = Rules.uncovered(record.nodes, nodes).at(-1)
+      if (uncovered !== undefined) throw lockErrors.notCovered(labelOf(tree), uncovered.node)
+      ClientRequests.end(tx, session, id)
+      return lockOps.downgrade(tx, key, nodes)
+    })
+    return Effect.flatMap(reduce, (isHeld) => (isHeld ? Effect.void : Effect.fail(lockErrors.lost(labelOf(tree)))))
+  })

@@ -1,0 +1,95 @@
+/**
+ * Runs work under a held lock, and interrupts it when the lock is lost. Clients of a server use this too, so it imports
+ * nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { SessionEnd } from "../../sessions/SessionEnd.ts"
+import * as Lock from "../LockTree.ts"
+import type { Restore } from "./heldLocks.ts"
+import { lost, notHeld } from "./lockErrors.ts"
+
+/** `R` is what the release needs. */
+export abstract class Guard<R> {
+  /** Name of the lock in messages, such as `lock tree "desk"`. */
+  readonly label: string
+  abstract readonly session: Pick<SessionEnd, "isLost" | "whenLost">
+  protected released = false
+  private isGone = false
+  /** Callbacks of the work that runs under the lock, called when it is lost. */
+  private lostListeners: Set<() => void> | undefined = undefined
+
+  constructor(label: string) {
+    this.label = label
+  }
+
+  /** Releases the lock. Never fails. */
+  abstract get release(): Effect.Effect<void, never, R>
+
+  /** Adds this lock to those that fence the work of a fiber. */
+  protected abstract fence<R2>(context: Context.Context<R2>): Context.Context<R2>
+
+  isReleased(): boolean {
+    return this.released
+  }
+
+  isHeld(): boolean {
+    return !this.released && !this.isLost
+  }
+
+  private get isLost(): boolean {
+    return this.isGone || this.session.isLost()
+  }
+
+  markLost(): void {
+    this.isGone = true
+    for (const onLost of this.lostListeners ?? []) onLost()
+  }
+
+  /** Calls `onLost` when the lock is lost, or at once if it already is. The returned function unsubscribes. */
+  private whenLost(onLost: () => void): () => void {
+    if (this.isGone) onLost()
+    const listeners = (this.lostListeners ??= new Set())
+    listeners.add(onLost)
+    const unsubscribe = this.session.whenLost(onLost)
+    return () => {
+      listeners.delete(onLost)
+      unsubscribe()
+    }
+  }
+
+  /** Runs the work under the lock, then releases it. The work is interrupted if the lock is lost. */
+  run<A, E, R2>(self: Effect.Effect<A, E, R2>, restore: Restore): Effect.Effect<A, E | Lock.LockError, R2 | R> {
+    return Effect.onExit(restore(this.guard(self)), () => this.release)
+  }
+
+  /** Runs the work under the lock, in a fiber of its own that is interrupted if the lock is lost. */
+  guard<A, E, R2>(self: Effect.Effect<A, E, R2>): Effect.Effect<A, E | Lock.LockError, R2> {
+    return Effect.suspend((): Effect.Effect<A, E | Lock.LockError, R2> => {
+      if (this.released) return Effect.fail(notHeld(this.label))
+      let isInterrupted = false
+      const inside = Effect.withFiber((child) => {
+        child.addObserver(
+          this.whenLost(() => {
+            isInterrupted = true
+            child.interruptUnsafe()
+          })
+        )
+        return Effect.updateContext(self, (context: Context.Context<R2>) =>
+          Context.add(this.fence(context), Lock.Holding, [...Context.get(context, Lock.Holding), this])
+        )
+      })
+      // A race with one participant: interrupting this fiber interrupts the child and waits for it.
+      return Effect.matchCauseEffect(Effect.raceAllFirst([inside]), {
+        onSuccess: (value): Effect.Effect<A, E | Lock.LockError> =>
+          isInterrupted ? Effect.fail(lost(this.label)) : Effect.succeed(value),
+        // A transaction that finds the lock gone ends with an interruption.
+        onFailure: (cause): Effect.Effect<A, E | Lock.LockError> =>
+          isInterrupted || (this.isLost && Cause.hasInterruptsOnly(cause))
+            ? Effect.fail(lost(this.label))
+            : Effect.failCause(cause)
+      })
+    })
+  }
+}

@@ -1,0 +1,46 @@
+/** Records what a lock tree or a coordination tool was made with. RPC groups are generated from it. */
+import type { Compatible } from "../../core/locks/ModeRules.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import type { PathSchema, RequestOptions } from "../LockTree.ts"
+
+/** One coordination tool. */
+export type Tool = { readonly name: string } & (
+  | { readonly kind: "mutex" | "readWriteLock"; readonly request: RequestOptions | undefined }
+  | { readonly kind: "semaphore"; readonly permits: number }
+  | { readonly kind: "modes"; readonly modes: Readonly<Record<string, Compatible<any>>> }
+  | { readonly kind: "latch"; readonly count: number }
+  | { readonly kind: "barrier"; readonly parties: number }
+  | { readonly kind: "election" }
+)
+
+export interface StoreOptions {
+  readonly store?: StoreKey<any> | undefined
+  readonly maxWaiters?: number | undefined
+}
+
+export type LockDescription =
+  | {
+      readonly kind: "tree"
+      readonly name: string
+      readonly options: StoreOptions & { readonly path?: PathSchema<any> | undefined }
+    }
+  // Without a `tool`, it describes the functions that make all of them.
+  | { readonly kind: "coordination"; readonly options: StoreOptions; readonly tool: Tool | undefined }
+
+/** A property, not a `WeakMap`: programs make a mutex for each use. */
+const described = Symbol("@weft/domain/LockDescription")
+
+interface Described {
+  [described]?: LockDescription
+}
+
+/** Records the description of a handle. Returns the handle. */
+export const withLockDescription = <A extends object>(handle: A & Described, description: LockDescription): A => {
+  handle[described] = description
+  return handle
+}
+
+/** Returns the description of a lock tree or a coordination tool, or `undefined` for anything else. */
+export const lockDescriptionOf = (handle: unknown): LockDescription | undefined =>
+  // Any object may lack the property.
+  typeof handle === "object" && handle !== null ? (handle as Described)[described] : undefined

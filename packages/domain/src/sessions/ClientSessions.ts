@@ -1,0 +1,237 @@
+/**
+ * Sessions that servers hold for their clients. Such a session is an ordinary one in the store, but the client causes its
+ * heartbeats, by calls to any server of the store. So it lives as long as the client, and outlives every server.
+ *
+ * A server keeps nothing of it that another server would miss. It only caches the session until it ends.
+ */
+import * as Clock from "effect/Clock"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import { Denied, InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { refuseDuringRestore } from "../backup/restoreMarker.ts"
+import { epochOf, type Version } from "../core/commits/Version.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import * as TokenRules from "../core/locks/TokenRules.ts"
+import * as Cells from "../core/sessions/SessionCells.ts"
+import { timeoutsOf } from "../core/sessions/Timeouts.ts"
+import type { Engine } from "../transaction/engine/Engine.ts"
+import { SessionNames } from "../transaction/engine/SessionNames.ts"
+import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
+import { inBackground } from "../transaction/engine/timers.ts"
+import { outsideLocks } from "../transaction/run/eventually.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import { outsideTransactions } from "../transaction/run/outsideTransactions.ts"
+import { retry, type TxView } from "../transaction/run/TxView.ts"
+import { versioned } from "../transaction/run/withVersion.ts"
+import { leaseOf, OfClient } from "./sessionContext.ts"
+import { SessionEnd } from "./SessionEnd.ts"
+import * as sessionOps from "./sessionOps.ts"
+import * as Sessions from "./Sessions.ts"
+
+/** The longest lease of a client, in milliseconds. Others wait so long for the locks of a dead client. */
+export const maxLeaseMillis = 600_000
+
+/** A session as its client knows it. */
+export interface Opened {
+  /** Version of the commit that opened it. */
+  readonly version: Version
+  readonly leaseMillis: number
+}
+
+/** `outdated`: the store has begun a new epoch. The client must end its work and close the session. */
+export type State = "open" | "gone" | "outdated"
+
+/** The `key` of the `Denied` with which a call under an ended session fails. */
+export const endedKey = "weft-session"
+
+const ended = (): StoreError =>
+  storeError(
+    new Denied({ message: "The session of this call has ended. Nothing was done. Open another one", key: endedKey })
+  )
+
+/** What one server knows of the clients' sessions in one store. */
+interface Known {
+  readonly sessions: Map<string, AttachedSession>
+  /** A client sends its first call right behind the one that opens its session. */
+  readonly opening: Map<string, Deferred.Deferred<void>>
+  isObserving: boolean
+}
+
+const known = new WeakMap<Engine, Known>()
+
+const knownOf = (engine: Engine): Known => {
+  let found = known.get(engine)
+  if (found === undefined) known.set(engine, (found = { sessions: new Map(), opening: new Map(), isObserving: false }))
+  return found
+}
+
+/**
+ * Opens a session unless it is open. `permit` runs first, and may refuse. Fails with `InvalidInput` for a lease that
+ * does not fit the store.
+ */
+export const open = <Id, R>(
+  store: StoreKey<Id>,
+  id: string,
+  givenMillis: number | undefined,
+  permit: Effect.Effect<void, StoreError, R>
+): Effect.Effect<Opened, StoreError, Id | R> =>
+  Effect.flatMap(store, (shape: StoreShape) => {
+    const { opening } = knownOf(shape.engine)
+    const done = Deferred.makeUnsafe<void>()
+    return Effect.acquireUseRelease(
+      Effect.sync(() => opening.set(id, done)),
+      () => Effect.andThen(permit, write(store, shape, id, givenMillis)),
+      () => Effect.suspend(() => (opening.delete(id), Deferred.succeed(done, undefined)))
+    )
+  })
+
+const write = Effect.fnUntraced(function* <Id>(
+  store: StoreKey<Id>,
+  shape: StoreShape,
+  id: string,
+  givenMillis: number | undefined
+) {
+  const leaseMillis = yield* leaseOf(givenMillis, shape.capabilities.failoverMillis)
+  if (leaseMillis > maxLeaseMillis) {
+    const message = `The lease of a client must be at most ${maxLeaseMillis} ms, not ${leaseMillis}. The session was not opened`
+    return yield* storeError(new InvalidInput({ message }))
+  }
+  const clock = yield* Clock.Clock
+  const { value: earlier, version } = yield* versioned(store, "session.open", (tx) => {
+    if (sessionOps.exists(tx, id)) return tx.versionOf(Cells.existsKey(id))
+    sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
+    refuseDuringRestore(tx)
+    sessionOps.open(tx, id, leaseMillis)
+    return undefined
+  })
+  observeAll(store, shape)
+  return { version: earlier ?? version, leaseMillis } satisfies Opened
+})
+
+/** Somebody must remove the sessions of dead clients, and they have no engine that could. */
+const observeAll = <Id>(store: StoreKey<Id>, shape: StoreShape): void => {
+  const all = knownOf(shape.engine)
+  if (all.isObserving) return
+  all.isObserving = true
+  shape.engine.fork(inBackground(Effect.provideService(Sessions.observe(store), store, shape)))
+}
+
+/** Writes a heartbeat. `opened` tells the session from one that a late copy of `open` has made under its id. */
+export const renew = <Id>(store: StoreKey<Id>, id: string, opened: Version): Effect.Effect<State, StoreError, Id> =>
+  Effect.flatMap(store, (shape: StoreShape) => {
+    const heartbeat = versioned(store, "session.heartbeat", (tx) => {
+      tx.prefetch([Cells.existsKey(id), Cells.heartbeatKey(id)], [])
+      const last = tx.get(Cells.heartbeatKey(id))
+      if (last === undefined || tx.versionOf(Cells.existsKey(id)) !== opened) return false
+      return sessionOps.heartbeat(tx, id, Cells.heartbeatOf(last) + 1)
+    })
+    return Effect.map(heartbeat, ({ value: isOpen, version }) => {
+      if (isOpen) observeAll(store, shape)
+      if (epochOf(version) > epochOf(opened)) return "outdated"
+      return isOpen ? "open" : "gone"
+    })
+  })
+
+/** Ends a session, and releases what it holds. Idempotent. */
+export const close = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<void, StoreError, Id> =>
+  Effect.andThen(
+    Operation.make(store, "session.close", (tx) => void (sessionOps.exists(tx, id) && sessionOps.close(tx, id))),
+    Sessions.runCleanup(store, id)
+  )
+
+/**
+ * Runs `self` so that `Sessions.current` returns a client's session. If that has ended, `Sessions.current` fails with
+ * `Denied`, whose key is `endedKey`.
+ */
+export const under = <A, E, R>(store: StoreKey<any>, id: string, self: Effect.Effect<A, E, R>) =>
+  Effect.provideService(self, OfClient, { store, session: attach(store, id) })
+
+const attach = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<Sessions.Session, StoreError, Id> =>
+  Effect.flatMap(store, (shape: StoreShape) => {
+    const { opening, sessions } = knownOf(shape.engine)
+    const cached = sessions.get(id)
+    if (cached !== undefined) return cached.isLost() ? Effect.fail(ended()) : Effect.succeed(cached)
+    const opened = opening.get(id)
+    const loaded = outsideTransactions(outsideLocks(load(store, shape, id)))
+    return opened === undefined ? loaded : Effect.andThen(Deferred.await(opened), loaded)
+  })
+
+const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, shape: StoreShape, id: string) {
+  const { engine } = shape
+  const { value: stored, version } = yield* versioned(store, "session.attach", (tx) => read(tx, id))
+  if (stored === undefined || epochOf(stored.version) !== epochOf(version)) return yield* ended()
+  const slotPrefix = yield* yield* SessionNames
+  const { sessions } = knownOf(engine)
+  const session = sessions.get(id) ?? new AttachedSession(id, engine, stored, slotPrefix)
+  if (sessions.has(id)) return session
+  sessions.set(id, session)
+  observeAll(store, shape)
+  engine.fork(inBackground(Effect.provideService(forgetAtEnd(store, engine, session), store, shape)))
+  return session
+})
+
+interface Stored extends Opened {
+  readonly origin: TokenRules.TokenOrigin
+}
+
+/** The origin of tokens does not change within an epoch while a session is open. */
+const read = (tx: TxView, id: string): Stored | undefined => {
+  const key = Cells.existsKey(id)
+  tx.prefetch([key, TokenRules.originKey], [])
+  const [exists, origin] = [tx.get(key), tx.get(TokenRules.originKey)]
+  if (exists === undefined || origin === undefined) return undefined
+  return { version: tx.versionOf(key), leaseMillis: Cells.leaseOf(exists) ?? 1, origin: TokenRules.originOf(origin) }
+}
+
+const forgetAtEnd = <Id>(store: StoreKey<Id>, engine: Engine, session: AttachedSession) => {
+  const removal = Operation.make(store, "session.watch", (tx) => {
+    if (sessionOps.exists(tx, session.id)) throw retry
+  })
+  return Effect.raceAllFirst([
+    Effect.ignore(Effect.retry(removal, Schedule.spaced(timeoutsOf().backoffMillis))),
+    Effect.ignore(session.lost),
+    engine.awaitEpochAfter(session.epoch)
+  ]).pipe(
+    Effect.ensuring(
+      Effect.sync(() => {
+        knownOf(engine).sessions.delete(session.id)
+        session.end("its client closed it, or did not renew it for a lease")
+      })
+    )
+  )
+}
+
+/** A client's session, as code on a server sees it. */
+class AttachedSession extends SessionEnd implements Sessions.Session {
+  readonly leaseMillis: number
+  readonly existsKey: Key
+  readonly epoch: number
+  readonly firstToken: number
+  /** The event loop that counts is the client's. */
+  readonly longestBlock = Effect.succeed(0)
+  readonly #engine: Engine
+  readonly #origin: TokenRules.TokenOrigin
+  /** Other servers make slots in this session, too. */
+  readonly #slotPrefix: string
+  #slots = 0
+
+  constructor(id: string, engine: Engine, { leaseMillis, origin, version }: Stored, slotPrefix: string) {
+    super(id)
+    this.leaseMillis = leaseMillis
+    this.existsKey = Cells.existsKey(id)
+    this.epoch = epochOf(version)
+    this.firstToken = origin.token
+    this.#engine = engine
+    this.#origin = origin
+    this.#slotPrefix = slotPrefix
+  }
+
+  readonly isOutdated = (): boolean => this.#engine.epoch > this.epoch
+
+  readonly tokenAt = (version: Version): number | undefined =>
+    epochOf(version) === this.epoch ? TokenRules.tokenAt(this.#origin, version) : undefined
+
+  readonly nextSlot = (): Key => encodePart(`${this.#slotPrefix}${this.#slots++}`)
+}

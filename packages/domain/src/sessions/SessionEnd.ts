@@ -1,0 +1,90 @@
+/**
+ * What all sessions have in common: they end once, and interrupt the work under them. Clients of a server use this too,
+ * so it imports nothing of the engine.
+ */
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Schema from "effect/Schema"
+
+/**
+ * The session has ended. It was closed, it sent no heartbeat for a lease, or the store began a new epoch. What it held is
+ * released.
+ */
+export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost", {
+  message: Schema.String,
+  session: Schema.String
+}) {}
+
+/**
+ * How long a session lives without a heartbeat. A shorter lease detects dead processes sooner but costs more
+ * heartbeats. Default: five times the store's `failoverMillis`, so 10 seconds. If that option is set, a lease of less
+ * than three times as much fails with `InvalidInput`.
+ */
+export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain/Sessions/Lease", {
+  defaultValue: () => undefined
+})
+
+/** What `weft lock list` calls this process, such as `billing on host 3`. Default: a part of its session's id. */
+export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", {
+  defaultValue: () => undefined
+})
+
+/** Names a caller that gives no name itself, for people who look at locks. */
+export const ownerOf = ({ id }: { readonly id: string }, fiber: Fiber.Fiber<unknown, unknown>): string =>
+  `${Context.get(fiber.context, Owner) ?? id.slice(0, 6)} fiber ${fiber.id}`
+
+/** Why a session of an earlier epoch has ended. */
+export const newEpoch = "the store began a new epoch, so it may have lost commits"
+
+export abstract class SessionEnd {
+  readonly id: string
+  readonly #ended: Deferred.Deferred<never, SessionLost> = Deferred.makeUnsafe()
+  readonly #idle: Deferred.Deferred<void> = Deferred.makeUnsafe()
+  readonly #lostListeners = new Set<() => void>()
+  #lost = false
+
+  constructor(id: string) {
+    this.id = id
+  }
+
+  /** Returns whether the store has begun a new epoch since the session opened. */
+  abstract readonly isOutdated: () => boolean
+
+  readonly isLost = (): boolean => this.#lost || this.isOutdated()
+
+  /** Waits for the end of the session, then fails. */
+  readonly lost: Effect.Effect<never, SessionLost> = Deferred.await(this.#ended)
+
+  /** Waits until the session has ended, and so has all work that `whenLost` interrupts. */
+  protected readonly idle: Effect.Effect<void> = Deferred.await(this.#idle)
+
+  /** Calls `listener` once when the session ends, or at once if it has ended. The returned function unsubscribes. */
+  readonly whenLost = (listener: () => void): (() => void) => {
+    if (this.#lost) listener()
+    else this.#lostListeners.add(listener)
+    return () => {
+      this.#lostListeners.delete(listener)
+      this.#noteIdle()
+    }
+  }
+
+  /** Runs work that is interrupted if the session ends. */
+  readonly guard = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E | SessionLost, R> =>
+    Effect.raceFirst(self, this.lost)
+
+  end(why: string): void {
+    if (this.#lost) return
+    this.#lost = true
+    const message = `Session ${this.id} has ended: ${this.isOutdated() ? newEpoch : why}. Work under it was interrupted, and everything it held is released`
+    Deferred.doneUnsafe(this.#ended, Effect.fail(new SessionLost({ message, session: this.id })))
+    for (const listener of this.#lostListeners) listener()
+    this.#noteIdle()
+  }
+
+  #noteIdle(): void {
+    if (this.#lost && this.#lostListeners.size === 0) Deferred.doneUnsafe(this.#idle, Effect.void)
+  }
+}
