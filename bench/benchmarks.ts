@@ -64,6 +64,10 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "heap of a DMap entry, beside a plain Map",
     load: () => workloadsOf(import("./memory/mapMemory.ts"))
   },
+  "live-queries": {
+    title: "a writer beside 1,000 live queries, against one alone",
+    load: () => workloadsOf(import("./memory/liveQueries.ts"))
+  },
   locks: { title: "locks on paths", load: () => workloadsOf(import("./memory/locks.ts")) },
   tuples: {
     title: "a tuple written and taken, beside Rinda",

@@ -10,7 +10,7 @@ import { contendedRate, effectRate, type Subject } from "../lib.ts"
 import { rounds, type Seen } from "../servers/notificationPeers.ts"
 import { FIBERS, five, must } from "../support/peers.ts"
 
-const Five = Schema.Struct({
+export const Five = Schema.Struct({
   id: Schema.Int,
   name: Schema.String,
   tags: Schema.Array(Schema.String),

@@ -37,6 +37,7 @@ import { timeLaws } from "./collections/timeLaws.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
 import { followLaws } from "./collections/followLaws.ts"
+import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
 import { topicLaws, topicTimeLaws } from "./collections/topicLaws.ts"
 import { versionLaws } from "./collections/versionLaws.ts"
 import { atomicityLaws } from "./collections/atomicityLaws.ts"
@@ -90,6 +91,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...topicLaws,
       ...followLaws,
       ...indexLaws,
+      ...liveLaws,
       ...versionLaws
     ]) {
       it(law.name, { timeout }, () =>
@@ -105,6 +107,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...exactExportLaws,
       ...atomicityLaws,
       ...optionLaws,
+      ...liveTimeLaws,
       ...timeLaws,
       ...topicTimeLaws,
       ...deliveryLaws,

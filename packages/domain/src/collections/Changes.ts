@@ -115,6 +115,11 @@ export interface Snapshot<out K, out V> {
 /** What `follow` emits. */
 export type Followed<K, V> = Snapshot<K, V> | Exclude<Change<K, V>, Gap>
 
+type Net<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "atMillis"> : never
+
+/** How an entry at `version` differs from what the stream has told before. It may sum up several commits. */
+export type Difference<K, V> = Net<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>
+
 /** The keys whose changes are streamed, and how to decode them. */
 interface Source<K, V> {
   readonly start: Key
@@ -278,18 +283,26 @@ export const pages = <K, V>(
   )
 }
 
-/** Streams the items of a map or set, then their changes. Begins again if the store has forgotten some. */
-export const follow = <K, V>(base: Collection<V>, key: KeyOf<K>): Stream.Stream<Followed<K, V>, StoreError, any> => {
-  const readSnapshot = Effect.map(Stream.runCollect(pages(base, key)), (read): Snapshot<K, V> => ({
-    _tag: "Snapshot",
-    version: read[0]!.version,
-    entries: read.flatMap(({ entries }) => entries),
-    unreadable: read.flatMap(({ unreadable }) => unreadable)
-  }))
+/** Streams the items of a map or set within bounds, then their changes. Begins again if the store has forgotten some. */
+export const follow = <K, V>(
+  base: Collection<V>,
+  key: KeyOf<K>,
+  bounds: Bounds<K> | undefined
+): Stream.Stream<Followed<K, V>, StoreError, any> => {
   const isKnown = (change: Change<K, V>): change is Exclude<Change<K, V>, Gap> => change._tag !== "Gap"
-  const snapshotAndChanges = Effect.map(readSnapshot, (snapshot) =>
-    Stream.concat(Stream.succeed(snapshot), Stream.takeWhile(entries(base, key, { from: snapshot.version }), isKnown))
-  )
+  const snapshotAndChanges = Effect.gen(function* () {
+    const read = yield* Stream.runCollect(pages(base, key, bounds))
+    const snapshot: Snapshot<K, V> = {
+      _tag: "Snapshot",
+      version: read[0]!.version,
+      entries: read.flatMap(({ entries }) => entries),
+      unreadable: read.flatMap(({ unreadable }) => unreadable)
+    }
+    // `pages` has checked the bounds.
+    const { end, start } = rangeOf(base.items, key, bounds)
+    const changes = stream(base, { ...entriesOf(base, key), start, end }, { from: snapshot.version })
+    return Stream.concat(Stream.succeed(snapshot), Stream.takeWhile(changes, isKnown))
+  })
   return Stream.forever(Stream.unwrap(snapshotAndChanges))
 }
 

@@ -21,7 +21,7 @@ import type { TxView } from "../transaction/run/TxView.ts"
 import * as Items from "./Items.ts"
 import { KeyedCollection } from "./KeyedCollection.ts"
 import { type Check, KeyOf } from "./schema/Key.ts"
-import type { Range } from "./schema/KeyRange.ts"
+import type { Bounds, Range } from "./schema/KeyRange.ts"
 import type { Store } from "../transaction/Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 
@@ -62,8 +62,8 @@ export interface DSet<in out A, out R = Store> {
   readonly evictExpired: (limit?: number) => Effect.Effect<number, StoreError, R>
   /** Streams every change in commit order. The element is the `key`, and there is no value. */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<A, void>, StoreError, R>
-  /** Streams a `Snapshot` of all elements, then every change after it, as `DMap.follow` does. */
-  readonly follow: Stream.Stream<Changes.Followed<A, void>, StoreError, R>
+  /** Streams a `Snapshot` of the elements in a range, then every change after it, as `DMap.follow` does. */
+  readonly follow: (range?: Bounds<A>) => Stream.Stream<Changes.Followed<A, void>, StoreError, R>
 }
 
 export interface MakeOptions<S extends Schema.Constraint, Id> {

@@ -5,7 +5,7 @@ import * as Changes from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
 import * as Items from "./Items.ts"
 import type { KeyOf } from "./schema/Key.ts"
-import { type Range, rangeOf } from "./schema/KeyRange.ts"
+import { type Bounds, type Range, rangeOf } from "./schema/KeyRange.ts"
 
 export class KeyedCollection<K, V> {
   readonly name: string
@@ -63,7 +63,7 @@ export class KeyedCollection<K, V> {
     return Changes.entries(this.base, this.key, options)
   }
 
-  get follow() {
-    return Changes.follow(this.base, this.key)
+  readonly follow = (range?: Bounds<K>) => {
+    return Changes.follow(this.base, this.key, range)
   }
 }

@@ -7,7 +7,6 @@
  * transaction runs again and reads from the store.
  */
 import * as Effect from "effect/Effect"
-import type * as Fiber from "effect/Fiber"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import * as SubscriptionRef from "effect/SubscriptionRef"
@@ -17,12 +16,12 @@ import type { Key } from "../core/keys/Key.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Attempt } from "../transaction/run/Attempt.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
+import { type QueryResult, runQuery, untilOutdated } from "../transaction/run/liveQuery.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import { attemptOf, transact } from "../transaction/run/runTransaction.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import { Store } from "../transaction/Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import * as Tx from "../transaction/Tx.ts"
 
 /** The value of a view and its version. */
 export interface Viewed<A> {
@@ -32,7 +31,7 @@ export interface Viewed<A> {
 }
 
 /** A view's value and what it was computed from. */
-interface ComputedView<A> extends Viewed<A> {
+interface ComputedView<A> extends QueryResult<A> {
   readonly cells: ReadonlyArray<{ readonly key: Key; readonly cell: Cell | undefined }>
   readonly ranges: ReadonlyArray<RangeRead>
   /** When something that was read expires, in milliseconds since 1970. The value must be computed again then. */
@@ -56,8 +55,7 @@ const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.space
 
 /**
  * Makes a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope closes.
- * `read` must not write. Until then, one transaction waits for changes. While `read` fails, the view keeps its last
- * value.
+ * Fails with `InvalidInput` if `read` writes. While `read` fails later, the view keeps its last value.
  */
 export const make = <A, R, Id = Store>(
   read: Effect.Effect<A, StoreError, R>,
@@ -65,10 +63,11 @@ export const make = <A, R, Id = Store>(
 ): Effect.Effect<View<A, R>, StoreError, R | Id | Scope.Scope> =>
   Effect.gen(function* () {
     const store = (options?.store ?? Store) as StoreKey<any>
-    let computed: ComputedView<A> = yield* readWhenChanged(read, store, undefined)
+    const compute = Effect.map(runQuery(read, store, { label: "View" }), computedOf)
+    let computed = yield* compute
     const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
     const refresh = Effect.flatMap(
-      Effect.suspend(() => readWhenChanged(read, store, computed)),
+      Effect.suspend(() => Effect.andThen(untilOutdated(computed), compute)),
       (next) => {
         computed = next
         return SubscriptionRef.set(ref, { value: next.value, version: next.version })
@@ -90,58 +89,15 @@ export const make = <A, R, Id = Store>(
     return { ref, get: Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? getInTransaction : get)) }
   })
 
-/** Reads, and returns what was read. With `before`, waits until the result differs from it. */
-const readWhenChanged = <A, R>(
-  read: Effect.Effect<A, StoreError, R>,
-  store: StoreKey<any>,
-  before: ComputedView<A> | undefined
-): Effect.Effect<ComputedView<A>, StoreError, R> =>
-  Effect.suspend(() => {
-    let attempt: Attempt | undefined
-    const body = Effect.flatMap(read, (value) =>
-      Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
-        attempt = attemptOf(fiber)!
-        if (before !== undefined && attempt.nowMillis() < before.untilMillis && isSame(attempt, before)) return Tx.retry
-        return Effect.succeed(value)
-      })
-    )
-    return Effect.map(transact(body, store, { label: "View" }) as Effect.Effect<A, StoreError, R>, (value) => {
-      const { journal, transaction, version } = attempt!
-      const cells = journal.entries.filter((entry) => entry.read).map(({ base, key }) => ({ key, cell: base }))
-      // It may have read writes of this process that were not committed yet. Now they are.
-      return {
-        // All readers share it.
-        value: deepFreeze(value),
-        version: Math.max(version, transaction.committedAt),
-        cells,
-        ranges: journal.ranges ?? [],
-        untilMillis: attempt!.wakeMillis
-      }
-    })
-  })
-
-/** Whether an attempt has read exactly what the view was computed from. */
-const isSame = ({ journal }: Attempt, computed: ComputedView<unknown>): boolean => {
-  const entries = journal.entries.filter((entry) => entry.read)
-  const ranges = journal.ranges ?? []
-  return (
-    entries.length === computed.cells.length &&
-    ranges.length === computed.ranges.length &&
-    entries.every(
-      (entry, i) =>
-        entry.dependsOn === undefined && (entry.base?.version ?? 0) === (computed.cells[i]!.cell?.version ?? 0)
-    ) &&
-    ranges.every((range, i) => {
-      const old = computed.ranges[i]!.entries
-      return (
-        old.length === range.entries.length &&
-        old.every(
-          ({ cell, key }, j) => key === range.entries[j]!.key && cell.version === range.entries[j]!.cell.version
-        )
-      )
-    })
-  )
-}
+const computedOf = <A>({ attempt, value, version }: QueryResult<A>): ComputedView<A> => ({
+  // All readers share it.
+  value: deepFreeze(value),
+  version,
+  attempt,
+  cells: attempt.journal.reads().map(({ base, key }) => ({ key, cell: base })),
+  ranges: attempt.journal.ranges ?? [],
+  untilMillis: attempt.wakeMillis
+})
 
 /**
  * Adds the reads of the view to the attempt's read set, so that the attempt can use the copy. The attempt must read at

@@ -1,6 +1,6 @@
 /**
  * Transactions. `transact`, `transactWith` and `fn` run one. Inside, use `retry`, `check`, `orElse`, `onCommit` and
- * `attempt`.
+ * `attempt`. `live` streams the results of one that only reads.
  *
  * Each operation of a collection is a transaction of its own, unless it runs inside another one. Then it joins that
  * one.
@@ -13,8 +13,10 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import { dual } from "effect/Function"
 import type * as Fiber from "effect/Fiber"
+import * as Stream from "effect/Stream"
 import type { Attempt } from "./run/Attempt.ts"
 import { branch } from "./run/branch.ts"
+import { liveQuery } from "./run/liveQuery.ts"
 import { attemptOf, transact as run } from "./run/runTransaction.ts"
 import { versionedOf } from "./run/withVersion.ts"
 import { TransactionEnded } from "./run/defects.ts"
@@ -112,6 +114,46 @@ export const versioned = <A, E, R, const O extends Options = {}>(
     >,
     ({ value, version }) => ({ value, version })
   )
+
+/** How a live query runs. */
+export interface LiveOptions<A, Id = Store> {
+  /**
+   * Whether two results are the same. Default: `Equal.equals`, which compares by structure. It sees neither private
+   * fields nor the order of a `Map` or `Set`.
+   */
+  readonly equivalence?: ((a: A, b: A) => boolean) | undefined
+  /** Name of the query in messages, spans and metrics. */
+  readonly label?: string | undefined
+  /** The store to run on. Default: `Store`. */
+  readonly store?: StoreKey<Id> | undefined
+}
+
+/**
+ * Makes a live query: streams the result of a read-only transaction, and each later one that differs.
+ *
+ * ```ts
+ * const leaders = Tx.live(players.by.score.entries({ reverse: true, limit: 10 }))
+ * ```
+ *
+ * Each result is of one state of the store, and none is older than the one before. The body runs again only when
+ * something that it read has changed or expired, and only when the consumer asks for the next result. So a slow consumer
+ * gets the newest result, and misses those in between. While it waits, a query costs commits of other keys O(log n)
+ * for n live queries.
+ *
+ * The stream fails if the body does. It fails with `InvalidInput` if the body writes, and nothing is written. After its
+ * first result it outlasts an outage of the store. Can't run inside another transaction.
+ */
+export const live = <A, E, R, Id = Store>(
+  self: Effect.Effect<A, E, R>,
+  options: LiveOptions<NoInfer<A>, Id> = {}
+): Stream.Stream<A, E | StoreError, Id | Needs<R, Id>> => {
+  const results: Stream.Stream<{ readonly value: A }, E | StoreError, any> = liveQuery(
+    self,
+    options.store ?? Store,
+    options
+  )
+  return Stream.map(results, ({ value }) => value)
+}
 
 /** A function that runs each call as one transaction. What follows the body changes its effect, as for `Effect.fn`. */
 export interface Fn<O> {

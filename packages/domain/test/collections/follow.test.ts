@@ -21,7 +21,7 @@ it("after a gap, follow begins again with a snapshot", () =>
     yield* map.set(0, 0)
     const copy = new Map<number, number>()
     let snapshots = 0
-    const follower = yield* map.follow.pipe(
+    const follower = yield* map.follow().pipe(
       Stream.tap((change) => {
         applyChange(copy, change)
         if (change._tag === "Snapshot") snapshots++

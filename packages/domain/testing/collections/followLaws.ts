@@ -219,7 +219,7 @@ export const followLaws: ReadonlyArray<Law> = [
         Effect.gen(function* () {
           const copy = new Map<number, number>()
           let last = 0
-          yield* map.follow.pipe(
+          yield* map.follow().pipe(
             Stream.takeUntil((change) =>
               change._tag === "Snapshot" ? change.entries.some(([key]) => key === -2) : change.key === -2
             ),

@@ -105,7 +105,7 @@ export const versionLaws: ReadonlyArray<Law> = [
       const changes = yield* Stream.runCollect(Stream.take(older.changes({ from: version }), 2))
       const changeNames = changes.map((change) => `${change._tag} ${change._tag === "Gap" ? "" : change.key}`).join()
       ensure(changeNames === "Unreadable undefined,Added z", changeNames)
-      const [snapshot] = yield* Stream.runCollect(Stream.take(older.follow, 1))
+      const [snapshot] = yield* Stream.runCollect(Stream.take(older.follow(), 1))
       if (snapshot?._tag !== "Snapshot") throw new Error("there is no snapshot")
       ensure(snapshot.entries.join() === "a,1,z,3", `it has ${snapshot.entries.join()}`)
       const [unread] = snapshot.unreadable

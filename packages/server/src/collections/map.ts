@@ -2,11 +2,21 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
 import type { DMap, MapIndex } from "@weft/domain/DMap"
 import type { Range } from "@weft/domain/KeyRange"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
-import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
+import {
+  changeOf,
+  followedIndexOf,
+  followedOf,
+  omittable,
+  rangeOf,
+  timeToLive,
+  wire,
+  type Wire
+} from "../protocol/Wire.ts"
 import {
   changesPayload,
   Expected,
@@ -95,7 +105,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     requeue,
     changes: feed(changesPayload, changeOf(k, v), (p) => h.changes(p)),
     stream: feed(range, entry, (p) => h.stream(p.range)),
-    follow: feed({}, followedOf(k, v), () => h.follow)
+    follow: feed(range, followedOf(k, v), (p) => h.follow(p.range))
   }
 }
 
@@ -156,7 +166,7 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
     evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
     changes: (options = {}) => listen("changes", options),
     stream: (range) => listen("stream", rangePayload(range)),
-    follow: listen("follow", {})
+    follow: (range) => listen("follow", rangePayload(range))
   }
 }
 
@@ -167,17 +177,19 @@ const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, 
   return {
     by: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
     resultsBy: rpc("read", range, results, (p) => h.results(p.range)),
-    pageBy: rpc("read", atPage(i), page, (p) => h.page(pageOf(p)))
+    pageBy: rpc("read", atPage(i), page, (p) => h.page(pageOf(p))),
+    followBy: feed(range, followedIndexOf(k, v), (p) => h.follow(p.range))
   }
 }
 
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>
 
-const indexHandle = <I, K, V>({ send }: Caller<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
+const indexHandle = <I, K, V>({ listen, send }: Caller<IndexTable<I, K, V>>): MapIndex<I, K, V, Remote> => ({
   entries: (range) => send("by", rangePayload(range)),
   get: (key) => send("by", { range: { from: key, through: key } }),
   results: (range) => send("resultsBy", rangePayload(range)),
-  page: ({ cursor, ...range }) => send("pageBy", { range, cursor })
+  page: ({ cursor, ...range }) => send("pageBy", { range, cursor }),
+  follow: (range) => listen("followBy", rangePayload(range))
 })
 
 type IndexTables<By> = {
@@ -210,7 +222,8 @@ export const mapKind = collectionKind<MapKind>(["DMap"], (handle, { indexes, key
   const by = (caller: Caller<any>, index: string) =>
     indexHandle({
       ...caller,
-      send: (operation, payload): Effect.Effect<any, any, Remote> => caller.send(`${operation}.${index}`, payload)
+      send: (operation, payload): Effect.Effect<any, any, Remote> => caller.send(`${operation}.${index}`, payload),
+      listen: (operation, payload): Stream.Stream<any, any, Remote> => caller.listen(`${operation}.${index}`, payload)
     })
   return {
     table: { ...table, ...Object.fromEntries(ofIndexes) },

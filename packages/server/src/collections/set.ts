@@ -26,7 +26,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue,
     changes: feed(changesPayload, changeOf(value, Schema.Void), (p) => h.changes(p)),
-    follow: feed({}, followedOf(value, Schema.Void), () => h.follow)
+    follow: feed(range, followedOf(value, Schema.Void), (p) => h.follow(p.range))
   }
 }
 
@@ -47,7 +47,7 @@ const setHandle = <A>({ listen, name, send }: Caller<SetTable<A>>): DSet<A, Remo
   clear: send("clear", {}),
   evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
   changes: (options = {}) => listen("changes", options),
-  follow: listen("follow", {})
+  follow: (range) => listen("follow", rangePayload(range))
 })
 
 export interface SetKind extends KindTypes {

@@ -10,7 +10,7 @@ import * as SchemaIssue from "effect/SchemaIssue"
 import { type Key, KeyError, type Part, Stamp } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
-import type { Change, Followed } from "@weft/domain/Changes"
+import type { Change, Difference, Followed, Snapshot } from "@weft/domain/Changes"
 import type { Range } from "@weft/domain/KeyRange"
 import { StoreError } from "@weft/domain/StoreError"
 
@@ -104,18 +104,31 @@ export const omittable = <S extends Schema.Constraint>(schema: S) =>
 /** Why a process can't read an entry. */
 const unreadableOf = (key: Schema.Constraint) => ({ key: omittable(wire(key)), error: StoreError })
 
+const snapshotOf = <K, V>(key: Typed<K>, value: Typed<V>) =>
+  Schema.TaggedStruct("Snapshot", {
+    version: Schema.Int,
+    entries: Schema.Array(Schema.Tuple([wire<K>(key), wire<V>(value)])),
+    unreadable: Schema.Array(Schema.Struct(unreadableOf(key)))
+  })
+
 /** An element of `follow`. */
 export const followedOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Followed<K, V>> =>
-  wire(
+  wire(Schema.Union([snapshotOf(key, value), changeOf<K, V>(key, value)]))
+
+/** An element of `follow` of an index. */
+export const followedIndexOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Snapshot<K, V> | Difference<K, V>> => {
+  const base = { key: wire<K>(key), version: Schema.Int }
+  const v = wire<V>(value)
+  return wire(
     Schema.Union([
-      Schema.TaggedStruct("Snapshot", {
-        version: Schema.Int,
-        entries: Schema.Array(Schema.Tuple([wire<K>(key), wire<V>(value)])),
-        unreadable: Schema.Array(Schema.Struct(unreadableOf(key)))
-      }),
-      changeOf<K, V>(key, value)
+      snapshotOf(key, value),
+      Schema.TaggedStruct("Added", { ...base, value: v }),
+      Schema.TaggedStruct("Updated", { ...base, value: v, oldValue: v }),
+      Schema.TaggedStruct("Deleted", { ...base, oldValue: v }),
+      Schema.TaggedStruct("Unreadable", { ...base, ...unreadableOf(key), isPresent: Schema.Boolean })
     ])
   )
+}
 
 /** Converts the values of a change. */
 export const mapValues = <K, V, W>(given: Change<K, V>, convert: (key: K, value: V) => W): Change<K, W> => {

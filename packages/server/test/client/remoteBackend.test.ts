@@ -72,7 +72,7 @@ describe("a remote store without answers", () => {
     const heard = await behindProxy((between) =>
       Effect.gen(function* () {
         yield* numbers.set(0, 0)
-        const heard = yield* numbers.follow.pipe(
+        const heard = yield* numbers.follow().pipe(
           Stream.filter(({ _tag }) => _tag === "Added"),
           Stream.take(20),
           Stream.runCollect,

@@ -141,10 +141,10 @@ export interface DMap<in out K, in out V, out R = Store> {
   /** Streams every change in commit order, from now on or after a version. */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<K, V>, StoreError, R>
   /**
-   * Streams a `Snapshot` of all entries, then every change after it. After a gap in the changes, it begins again with
-   * another snapshot. So you can keep a copy with two cases: replace everything, and apply one change.
+   * Streams a `Snapshot` of the entries in a range, by default all, then every change in it. After a gap in the changes,
+   * it begins again with another snapshot. So you can keep a copy with two cases: replace everything, and apply one change.
    */
-  readonly follow: Stream.Stream<Changes.Followed<K, V>, StoreError, R>
+  readonly follow: (range?: Bounds<K>) => Stream.Stream<Changes.Followed<K, V>, StoreError, R>
 }
 
 /** Declares an index. */
@@ -206,6 +206,12 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    * before a change that built this one anew. Reads `limit` + 1 entries.
    */
   readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
+  /**
+   * Streams a `Snapshot` of the entries with an index key in a range, each once, then how they change. An entry that
+   * enters the range is `Added`. One that leaves it or expires is `Deleted`. A slow consumer gets one difference for
+   * several commits. It is a live query, so each change within the range costs a read of the whole range.
+   */
+  readonly follow: (range?: Range<I>) => Stream.Stream<Changes.Snapshot<K, V> | Changes.Difference<K, V>, StoreError, R>
 }
 
 /** An index as the store has it. After a change, there are several with one name until you drop the unused ones. */

@@ -1,4 +1,4 @@
-/** The reads of an index: `get`, `entries`, `results` and `page`. */
+/** The reads of an index: `get`, `entries`, `results`, `page` and `follow`. */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -8,6 +8,7 @@ import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { tryRead } from "../Collection.ts"
 import { type Range, rangeOf } from "../schema/KeyRange.ts"
+import { followIndex, type Row } from "./followIndex.ts"
 import type { IndexCells, Match } from "./IndexCells.ts"
 import { catchUp, firstNotes, maxIndexWrites, mayBelongTo, type UnreadableEntry } from "./indexEntries.ts"
 import { rangeWithin } from "./IndexRecords.ts"
@@ -23,7 +24,7 @@ interface Reading<K, V> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
   readonly cells: CellRange
-  /** Changed entries that this process could not index. Only `results` gets any. */
+  /** Changed entries that this process could not index. Only `results` and `follow` get any. */
   readonly unreadable: ReadonlyArray<UnreadableEntry>
 }
 
@@ -48,7 +49,7 @@ const read = <K, V, A>(
       const index = indexes.ready(tx, name)
       const unreadable: Array<UnreadableEntry> = []
       catchUp(index, tx, maxWrites, (entry) => {
-        if (label !== "results") throw mayBelongTo(index, entry)
+        if (label !== "results" && label !== "follow") throw mayBelongTo(index, entry)
         unreadable.push(entry)
       })
       const result = run({ tx, index, cells: cells!, unreadable })
@@ -69,19 +70,31 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
     matches.map(({ item }) => [keyOf(item.key), base.decode(tx, item.value, item.key)] as const)
   const entries = ({ cells, index, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, cells))
-  const results = ({ cells, index, tx, unreadable }: Reading<K, V>) => {
+  /** By the keys of their cells. An entry with several index keys occurs several times. */
+  const rows = ({ cells, index, tx, unreadable }: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
+    const row = (cellKey: string, stored: Row<K, V>["stored"], value: Row<K, V>["value"]) =>
+      [cellKey, { stored, key: keyOf(cellKey), value }] as const
     // The cells of such an entry are those of an earlier value.
-    const placed = index
-      .matches(tx, cells, unplaced)
-      .map(({ item }) => [keyOf(item.key), tryRead(() => base.decode(tx, item.value, item.key))] as const)
-    return [...placed, ...[...unplaced].map(([cellKey, error]) => [keyOf(cellKey), Result.fail(error)] as const)]
+    const placed = index.matches(tx, cells, unplaced).map(({ item }) =>
+      row(
+        item.key,
+        item.value,
+        tryRead(() => base.decode(tx, item.value, item.key))
+      )
+    )
+    return [...placed, ...[...unplaced].map(([cellKey, error]) => row(cellKey, undefined, Result.fail(error)))]
   }
+  const results = (reading: Reading<K, V>) => rows(reading).map(([, { key, value }]) => [key, value] as const)
   const within = (range: Range<any> | undefined) => (index: IndexCells<K, V>) => rangeOf(index.cells, index.key, range)
   return {
     get: (at) => read(indexes, name, "get", (index) => rangeWithin(index.key.encode(index.cells, at)), entries),
     entries: (range) => read(indexes, name, "entries", within(range), entries),
     results: (range) => read(indexes, name, "results", within(range), results),
+    follow: (range) => {
+      const readRows = read(indexes, name, "follow", within(range), (reading) => new Map(rows(reading)))
+      return followIndex(readRows, base.store, `${base.name}.${name}.follow`)
+    },
     page: (options) =>
       read(indexes, name, "page", within(options), ({ cells, index, tx }) => {
         const source = { label: index.label, prefix: index.cells, read: (part: CellRange) => index.matches(tx, part) }

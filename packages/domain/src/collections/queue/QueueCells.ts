@@ -270,13 +270,18 @@ export class QueueCells {
     return this.delayed + encodePart(tx.nowMillis()) + "\xff"
   }
 
+  /** Ends a wait of the transaction, or of its live query, when the next delayed item is due. */
+  wakeWhenDue(tx: TxView): void {
+    const item = tx.range({ start: this.dueEnd(tx), end: prefixEnd(this.delayed), limit: 1 })[0]
+    if (item !== undefined) tx.wakeAt(this.dueMillis(item.key))
+  }
+
   /**
    * Waits for an offer, for the next delayed item to become due, or for an item of a process that has died. `waitsFor`: for
    * all who wait for one item.
    */
   wait(tx: TxView, waitsFor?: object): never {
-    const item = tx.range({ start: this.dueEnd(tx), end: prefixEnd(this.delayed), limit: 1 })[0]
-    if (item !== undefined) tx.wakeAt(this.dueMillis(item.key))
+    this.wakeWhenDue(tx)
     tx.scheduleEviction(this.observing!, Number.POSITIVE_INFINITY, "foreignWrite")
     if (waitsFor !== undefined) tx.waitInQueue(waitsFor)
     throw retry

@@ -259,6 +259,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const live = (range: Range) =>
       Items.liveItems(this.base, tx, range.limit === Number.POSITIVE_INFINITY ? { ...range, limit: undefined } : range)
     const find = (count: number) => this.cells.findAvailable(tx, count, live)
+    if (tx.mayWait) this.cells.wakeWhenDue(tx)
     return this.#readable(tx, limit, find).map(({ value }) => value)
   }
 
@@ -364,6 +365,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return this.base.operation("delayed", (tx) => {
       const { delayed } = this.cells
       const range = { start: this.cells.dueEnd(tx), end: prefixEnd(delayed), limit: checkLimit(limit) }
+      if (tx.mayWait) this.cells.wakeWhenDue(tx)
       return this.#toUndelivered(tx, tx.range(range))
     })
   }

@@ -1,85 +1,150 @@
 /**
  * Values by range of keys. Finds the ranges that contain a key, among many.
  *
- * Ranges are found by the text with which all their keys begin. A look-up costs one access of a map per length of such
- * strings, however many ranges there are. Those with the same text are compared with the key, once for all their
- * values.
+ * It is an interval tree: an AVL tree in the order of the starts, in which each node knows the highest end below it.
+ * Adding and removing cost O(log n). A look-up costs O(log n) for each range that it finds, or once if there is none.
  */
 import type { Key } from "./Key.ts"
 
-interface ValuesOfRange<A> {
+interface Node<A> {
   readonly start: Key
   readonly end: Key
-  /** What all keys of the range begin with. */
-  readonly prefix: Key
   readonly values: Set<A>
+  left: Tree<A>
+  right: Tree<A>
+  height: number
+  /** The highest end of this node and all below it. */
+  maxEnd: Key
+  /** The same without the right side. So a look-up passes the node and its left side by one comparison. */
+  maxEndLeft: Key
 }
+
+type Tree<A> = Node<A> | undefined
 
 const none: ReadonlyArray<never> = []
 
-/** The longest text with which all keys of [start, end) begin. */
-const commonPrefix = (start: Key, end: Key): Key => {
-  let length = 0
-  while (length < start.length && start.charCodeAt(length) === end.charCodeAt(length)) length++
-  // All keys from "ab" to "ac" begin with "ab".
-  const isNext = end.length === length + 1 && end.charCodeAt(length) === start.charCodeAt(length) + 1
-  return start.slice(0, isNext ? length + 1 : length)
+const heightOf = (tree: Tree<unknown>): number => tree?.height ?? 0
+
+const higherEnd = (end: Key, tree: Tree<unknown>): Key => (tree !== undefined && tree.maxEnd > end ? tree.maxEnd : end)
+
+const link = <A>(left: Tree<A>, node: Node<A>, right: Tree<A>): Node<A> => {
+  node.left = left
+  node.right = right
+  node.height = 1 + Math.max(heightOf(left), heightOf(right))
+  node.maxEndLeft = higherEnd(node.end, left)
+  node.maxEnd = higherEnd(node.maxEndLeft, right)
+  return node
 }
 
-const nameOf = (start: Key, end: Key): string => `${start.length}:${start}${end}`
+/** Like `link`, for sides whose heights differ by up to 2. */
+const balance = <A>(left: Tree<A>, node: Node<A>, right: Tree<A>): Node<A> => {
+  if (left !== undefined && left.height > heightOf(right) + 1) {
+    const { left: outer, right: inner } = left
+    if (inner === undefined || inner.height <= heightOf(outer)) return link(outer, left, link(inner, node, right))
+    return link(link(outer, left, inner.left), inner, link(inner.right, node, right))
+  }
+  if (right !== undefined && right.height > heightOf(left) + 1) {
+    const { left: inner, right: outer } = right
+    if (inner === undefined || inner.height <= heightOf(outer)) return link(link(left, node, inner), right, outer)
+    return link(link(left, node, inner.left), inner, link(inner.right, right, outer))
+  }
+  return link(left, node, right)
+}
+
+const isBefore = (start: Key, end: Key, node: Node<unknown>): boolean =>
+  start === node.start ? end < node.end : start < node.start
+
+const insert = <A>(tree: Tree<A>, node: Node<A>): Node<A> => {
+  if (tree === undefined) return node
+  return isBefore(node.start, node.end, tree)
+    ? balance(insert(tree.left, node), tree, tree.right)
+    : balance(tree.left, tree, insert(tree.right, node))
+}
+
+/** Removes a node that is in the tree. */
+const without = <A>(tree: Node<A>, node: Node<A>): Tree<A> => {
+  const { left, right } = tree
+  if (tree !== node) {
+    return isBefore(node.start, node.end, tree)
+      ? balance(without(left!, node), tree, right)
+      : balance(left, tree, without(right!, node))
+  }
+  if (right === undefined) return left
+  let next = right
+  while (next.left !== undefined) next = next.left
+  return balance(left, next, without(right, next))
+}
 
 export class RangeMap<A> {
-  private readonly byRange = new Map<string, ValuesOfRange<A>>()
-  private readonly byPrefix = new Map<Key, Set<ValuesOfRange<A>>>()
-  /** The lengths of these prefixes, and how many have each. */
-  private readonly prefixLengths = new Map<number, number>()
+  private root: Tree<A> = undefined
+  /**
+   * No range has a key of [gapStart, gapEnd). The last look-up that found nothing has shown that. Writes come in runs of
+   * close keys, so most look-ups end here.
+   */
+  private gapStart: Key = ""
+  private gapEnd: Key | undefined = undefined
   /** Number of comparisons of a key with a range so far, for tests that measure the cost of a look-up. */
   comparisons = 0
 
   add(start: Key, end: Key, value: A): void {
-    const name = nameOf(start, end)
-    const known = this.byRange.get(name)
+    const known = this.find(start, end)
     if (known !== undefined) {
       known.values.add(value)
       return
     }
-    const prefix = commonPrefix(start, end)
-    const range = { start, end, prefix, values: new Set([value]) }
-    this.byRange.set(name, range)
-    const ranges = this.byPrefix.get(prefix)
-    if (ranges !== undefined) ranges.add(range)
-    else {
-      this.byPrefix.set(prefix, new Set([range]))
-      this.prefixLengths.set(prefix.length, (this.prefixLengths.get(prefix.length) ?? 0) + 1)
-    }
+    const values = new Set([value])
+    const leaf = { start, end, values, left: undefined, right: undefined, height: 1, maxEnd: end, maxEndLeft: end }
+    this.root = insert(this.root, leaf)
+    this.gapStart = this.gapEnd = ""
   }
 
   /** Removes a value of a range, if it is there. */
   remove(start: Key, end: Key, value: A): void {
-    const name = nameOf(start, end)
-    const range = this.byRange.get(name)
-    if (range === undefined) return
-    range.values.delete(value)
-    if (range.values.size > 0) return
-    this.byRange.delete(name)
-    const ranges = this.byPrefix.get(range.prefix)!
-    ranges.delete(range)
-    if (ranges.size > 0) return
-    const { length } = range.prefix
-    this.byPrefix.delete(range.prefix)
-    const left = this.prefixLengths.get(length)! - 1
-    if (left > 0) this.prefixLengths.set(length, left)
-    else this.prefixLengths.delete(length)
+    const node = this.find(start, end)
+    if (node?.values.delete(value) === true && node.values.size === 0) this.root = without(this.root!, node)
   }
 
-  /** Calls `visit` for each value of the ranges that contain `key`. It may remove values. */
-  forEachAt(key: Key, visit: (value: A) => void): void {
-    for (const length of this.prefixLengths.keys()) {
-      if (length > key.length) continue
-      for (const { end, start, values } of this.byPrefix.get(key.slice(0, length)) ?? none) {
-        this.comparisons++
-        if (key >= start && key < end) for (const value of values) visit(value)
+  /** Returns the values of the ranges that contain `key`. */
+  at(key: Key): ReadonlyArray<A> {
+    if (this.root === undefined || !this.hasAny(key)) return none
+    const found: Array<A> = []
+    this.collect(this.root, key, found)
+    return found
+  }
+
+  private find(start: Key, end: Key): Tree<A> {
+    let node = this.root
+    while (node !== undefined && (node.start !== start || node.end !== end))
+      node = isBefore(start, end, node) ? node.left : node.right
+    return node
+  }
+
+  /** Whether a range contains the key. Follows one path of the tree. */
+  private hasAny(key: Key): boolean {
+    if ((this.gapEnd === undefined || key < this.gapEnd) && key >= this.gapStart) return false
+    let gapStart: Key = ""
+    let gapEnd: Key | undefined
+    for (let node = this.root; node !== undefined; this.comparisons++) {
+      if (key < node.start) {
+        gapEnd = node.start
+        node = node.left
+      } else if (key < node.maxEndLeft) return true
+      else {
+        if (node.maxEndLeft > gapStart) gapStart = node.maxEndLeft
+        node = node.right
       }
     }
+    this.gapStart = gapStart
+    this.gapEnd = gapEnd
+    return false
+  }
+
+  private collect(tree: Tree<A>, key: Key, found: Array<A>): void {
+    if (tree === undefined || key >= tree.maxEnd) return
+    this.comparisons++
+    this.collect(tree.left, key, found)
+    if (key < tree.start) return
+    if (key < tree.end) for (const value of tree.values) found.push(value)
+    this.collect(tree.right, key, found)
   }
 }

@@ -70,7 +70,7 @@ export class WaitingStreams {
     }
     for (const stream of this.unfiltered) wakeAt(stream, stream.from)
     for (let at = since + 1; at <= version && due.size < this.all.size; at++) {
-      for (const { key } of recent.changes(at)) this.byRange.forEachAt(key, (stream) => wakeAt(stream, at - 1))
+      for (const { key } of recent.changes(at)) for (const stream of this.byRange.at(key)) wakeAt(stream, at - 1)
     }
     this.skippedCommits += version - since
     if (this.skippedCommits >= maxSkippedCommits) {

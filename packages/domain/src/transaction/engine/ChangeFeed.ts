@@ -155,7 +155,7 @@ export class ChangeFeed {
         this.position = change.version
         const keys = change.changes.map(({ key }) => key)
         this.remember(change.version, keys)
-        this.waiters.notify(change.version, keys)
+        for (const key of keys) this.waiters.notify(change.version, key)
       } else if (change._tag === "Progress") this.position = Math.max(this.position, change.version)
       else {
         this.position = change.to
@@ -193,7 +193,7 @@ export class ChangeFeed {
         })
       },
       { discard: true, concurrency: 16 }
-    ).pipe(Effect.catchCause(() => Effect.sync(() => waiters.snapshot().forEach((waiter) => waiters.wakeNow(waiter)))))
+    ).pipe(Effect.catchCause(() => Effect.sync(() => waiters.wakeAll())))
   }
 }
 

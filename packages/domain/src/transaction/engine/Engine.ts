@@ -98,7 +98,7 @@ export class Engine extends StoreClient {
       this.groupCommit?.close()
       this.keyQueues.close()
       this.localPriority.close()
-      for (const waiter of this.waiters.snapshot()) this.waiters.wakeNow(waiter)
+      this.waiters.wakeAll()
       this.metrics.report()
     })
   })
@@ -107,14 +107,16 @@ export class Engine extends StoreClient {
   watchChanges(): void {
     if (this.isWatching) return
     this.isWatching = true
-    const stop = this.sync!.watch((record) => {
-      if (this.waiters.size > 0)
-        this.waiters.notify(
-          record.version,
-          record.changes.map((change) => change.key)
-        )
+    const { waiters } = this
+    const stop = this.sync!.watch(({ changes, version }) => {
+      for (let i = 0; i < changes.length; i++) waiters.notify(version, changes[i]!.key)
     })
-    this.fork(Effect.onExit(Effect.never, () => Effect.sync(stop)))
+    const stopAtEpochs = this.sync!.watchEpoch?.(() => waiters.wakeAll())
+    const stopAll = Effect.sync(() => {
+      stop()
+      stopAtEpochs?.()
+    })
+    this.fork(Effect.onExit(Effect.never, () => stopAll))
   }
 }
 

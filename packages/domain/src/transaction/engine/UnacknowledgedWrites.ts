@@ -179,7 +179,7 @@ export class UnacknowledgedWrites {
       if (appends.start + firstStamp < end) found = appends.open
       return found === undefined
     }
-    this.appendsByRange.forEachAt(start, visit)
+    for (const appends of this.appendsByRange.at(start)) visit(appends)
     if (found === undefined) this.appends.forEach(start, end, visit)
     return found
   }

@@ -2,7 +2,7 @@
  * Keeps the transactions that wait for a change of something they read, and wakes them. A waiter wakes if, and only if,
  * a commit after its snapshot touches a key or range that it read.
  *
- * A commit costs a few map lookups per changed key, however many waiters there are.
+ * For each changed key, a commit costs one map lookup and O(log n) comparisons with the n ranges that are waited for.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { RangeMap } from "../../core/keys/RangeMap.ts"
@@ -60,14 +60,12 @@ export class Waiters {
     return true
   }
 
-  /** Called after a commit that touched these keys. */
-  notify(version: Version, keys: Iterable<Key>): void {
+  /** Called after a commit, for each key that it touched. */
+  notify(version: Version, key: Key): void {
     if (this.all.size === 0) return
-    for (const key of keys) {
-      const entry = this.byKey.get(key)
-      if (entry !== undefined) for (const waiter of entry) this.wake(waiter, version)
-      this.byRange.forEachAt(key, (waiter) => this.wake(waiter, version))
-    }
+    const entry = this.byKey.get(key)
+    if (entry !== undefined) for (const waiter of entry) this.wake(waiter, version)
+    for (const waiter of this.byRange.at(key)) this.wake(waiter, version)
   }
 
   /** Returns all waiters, for example to check each one after changes were missed. */
@@ -78,6 +76,10 @@ export class Waiters {
   /** Wakes a waiter whose read set is known to have changed. */
   wakeNow(waiter: Waiter): void {
     this.wake(waiter, Number.POSITIVE_INFINITY)
+  }
+
+  wakeAll(): void {
+    for (const waiter of this.all) this.wakeNow(waiter)
   }
 
   private wake(waiter: Waiter, version: Version): void {

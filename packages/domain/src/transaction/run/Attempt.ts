@@ -423,6 +423,10 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     throw retry
   }
 
+  get mayWait(): boolean {
+    return !this.transaction.isOneOperation
+  }
+
   wakeAt(millis: number): void {
     if (this.parent !== undefined) this.parent.wakeAt(millis)
     else if (millis < this.wakeMillis) this.wakeMillis = millis

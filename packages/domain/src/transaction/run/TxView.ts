@@ -92,6 +92,8 @@ export interface TxView {
    * that become visible at a certain time.
    */
   readonly wakeAt: (millis: number) => void
+  /** Whether the transaction may wait after this operation. If not, the operation need not read a time for `wakeAt`. */
+  readonly mayWait: boolean
   /**
    * Waits like `retry`, for one of the things that all operations with the same `waitsFor` wait for. If the operation is a
    * transaction of its own, a change wakes only the first of them. The next one follows when that has succeeded.

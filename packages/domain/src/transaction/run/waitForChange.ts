@@ -1,6 +1,6 @@
 /**
- * Implements `Tx.retry`: waits until something that the attempt read has changed since its snapshot. A change between
- * the read and the wait counts too. Nothing else ends the wait.
+ * The wait of `Tx.retry` and of live queries: until something that an attempt read has changed since its snapshot, or the
+ * store has a new epoch. A change between the read and the wait counts too.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"

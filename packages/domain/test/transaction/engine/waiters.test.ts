@@ -24,17 +24,18 @@ it("a changed key wakes exactly those whose ranges contain it", () => {
     for (const waiter of all) waiters.add(waiter)
     for (let i = 0; i < 10; i++) {
       const key = text()
+      waiters.add(waiterFor(text(), text()))
       const left = waiters.snapshot().filter(({ ranges: [range] }) => !(range!.start <= key && key < range!.end))
-      waiters.notify(1, [key])
+      waiters.notify(1, key)
       assert.deepStrictEqual(waiters.snapshot(), left, `WEFT_SEED=${seed}, round ${round}, key ${JSON.stringify(key)}`)
     }
   }
 })
 
-it("a commit costs the same, however many wait for other ranges", () => {
+it("a commit costs O(log n) if n wait for other ranges", () => {
   const waiters = new Waiters()
   for (let i = 0; i < 10_000; i++) waiters.add(waiterFor(`queue ${i}\0\x09`, prefixEnd(`queue ${i}\0\x09`)))
-  waiters.notify(1, ["queue 7\0\x09x", "other"])
+  for (const key of ["queue 7\0\x09x", "other"]) waiters.notify(1, key)
   assert.strictEqual(waiters.wakeUps, 1)
-  assert.strictEqual(waiters.byRange.comparisons, 1)
+  assert.isAtMost(waiters.byRange.comparisons, 4 * Math.log2(10_000))
 })

@@ -1,0 +1,113 @@
+/**
+ * Implements `Tx.live`. A live query is a loop of read-only transactions. Between two of them it waits as `Tx.retry`
+ * does, for a change of the last read set. It has no fiber and no buffer of its own: the consumer's pull drives it.
+ */
+import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import * as Schedule from "effect/Schedule"
+import * as Stream from "effect/Stream"
+import { InvalidInput, make as storeError, StoreError, Unavailable } from "../../backend/StoreError.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { StoreKey } from "../engine/StoreKey.ts"
+import type { Attempt } from "./Attempt.ts"
+import { attemptOf, transact } from "./runTransaction.ts"
+import type { TransactOptions } from "./RunningTransaction.ts"
+import { waitForChange } from "./waitForChange.ts"
+
+/** A result of a query. */
+export interface QueryResult<A> {
+  readonly value: A
+  /** Version of the state that it has read, or -1 if it has read nothing. */
+  readonly version: Version
+  /** The attempt that has ended with this result. It has the read set. */
+  readonly attempt: Attempt
+}
+
+export interface LiveOptions<A> {
+  readonly label?: string | undefined
+  readonly equivalence?: ((a: A, b: A) => boolean) | undefined
+  /** Version of a result that the consumer has from another process. No result is older. */
+  readonly minVersion?: Version | undefined
+}
+
+/** Runs a transaction of its own that must not write. If it does, it fails with `InvalidInput`. */
+export const runQuery = <A, E, R>(
+  self: Effect.Effect<A, E, R>,
+  store: StoreKey<any>,
+  options: Pick<TransactOptions, "label">
+): Effect.Effect<QueryResult<A>, E | StoreError, R> => {
+  const name = options.label === undefined ? "A query" : `The query "${options.label}"`
+  const body = Effect.flatMap(self, (value) =>
+    Effect.withFiber((fiber) => {
+      const attempt = attemptOf(fiber)!
+      return attempt.journal.hasWrites ? Effect.fail(wroteError(name)) : Effect.succeed({ value, attempt })
+    })
+  )
+  return Effect.withFiber((fiber) => {
+    if (attemptOf(fiber) !== undefined)
+      return Effect.die(new Error(`${name} can't run inside a transaction. Call it outside.`))
+    // `transact` has no types, because operations of all stores run through it.
+    const ended = transact(body, store, options) as typeof body
+    // If it has read unacknowledged commits of this process, a commit has checked it.
+    return Effect.map(ended, ({ attempt, value }) => ({
+      value,
+      attempt,
+      version: Math.max(attempt.version, attempt.transaction.committedAt)
+    }))
+  })
+}
+
+const wroteError = (name: string): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `${name} has tried to write, but a query may only read. Nothing was written. Move the write into a transaction of its own`
+    })
+  )
+
+/** Waits until a result may be outdated. Ends at once if it is already. */
+export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<void, StoreError> =>
+  Effect.suspend(() => {
+    attempt.engine.stats.waits++
+    return waitForChange(attempt.engine, attempt)
+  })
+
+/**
+ * Refuses an old result of a store whose reads may lag. If other stores report a lower version, they have lost commits,
+ * and their state is the newest that there is.
+ */
+const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Effect<QueryResult<A>, StoreError> => {
+  const { attempt, version } = result
+  if (version < 0 || version >= minVersion || attempt.engine.backend.capabilities.reads !== "local")
+    return Effect.succeed(result)
+  const message = `This member of the store is at version ${version}, and the live query has seen ${minVersion}. Try again`
+  return Effect.fail(storeError(new Unavailable({ message })))
+}
+
+/** Streams the results of a query that differ from the one before. */
+export const liveQuery = <A, E, R>(
+  self: Effect.Effect<A, E, R>,
+  store: StoreKey<any>,
+  { equivalence = Equal.equals, label, minVersion = -1 }: LiveOptions<A>
+): Stream.Stream<QueryResult<A>, E | StoreError, R> => {
+  const run = runQuery(self, store, { label })
+  const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))
+  const backoff = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
+  /** An outage does not end the stream, as it does not end a wait. */
+  const rerun = (last: QueryResult<A>) =>
+    Effect.retry(Effect.andThen(untilOutdated(last), runAfter(last.version)), {
+      schedule: backoff,
+      while: (error) => error instanceof StoreError && error.isRetryable && !last.attempt.engine.isClosing
+    })
+  const nextAfter = (last: QueryResult<A>): Effect.Effect<QueryResult<A>, E | StoreError, R> =>
+    Effect.flatMap(rerun(last), (next) =>
+      // With the value that the consumer has. Under a tolerant equivalence, small steps would otherwise never add up.
+      equivalence(last.value, next.value) ? nextAfter({ ...next, value: last.value }) : Effect.succeed(next)
+    )
+  return Stream.fromPull(
+    Effect.sync(() => {
+      let last: QueryResult<A> | undefined
+      const next = Effect.suspend(() => (last === undefined ? runAfter(minVersion) : nextAfter(last)))
+      return Effect.map(next, (result) => [(last = result)] as const)
+    })
+  )
+}
