@@ -3,6 +3,7 @@
  */
 import type * as net from "node:net"
 import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
@@ -93,7 +94,11 @@ export const admitClients = (
                   )
                 ).pipe(
                   Effect.provideContext(Context.add(services, UntilRead, untilRead)),
-                  Effect.catchIf(Socket.isSocketError, () => Effect.void)
+                  // Effect's RPC server reports a connection that was reset as a defect.
+                  Effect.catchCauseIf(
+                    (cause) => Socket.isSocketError(Cause.squash(cause)),
+                    () => Effect.void
+                  )
                 )
               }
             }

@@ -1,12 +1,20 @@
 /** A client leaves while it sends, and then the server resets the connection. */
 import * as net from "node:net"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
+import * as References from "effect/References"
 import * as Scope from "effect/Scope"
+import { SocketServer } from "effect/socket/SocketServer"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { expect, it } from "vitest"
 import { connectToAny } from "../../src/client/failover.ts"
 import { greet } from "../../src/protocol/handshake.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
 import { run } from "../support/served.ts"
 
 it("a connection that breaks after its client has left does not end the client's process", () =>
@@ -42,5 +50,35 @@ it("a connection that breaks after its client has left does not end the client's
       accepted[0]!.resetAndDestroy()
       yield* Effect.sleep("100 millis")
       expect(unhandled).toEqual([])
+    })
+  ))
+
+it("a server logs no error when a client resets its connection", () =>
+  run(
+    Effect.gen(function* () {
+      const logged: Array<unknown> = []
+      const logger = Logger.layer([Logger.make(({ message }) => void logged.push(message))])
+      const served = StoreServer.layer({ port: 0 }).pipe(
+        Layer.provide([MemoryBackend.layer(), logger, Layer.succeed(References.MinimumLogLevel, "Warn")])
+      )
+      const { address } = Context.get(yield* Layer.build(served), SocketServer)
+      const reset = Promise.withResolvers<unknown>()
+      const proxy = yield* Effect.acquireRelease(
+        Effect.callback<net.Server>((resume) => {
+          const made = net.createServer((client) => {
+            const line = net.connect("port" in address ? address.port : 0, "127.0.0.1").on("error", () => {})
+            line.pipe(client).pipe(line, { end: false })
+            client.on("error", () => {}).on("close", () => reset.resolve(line.resetAndDestroy()))
+          })
+          made.listen(0, "127.0.0.1", () => resume(Effect.succeed(made)))
+        }),
+        (made) => Effect.sync(() => made.close())
+      )
+      const url = `weft://127.0.0.1:${(proxy.address() as net.AddressInfo).port}`
+      yield* Effect.scoped(Layer.build(RemoteStore.layer({ url })))
+      yield* Effect.promise(() => reset.promise)
+      // The server has seen the reset before it answers the next client.
+      yield* Layer.build(RemoteStore.layer({ url }))
+      expect(logged).toEqual([])
     })
   ))
