@@ -9,11 +9,13 @@ import { type Multicast, openMulticast } from "./multicast.ts"
 /** How long a lookup may take, in milliseconds. The name itself is tried in any case. */
 const lookupMillis = 1000
 
+const lookupAll = (host: string): Promise<ReadonlyArray<{ readonly address: string }>> => lookup(host, { all: true })
+
 /** Returns the address, and all that its name stands for now. */
-const resolve = (address: string): Effect.Effect<ReadonlyArray<string>> => {
+export const resolve = (address: string, lookUp = lookupAll): Effect.Effect<ReadonlyArray<string>> => {
   const target = parseAddress(address)
   if (target === undefined || isIP(target.host) !== 0) return Effect.succeed([address])
-  return Effect.tryPromise(() => lookup(target.host, { all: true })).pipe(
+  return Effect.tryPromise(() => lookUp(target.host)).pipe(
     Effect.timeout(lookupMillis),
     Effect.orElseSucceed(() => []),
     Effect.map((found) => [...found.map(({ address: host }) => formatAddress({ ...target, host })), address])
@@ -27,7 +29,7 @@ export const discoverer = Effect.fnUntraced(function* (
 ): Effect.fn.Return<(seeds: ReadonlyArray<string>) => Effect.Effect<ReadonlyArray<string>>, string, Scope.Scope> {
   const query = multicast === undefined || key === undefined ? [] : [yield* openMulticast(multicast, { ...node, key })]
   return (seeds) =>
-    Effect.map(Effect.all([...seeds.map(resolve), ...query], { concurrency: "unbounded" }), (found) => [
+    Effect.map(Effect.all([...seeds.map((seed) => resolve(seed)), ...query], { concurrency: "unbounded" }), (found) => [
       ...new Set(found.flat())
     ])
 })
