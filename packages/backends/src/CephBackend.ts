@@ -71,8 +71,8 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     changes: (request) => changes(store, request),
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
-      Effect.flatMap(epochAfter(above), (version) =>
-        Effect.tryPromise({ try: () => store.raiseEpoch(version), catch: asStoreError })
+      Effect.flatMap(epochAfter(above), () =>
+        Effect.tryPromise({ try: () => store.raiseEpoch(above), catch: asStoreError })
       ),
     hasTurn: () => store.hasTurn,
     recentKeys: (from, to) => store.localState.recent.recentKeys(from, to),

@@ -184,7 +184,7 @@ export const recover: (
     return yield* Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
   }
   const machine = new StoreMachine()
-  const lastCommand = () => encodeRaiseEpoch(Version.epochOf(machine.version))
+  const lastCommand = () => encodeRaiseEpoch(Version.nextEpoch(machine.version, Date.now()))
   // It only asks the others. On a free port, a node that still runs shows by its log, not as a port in use.
   const listen = (tcp?.listen ?? options.members?.[id])?.replace(/:\d+$/, ":0")
   const advertise = tcp?.advertise ?? tcp?.listen ?? options.members?.[id]
@@ -248,9 +248,9 @@ const awaitLatest = (node: RaftNode.RaftNode, { leaseDriftBound }: Options) =>
 
 /** The command is idempotent, so it can be proposed again if the leader changes. */
 const raiseEpoch = (node: RaftNode.RaftNode, above: Version.Version) =>
-  Effect.andThen(epochAfter(above), () =>
+  Effect.flatMap(epochAfter(above), (first) =>
     node
-      .propose(encodeRaiseEpoch(Version.epochOf(above)))
+      .propose(encodeRaiseEpoch(first))
       .pipe(
         Effect.retry({ while: ({ reason }) => reason._tag === "OutcomeUnknown", times: 3 }),
         Effect.asVoid,

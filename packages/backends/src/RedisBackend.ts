@@ -135,8 +135,8 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     changes: (request) => changes(changeReader, storeLabel, request),
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
-      Effect.flatMap(epochAfter(above), (version) =>
-        Effect.tryPromise({ try: (signal) => server.raiseEpoch(version, signal), catch: asStoreError })
+      Effect.flatMap(epochAfter(above), () =>
+        Effect.tryPromise({ try: (signal) => server.raiseEpoch(above, signal), catch: asStoreError })
       ),
     recentKeys: cache.recentKeys,
     readCache: cache

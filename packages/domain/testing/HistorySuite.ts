@@ -26,6 +26,7 @@ import * as DTopic from "../src/collections/DTopic.ts"
 import { StampSchema } from "../src/collections/schema/Key.ts"
 import * as View from "../src/collections/View.ts"
 import * as Coordination from "../src/coordination/Coordination.ts"
+import { epochOf } from "../src/core/commits/Version.ts"
 import { prefixEnd, Stamp } from "../src/core/keys/Key.ts"
 import * as Operation from "../src/transaction/run/Operation.ts"
 import type { Item } from "../src/transaction/run/TxView.ts"
@@ -137,8 +138,9 @@ export const suite = (name: string, options: Options): void => {
     }
     readerTests(testIn("after the loss of everything", options), Effect.succeed(resetTo([])))
     epochTests(testIn("in a new epoch", options))
+    repeatedEpochTests(testIn("after the loss of an epoch", options), options)
     moveTests(testIn("after a move", options), options)
-    twinTests(testIn("in a new store that gives out the same versions", options), options)
+    twinTests(testIn("in a new store", options), options)
     twinTests(testIn("in a copy that is put back again", options), options, { isCopy: true })
   })
 }
@@ -212,7 +214,7 @@ const readerTests = (test: Test, loss: Loss): void => {
     }))
 }
 
-/** Two stores count through the same versions, with other commits. A position of the first is used in the second. */
+/** Two stores may count through the same versions, with other commits. A position of the first is used in the second. */
 const twinTests = (test: Test, options: Options, { isCopy = false } = {}): void => {
   const write = (value: number) => Tx.transact(Effect.andThen(news.publish(value), prices.set("tea", value)))
   const twins = Effect.fnUntraced(function* (old: InProcess) {
@@ -227,8 +229,7 @@ const twinTests = (test: Test, options: Options, { isCopy = false } = {}): void 
       return { change, message: yield* firstMessage({ last: values.length }) }
     })
     const [saved, twin] = [yield* first(fill([1, 2])), yield* second(fill([3, 4]))]
-    assert.strictEqual(saved.change.version, twin.change.version)
-    return { first, second, saved }
+    return { first, second, saved, isSame: saved.change.version === twin.change.version }
   })
 
   test("a saved position of a topic is refused", (old) =>
@@ -244,12 +245,48 @@ const twinTests = (test: Test, options: Options, { isCopy = false } = {}): void 
 
   test("a saved position of changes gives a Gap", (old) =>
     Effect.gen(function* () {
-      const { first, saved, second } = yield* twins(old)
+      const { first, isSame, saved, second } = yield* twins(old)
       const resumed = prices.changes({ from: saved.change })
       assert.include(yield* Effect.flatten(reader(first, resumed)), { _tag: "Updated", value: 2 })
       const next = yield* reader(second, resumed)
-      assert.include(yield* next, { _tag: "Gap", reason: "epoch" })
-      assert.include(yield* next, { _tag: "Updated", value: 4 })
+      assert.include(yield* next, { _tag: "Gap", ...(isSame && { reason: "epoch" }) })
+      if (isSame) assert.include(yield* next, { _tag: "Updated", value: 4 })
+    }))
+}
+
+/** The store has lost the beginning of its epoch, and the first process that writes to it knows nothing of that epoch. */
+const repeatedEpochTests = (test: Test, options: Options): void => {
+  test("no version is given out twice, and a lost one gives a Gap", (first) =>
+    Effect.gen(function* () {
+      const versions = Effect.andThen(
+        Backup.raiseEpoch(),
+        Effect.forEach([1, 2, 3], (n) => Effect.map(Tx.versioned(prices.set("tea", n)), ({ version }) => version))
+      )
+      const lost = yield* first(versions)
+      yield* Effect.sleep(2)
+      const [second] = yield* twoProcesses(options)
+      const given = yield* second(versions)
+      assert.strictEqual(epochOf(given[0]!), epochOf(lost[0]!))
+      assert.strictEqual(new Set([...lost, ...given]).size, 6)
+      assert.propertyVal(yield* Effect.flatten(reader(second, prices.changes({ from: lost[0]! }))), "_tag", "Gap")
+    }))
+
+  test("a reader of a topic gets all new messages, although their stamps are lower than its position", (old) =>
+    Effect.gen(function* () {
+      const [now] = yield* twoProcesses(options)
+      yield* now(news.publish(0))
+      yield* Effect.sleep(2)
+      yield* old(Effect.andThen(Backup.raiseEpoch(), news.publish(1)))
+      const { position } = yield* old(firstMessage("start"))
+      yield* Effect.sleep(2)
+      yield* now(Effect.forEach([2, 3, 4], news.publish))
+      // As the process of the reader does when it meets the store.
+      yield* now(Effect.andThen(Backup.raiseEpoch(), Backup.raiseEpoch()))
+      const next = yield* reader(now, news.messages({ from: position }))
+      const read = [yield* next, yield* next, yield* next].map(({ hasMissed, value }) => `${value} ${hasMissed}`)
+      assert.deepStrictEqual(read, ["2 true", "3 false", "4 false"])
+      const { take } = yield* now(news.subscribe("mailer", { from: position }))
+      assert.strictEqual((yield* now(Tx.transact(take))).value, 2)
     }))
 }
 

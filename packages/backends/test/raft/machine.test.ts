@@ -9,6 +9,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import * as Prng from "@weft/domain/testing/Prng"
 import { BatchMaker, comparable } from "@weft/domain/testing/backend/Histories"
 import { Model } from "@weft/domain/testing/backend/Model"
+import * as Version from "@weft/domain/core/commits/Version"
 import { encodeCreate, encodeRaiseEpoch, StoreMachine } from "../../src/internal/raft/StoreMachine.ts"
 import { chooseSeed } from "@weft/domain/testing/Prng"
 
@@ -181,9 +182,9 @@ describe("replicas of a Raft store", () => {
   it("a new epoch begins once, however many nodes ask for it", () => {
     const replica = new StoreMachine()
     replica.apply(encodeCreate({ limits: {}, recentBytes: 1000 }))
-    replica.apply(encodeRaiseEpoch(0))
+    replica.apply(encodeRaiseEpoch(Version.make(1, 0)))
     const { version } = replica
-    replica.apply(encodeRaiseEpoch(0))
+    replica.apply(encodeRaiseEpoch(Version.make(1, 500)))
     assert.equal(replica.version, version)
     assert.ok(version > 2 ** 42)
   })

@@ -169,7 +169,8 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
       Effect.gen(function* () {
         const one = yield* serverOf()
         const client = yield* open({ url: one.url })
-        for (let i = 0; i < 3; i++) yield* client.set("a", `${i}`)
+        yield* client.store.raiseEpoch!(0)
+        yield* client.set("a", "old")
         const from = yield* client.version
         const next = yield* Effect.forkChild(nextChange(client, from))
         yield* subscribed(one)

@@ -117,6 +117,18 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
+  it.live("an emptied server gives no version again, also if only new processes call it", () =>
+    Effect.gen(function* () {
+      const one = yield* serverOf()
+      const life = Effect.gen(function* () {
+        yield* Effect.andThen(Effect.sleep(2), ask(one, "FLUSHALL"))
+        const client = yield* open({ url: one.url })
+        return yield* Effect.forEach(["1", "2"], (text) => Effect.andThen(client.set("a", text), client.version))
+      }).pipe(Effect.scoped)
+      assert.strictEqual(new Set([...(yield* life), ...(yield* life)]).size, 4)
+    }).pipe(Effect.scoped)
+  )
+
   it.live("an emptied server begins anew: its change readers hear of it, old versions are never given again", () =>
     Effect.scoped(
       Effect.gen(function* () {

@@ -14,7 +14,7 @@ import { Machine } from "../core/machine/Machine.ts"
 import { feed, read } from "../core/machine/MachineReads.ts"
 import { type Wanted, WaitingStreams } from "../core/machine/WaitingStreams.ts"
 import type { ChangesRequest, Change } from "../core/commits/Commit.ts"
-import type { Version } from "../core/commits/Version.ts"
+import { epochOf, type Version } from "../core/commits/Version.ts"
 import { epochAfter } from "./epochAfter.ts"
 import { closedError, type StoreError } from "./StoreError.ts"
 
@@ -36,7 +36,7 @@ export const of = (machine: Machine): Backend["Service"] => ({
   outcome: (id) => Effect.sync(() => machine.outcome(id)),
   raiseEpoch: (above) =>
     Effect.map(epochAfter(above), (version) => {
-      if (machine.version >= version) return
+      if (epochOf(machine.version) > epochOf(above)) return
       machine.raiseEpoch(version)
       streamsOf(machine).wakeAll()
     }),

@@ -30,7 +30,7 @@ import { liveItems } from "./Items.ts"
 import { inSmallSteps, nextPageLength } from "./scan.ts"
 import { encodeStamp, KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
-import { type Cursor, cursorOf, cursorValue, positionOf } from "./topic/Cursor.ts"
+import { type Cursor, cursorOf, cursorValue, positionOf, tagOf } from "./topic/Cursor.ts"
 import { maxPageMessages, Retention } from "./topic/Retention.ts"
 
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
@@ -136,8 +136,6 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 /** Most messages that a reader can go back by number. */
 const maxLastMessages = 10_000
 
-const maxTag = 2 ** 32 - 1
-
 class Impl<A> implements DTopic<A, any> {
   readonly name: string
   readonly #base: Collection<A>
@@ -185,14 +183,15 @@ class Impl<A> implements DTopic<A, any> {
 
   readonly publishAll = (values: Iterable<A>) => {
     const given = Array.from(values)
-    return Effect.flatMap(Random.nextIntBetween(0, maxTag), (tag) => this.#publish(given, encodePart(tag)))
+    return Effect.flatMap(Random.next, (random) => this.#publish(given, random))
   }
 
-  #publish(given: ReadonlyArray<A>, tag: Key) {
+  #publish(given: ReadonlyArray<A>, random: number) {
     return this.#base.operation("publish", (tx) => {
       const { expiring, items } = this.#base
       const encoded = this.#base.convertAll(given, (value) => this.#base.encode(tx, value, items))
       const expiry = this.#base.expiry(tx, undefined)
+      const tag = encodePart(tagOf(tx.nowMillis(), random))
       for (const value of encoded) {
         tx.append(items, tx.nextIndex(), tag, expiry === undefined ? value : withExpiry(value, expiry))
       }
@@ -238,11 +237,13 @@ class Impl<A> implements DTopic<A, any> {
 
   #cursorAt(position: Stamp): Cursor {
     const stamp = encodeStamp(position, `topic ${JSON.stringify(this.name)}`)
-    return position.tag === undefined ? stamp : stamp + encodePart(wholeNumber("The tag", position.tag, 0, maxTag))
+    return position.tag === undefined ? stamp : stamp + encodePart(wholeNumber("The tag", position.tag))
   }
 
   /** A position without a tag stands for any message with its stamp. */
-  #withTag(tx: TxView, stamp: Cursor): Cursor {
+  #withTag(tx: TxView, position: Stamp): Cursor {
+    const stamp = this.#cursorAt(position)
+    if (position.tag !== undefined) return stamp
     const start = this.#base.items + stamp
     const [message] = tx.range({ start, end: prefixEnd(start), limit: 1 })
     const cursor = message === undefined ? this.#retention.removedUpTo(tx) : this.#cursorOf(message.key)
@@ -256,14 +257,13 @@ class Impl<A> implements DTopic<A, any> {
     if ("last" in from) {
       return this.#afterExpired(tx, this.#beforeLast(tx, wholeNumber("last", from.last, 0, maxLastMessages)))
     }
-    const cursor = from.tag === undefined ? this.#withTag(tx, this.#cursorAt(from)) : this.#cursorAt(from)
-    this.#isLost(tx, cursor)
-    return cursor
+    const cursor = this.#withTag(tx, from)
+    return this.#isLost(tx, cursor) ? this.#beforeNewer(tx, cursor) : cursor
   }
 
   /**
-   * Returns whether the message of a cursor was lost with an earlier epoch. All new messages come after such a cursor. That
-   * is not certain for another cursor that the topic never had, so this throws `StoreError` (`InvalidInput`) then.
+   * Returns whether the message of a cursor was lost with an earlier epoch. Throws `StoreError` (`InvalidInput`) for another
+   * cursor that the topic never had.
    */
   #isLost(tx: TxView, cursor: Cursor): boolean {
     const { items } = this.#base
@@ -273,6 +273,27 @@ class Impl<A> implements DTopic<A, any> {
     if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value))) return false
     if (epochOfCursor(cursor) < epochIn(tx)) return true
     throw unknownPosition(this.name)
+  }
+
+  /**
+   * Returns where to go on after a lost cursor. A store that has lost its epoch, too, stamps new messages in an earlier one,
+   * until a process that knows better calls it. They come before the cursor, and only their tags show that they are newer.
+   */
+  #beforeNewer(tx: TxView, lost: Cursor): Cursor {
+    const { items } = this.#base
+    const { tag = Infinity } = positionOf(lost)
+    const isNewer = (key: Key) => (positionOf(this.#cursorOf(key)).tag ?? 0) > tag
+    let end = items + lost
+    for (let left = maxLastMessages, limit = 1; left > 0;) {
+      const found = tx.range({ start: items, end, limit, reverse: true })
+      const kept = found.find(({ key }) => !isNewer(key))
+      if (kept !== undefined) return this.#cursorOf(kept.key)
+      if (found.length < limit) return this.#retention.removedUpTo(tx)
+      end = found.at(-1)!.key
+      left -= found.length
+      limit = nextPageLength(tx, found)
+    }
+    return this.#cursorOf(end)
   }
 
   /** Skips expired messages that are not removed yet. A reader that begins behind them has not missed them. */
@@ -287,17 +308,19 @@ class Impl<A> implements DTopic<A, any> {
 
   readonly messages = ({ from }: { readonly from?: From | undefined } = {}) => {
     const begin = this.#base.operation("messages", (tx) => {
-      const cursor = this.#startCursor(tx, from)
-      return { cursor, epoch: typeof from === "object" && !("last" in from) ? epochOfCursor(cursor) : epochIn(tx) }
+      if (typeof from !== "object" || "last" in from) return { cursor: this.#startCursor(tx, from), epoch: epochIn(tx) }
+      const cursor = this.#withTag(tx, from)
+      this.#isLost(tx, cursor)
+      return { cursor, epoch: epochOfCursor(cursor) }
     })
     return Stream.unwrap(
       Effect.map(begin, (first) => {
         let { cursor, epoch } = first
         const page = inSmallSteps(maxPageMessages, (limit) =>
-          this.#base.operation("messages", (tx) => ({
-            isLost: this.#isLost(tx, cursor),
-            messages: this.#readAfter(tx, cursor, limit())
-          }))
+          this.#base.operation("messages", (tx) => {
+            const isLost = this.#isLost(tx, cursor)
+            return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit()) }
+          })
         )
         return Stream.fromEffectRepeat(
           Effect.map(page, ({ isLost, messages }) => {

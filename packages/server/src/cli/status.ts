@@ -53,7 +53,7 @@ export const status = Command.make(
         store: name,
         durability,
         epoch: Version.epochOf(version),
-        commits: Version.numberOf(version),
+        version,
         answerMillis
       }
     })

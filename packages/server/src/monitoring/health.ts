@@ -27,8 +27,8 @@ export interface Health {
   readonly problems: ReadonlyArray<string>
   readonly uptimeSeconds: number
   readonly store: { readonly name: string; readonly durability: string }
-  /** Number of commits, and how often the store has started anew after losing some. */
-  readonly commits?: number
+  /** The version of the last commit, and how often the store has started anew after losing some. */
+  readonly version?: number
   readonly epoch?: number
   readonly node?: Node
 }
@@ -77,7 +77,7 @@ export const healthOf: Effect.Effect<Effect.Effect<Health>, never, Backend> = Ef
       problems,
       uptimeSeconds: Math.floor((now - started) / 1000),
       store: { name, durability },
-      ...(isThere && { commits: Version.numberOf(version), epoch: Version.epochOf(version) }),
+      ...(isThere && { version, epoch: Version.epochOf(version) }),
       ...(node !== undefined && { node: node.node })
     }
     return health

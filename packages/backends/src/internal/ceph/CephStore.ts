@@ -2,7 +2,7 @@
  * A store on a Ceph cluster, as one process has it open. Creates the parts that read, commit and flush, connects them,
  * and closes them.
  */
-import type * as Version from "@weft/domain/core/commits/Version"
+import * as Version from "@weft/domain/core/commits/Version"
 import type { Limits } from "@weft/domain/core/commits/Limits"
 import * as StoreError from "@weft/domain/StoreError"
 import { Cluster } from "./Cluster.ts"
@@ -141,13 +141,13 @@ export class CephStore {
     if (this.isClosed) throw this.closed
   }
 
-  /** Begins the epoch whose first version is `first`, unless the store has reached it. */
-  async raiseEpoch(first: Version.Version): Promise<void> {
+  /** Begins the epoch after that of `above`, unless the store has reached it. */
+  async raiseEpoch(above: Version.Version): Promise<void> {
     const { logReader, localState } = this
     await logReader.catchUpSafely()
-    while (localState.version < first) {
+    while (Version.epochOf(localState.version) <= Version.epochOf(above)) {
       this.assertOpen()
-      await logReader.raiseEpoch(first - 1)
+      await logReader.raiseEpoch(above)
       await logReader.catchUpSafely()
     }
   }

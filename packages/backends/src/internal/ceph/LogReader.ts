@@ -229,7 +229,7 @@ export class LogReader {
     for (;;) {
       const rows = await head.readAfter(0, locking.skip)
       if (rows === undefined) {
-        const version = localState.loadCount === 0 ? Version.none : Version.nextEpoch(localState.version)
+        const version = localState.loadCount === 0 ? Version.none : Version.nextEpoch(localState.version, Date.now())
         const shards = [{ start: "", object: `cells-${randomBytes(9).toString("base64url")}` }]
         await this.append(undefined, { seq: 1, version, flushedTo: 0, first: 1, tag: randomTag(), shards })
         continue
@@ -243,7 +243,7 @@ export class LogReader {
   /** Begins a new epoch after that of `above`, unless another process commits first. */
   async raiseEpoch(above = Version.none): Promise<void> {
     const { head, lostVersion, version } = this.localState
-    const next = Version.nextEpoch(Math.max(version, above, lostVersion ?? version))
+    const next = Version.nextEpoch(Math.max(version, above, lostVersion ?? version), Date.now())
     await this.append(head, { ...head, seq: head.seq + 1, version: next, tag: randomTag() })
   }
 

@@ -97,9 +97,9 @@ export class FileStore implements Apply.View {
     return this.outcomes.versionWatermark
   }
 
-  /** Version before the oldest commit of the log. */
+  /** Version before the oldest commit of this epoch in the log. */
   get lowWatermark(): Version.Version {
-    return this.index.first.version
+    return Math.max(this.index.first.version, this.index.epochStart)
   }
 
   /** The cell of a key, if it is in memory whether there is one. */

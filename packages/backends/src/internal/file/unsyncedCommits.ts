@@ -18,7 +18,7 @@ const maxLostCommits = 2 ** 24
  * the versions of lost commits instead. Then the log must begin anew, so that change streams get their `Gap` from it.
  */
 export const versionAfterLoss = (version: Version.Version): Version.Version =>
-  Version.epochOf(version) === Version.maxEpoch ? version + maxLostCommits : Version.nextEpoch(version)
+  Version.epochOf(version) === Version.maxEpoch ? version + maxLostCommits : Version.nextEpoch(version, Date.now())
 
 /** Returns `undefined` if all commits are synced. `isLost` says whether the unsynced ones count as lost. */
 export const stateOf = (db: DatabaseSync): { readonly isLost: boolean } | undefined => {

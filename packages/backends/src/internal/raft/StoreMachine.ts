@@ -39,11 +39,11 @@ export const encodeCreate = (settings: Settings): Uint8Array =>
   toBytes(new Writer().number(Command.create).text(JSON.stringify(settings)))
 
 /**
- * Encodes the command that begins the epoch after `epoch`, unless the store is in a later one. A new epoch tells clients
- * that commits may have been lost.
+ * Encodes the command that begins an epoch at the version `first`, unless the store has reached that epoch. A new epoch
+ * tells clients that commits may have been lost.
  */
-export const encodeRaiseEpoch = (epoch: number): Uint8Array =>
-  toBytes(new Writer().number(Command.raiseEpoch).number(epoch))
+export const encodeRaiseEpoch = (first: Version.Version): Uint8Array =>
+  toBytes(new Writer().number(Command.raiseEpoch).number(first))
 
 /** A batch whose caller waits for the replies. */
 export interface PendingBatch {
@@ -140,8 +140,8 @@ export class StoreMachine implements StateMachine, Recent {
     this.machine = makeMachine(settings)
   }
 
-  private raiseEpoch(epoch: number): void {
-    if (Version.epochOf(this.version) <= epoch) this.machine.raiseEpoch(Version.make(epoch + 1, 0))
+  private raiseEpoch(first: Version.Version): void {
+    if (Version.epochOf(this.version) < Version.epochOf(first)) this.machine.raiseEpoch(first)
   }
 
   private notifyListeners(): void {

@@ -9,7 +9,7 @@
 import { randomBytes } from "node:crypto"
 import { setTimeout as sleep } from "node:timers/promises"
 import type { ReadCache } from "@weft/domain/BackendKit"
-import type { Version } from "@weft/domain/core/commits/Version"
+import { nextEpoch, type Version } from "@weft/domain/core/commits/Version"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Connection, Script } from "./Connection.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
@@ -129,10 +129,11 @@ export class Server {
   }
 
   /**
-   * Begins the epoch whose first version is `first`, unless the store has reached it. The script does that for a client
+   * Begins the epoch after that of `above`, unless the store has reached it. The script does that for a client
    * that has seen a higher version than the store has.
    */
-  async raiseEpoch(first: Version, signal: AbortSignal): Promise<void> {
+  async raiseEpoch(above: Version, signal: AbortSignal): Promise<void> {
+    const first = nextEpoch(above)
     do this.highestVersion = Math.max(this.highestVersion, first - 1)
     while ((await this.call(...this.openCall, signal)).version < first)
   }

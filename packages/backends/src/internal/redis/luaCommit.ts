@@ -8,6 +8,7 @@
  * In Lua it is slow to create a table or a function. So the batch is one flat list, and functions that few batches need
  * are created at their first use.
  */
+import { cycleMillis, numbersPerMilli } from "@weft/domain/core/commits/Version"
 import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
 import { openLua } from "./luaOpen.ts"
 import { rangesLua } from "./luaRanges.ts"
@@ -39,7 +40,9 @@ local latestClient, isReordered = nil, false
 if meta then versionWatermark, usesBefore, latestClient = meta[4], meta[6], meta[9] end
 if isNewHistory then
   local top = max(meta and meta[3] or 0, seenVersion)
-  if meta or top > 0 then versionBefore = (floor(top / EPOCH) + 1) * EPOCH end
+  -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
+  versionBefore = math.fmod(now, ${cycleMillis}) * ${numbersPerMilli}
+  if meta or top > 0 then versionBefore = versionBefore + (floor(top / EPOCH) + 1) * EPOCH end
   if versionBefore >= 1024 * EPOCH then return redis.error_reply('WEFTEPOCHS all 1024 epochs are used up') end
   kept, halfVersion = versionBefore, versionBefore
 else

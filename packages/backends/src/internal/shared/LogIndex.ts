@@ -16,14 +16,16 @@ interface LogEntry {
  */
 const trimPeriodBatches = 256
 
-/** Each epoch counts from 0. */
+/** The row that begins an epoch has no commits. */
 const commitsBetween = (before: Version.Version, after: Version.Version): number =>
-  Version.epochOf(before) === Version.epochOf(after) ? after - before : Version.numberOf(after)
+  Version.epochOf(before) === Version.epochOf(after) ? after - before : 0
 
 export class LogIndex {
   private entries: Array<LogEntry> = []
   private bytes = 0
   private callsSinceTrim = trimPeriodBatches
+  /** The version of the first row that was seen of the newest epoch. */
+  epochStart = Version.none
 
   /** The oldest row. */
   get first(): LogEntry {
@@ -31,12 +33,14 @@ export class LogIndex {
   }
 
   push(entry: LogEntry): void {
+    if (Version.epochOf(entry.version) !== Version.epochOf(this.epochStart)) this.epochStart = entry.version
     this.entries.push(entry)
     this.bytes += entry.bytes
   }
 
   clear(): void {
     this.entries = []
+    this.epochStart = Version.none
     this.bytes = 0
   }
 

@@ -1,7 +1,7 @@
 /**
  * The position of a reader in a topic: the encoded stamp and tag of the last message that it has read. A stamp is the
  * version of a commit and an index within it. Another store, or another copy of this one, gives out the same stamps. The
- * random tag tells their messages apart. Imported messages have none. `""` is before all messages.
+ * tag tells their messages apart: it has the time of publishing and some random bits. Imported messages have none. `""` is before all messages.
  */
 import { fromBytes, type Key, Stamp, toBytes } from "../../core/keys/Key.ts"
 import { decodeFrom } from "../../core/keys/KeyDecode.ts"
@@ -9,6 +9,10 @@ import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, withHeader } from "../../core/values/ValueCodec.ts"
 
 export type Cursor = Key
+
+/** Makes the tag of a message. `random` is from 0 to 1. Tags compare as their times do. */
+export const tagOf = (nowMillis: number, random: number): number =>
+  Math.max(0, Math.floor(nowMillis)) * 1024 + Math.floor(random * 1024)
 
 /** Returns the position that readers get for the cursor of a message. */
 export const positionOf = (cursor: Cursor): Stamp => {

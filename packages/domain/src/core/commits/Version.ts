@@ -5,8 +5,10 @@
  * store may have lost acknowledged commits. So versions compare as numbers, even across epochs. `none` (0) is the
  * version of a cell that was never written.
  *
- * An epoch has 2^43 - 1 numbers, enough for 101 days at a million commits per second. Then the next epoch begins
- * automatically. There are 2^10 epochs.
+ * An epoch has 2^43 - 1 numbers. After the last one, the next epoch begins automatically. There are 2^10 epochs.
+ *
+ * A store can lose the beginning of an epoch, too, and then begins the same epoch again. So the first number of a new
+ * epoch comes from the wall time, which runs faster than commits: the second beginning is past all numbers of the first.
  */
 
 /** An epoch and a number, packed as `epoch * 2^43 + number`. 0 for a cell that was never written. */
@@ -43,10 +45,18 @@ export const numberOf = (version: Version): number => version % epochSize
 /** The next version. After the last number of an epoch, that is the first of the next epoch. */
 export const next = (version: Version): Version => version + 1
 
+/** The first number of an epoch rises by this much per millisecond of wall time: 100,000 per second. */
+export const numbersPerMilli = 100
+
+/** After 1,000 days, the first numbers begin at 0 again, because an epoch has no more. */
+export const cycleMillis = 1000 * 24 * 60 * 60 * 1000
+
 /**
  * The version from which a store restarts after it has lost commits: the one before the first commit of the next epoch.
+ * `nowMillis` is the wall time.
  */
-export const nextEpoch = (version: Version): Version => make(epochOf(version) + 1, 0)
+export const nextEpoch = (version: Version, nowMillis = 0): Version =>
+  make(epochOf(version) + 1, (Math.floor(Math.abs(nowMillis)) % cycleMillis) * numbersPerMilli)
 
 /** Formats a version for messages: `17` in epoch 0, `2:17` in later ones. */
 export const format = (version: Version): string =>

@@ -27,8 +27,8 @@ export class Stamp {
   /** 0 to 65,535. Several keys may share it. */
   readonly index: number
   /**
-   * Only in the position of a topic's message: a random number that tells it from a message with the same stamp in another
-   * store. A stamp in a key leaves it out.
+   * Only in the position of a topic's message: a number made of its time and of chance. It tells the message from one with
+   * the same stamp in another store. A stamp in a key leaves it out.
    */
   declare readonly tag?: number
 
