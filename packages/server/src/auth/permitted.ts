@@ -15,7 +15,9 @@ import { rights, User } from "./Rights.ts"
 export type { Need } from "./needs.ts"
 
 export interface Target {
-  /** The name of the collection. */
+  /** Default: `collection`. */
+  readonly kind?: "collection" | "coordination" | "function" | undefined
+  /** The name by which users have the right. */
   readonly name: string
   readonly isWrite: boolean
   /** `undefined` if the call runs outside of transactions. */
@@ -24,7 +26,7 @@ export interface Target {
   readonly waits: boolean
 }
 
-const needsOf = ({ isWrite, name }: Target): ReadonlyArray<Need> => [{ kind: "collection", name, isWrite }]
+const needsOf = ({ isWrite, kind = "collection", name }: Target): ReadonlyArray<Need> => [{ kind, name, isWrite }]
 
 /** Rights are in `Store`. Without that service, users may do nothing. */
 const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>

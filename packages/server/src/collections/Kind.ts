@@ -13,7 +13,7 @@ import type { OfferOptions } from "@weft/domain/DQueue"
 import type { StoreKey } from "@weft/domain/extension"
 import { Description } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Permit } from "../auth/permitted.ts"
+import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Mode } from "../protocol/Mode.ts"
@@ -136,6 +136,8 @@ export interface Caller<T> {
 export interface Member {
   /** The name by which users have rights. */
   readonly name: string
+  /** Which kind of right users need. Default: that to a collection. */
+  readonly need?: Target["kind"]
   /** `undefined` if it lives in the memory of the server. */
   readonly store: StoreKey<any> | undefined
   readonly table: Table

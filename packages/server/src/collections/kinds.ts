@@ -17,6 +17,7 @@ import { localTuplesKind } from "./localTuples.ts"
 import { mapKind } from "./map.ts"
 import { queueKind } from "./queue.ts"
 import { refKind } from "./ref.ts"
+import { functionKind } from "./serverFunction.ts"
 import { setKind } from "./set.ts"
 import { structKind } from "./struct.ts"
 import { topicKind } from "./topic.ts"
@@ -34,7 +35,8 @@ export const kinds = [
   topicKind,
   bytesKind,
   docKind,
-  localTuplesKind
+  localTuplesKind,
+  functionKind
 ] as const
 
 type FirstOf<H, Kinds> = Kinds extends readonly [Kind<infer T>, ...infer Rest]

@@ -3,6 +3,8 @@ import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import type * as Layer from "effect/Layer"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import { type StoreKey, wholeOption } from "@weft/domain/extension"
 import { StoreError } from "@weft/domain/StoreError"
@@ -78,14 +80,27 @@ const dryRun = (operation: Effect.Effect<unknown, any, any>, label: string, stor
 const storeOf = ({ store }: Member, { runs }: Operation) =>
   runs === "standalone" || runs === "unguarded" ? undefined : store
 
+/** Turns all errors but `StoreError` into results. */
+const outcomeOf = (run: Effect.Effect<unknown, unknown, any>) =>
+  Effect.matchEffect(run, {
+    onSuccess: (value) => Effect.succeed(Result.succeed(value)),
+    onFailure: (error) => (error instanceof StoreError ? Effect.fail(error) : Effect.succeed(Result.fail(error)))
+  })
+
 /** Returns what runs around an operation and the check of its right. */
 const wrapperOf = (
   label: string,
   store: StoreKey<any> | undefined,
-  { mode, runs, success }: Call<any, any, any>
+  { error, mode, runs, success }: Call<any, any, any>
 ): ((id: CallId | undefined, run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>) => {
   if (store === undefined) return (_, run) => run
   const transact = runs === "transaction"
+  if (writes(mode) && error !== undefined) {
+    // The error is stored like a result. Otherwise a late copy of the call could succeed after its caller has failed.
+    const outcome = Schema.Result(wire(success), wire(error))
+    const once = idempotency.deduplicate({ label, store, success: outcome, takes: mode === "take", transact: true })
+    return (id, run) => Effect.flatMap(once(id, outcomeOf(Tx.transactWith(run, { label, store }))), Effect.fromResult)
+  }
   if (writes(mode))
     return idempotency.deduplicate({ label, store, success: wire(success), takes: mode === "take", transact })
   if (mode === "wait") return (_, run) => dryRun(run, label, store)
@@ -95,7 +110,7 @@ const wrapperOf = (
 const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Member, operation: Operation) => {
   const { mode, right = writes(mode) ? "write" : "read", runs } = operation
   const store = storeOf(member, operation)
-  const target = { name: member.name, isWrite: right === "write", store, waits: waits(mode) }
+  const target = { kind: member.need, name: member.name, isWrite: right === "write", store, waits: waits(mode) }
   if (operation.mode === "feed") {
     return guard.stream(label, target, (payload, _, permit) =>
       permit(operation.run(payload, new MemberCall(member, undefined, identity)))

@@ -1,0 +1,71 @@
+/**
+ * A transaction that clients call by its name, and that runs on the server. So several steps cost one round trip, and
+ * a user can have the right to the function without any right to the collections that it uses.
+ *
+ * ```ts
+ * export const withdraw = ServerFunction.make("withdraw", {
+ *   payload: { account: Schema.String, amount: Schema.Int },
+ *   success: Schema.Int,
+ *   error: Overdrawn,
+ *   run: ({ account, amount }) => Effect.gen(function* () { ... })
+ * })
+ * // client: Collections.remote({ withdraw }).withdraw({ account: "ada", amount: 5 })
+ * ```
+ */
+import * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
+import type { StoreKey } from "@weft/domain/extension"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Transaction } from "@weft/domain/Transaction"
+import * as Tx from "@weft/domain/Tx"
+import type { ServerFunction } from "./collections/serverFunction.ts"
+
+export type { ServerFunction } from "./collections/serverFunction.ts"
+
+export interface Options<
+  F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint,
+  R,
+  Id
+> {
+  /** The fields of the input. */
+  readonly payload: F
+  readonly success: S
+  /** The errors of `run` besides `StoreError`. A call that fails has changed nothing. */
+  readonly error?: ES | undefined
+  /** The store of the transaction. Default: `Store`. */
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * The body of the transaction. It may run several times, but commits once for each call, even if the client retries
+   * the call at another server. `Rights.User` names the caller. It should not wait by `Tx.retry`: after the client's
+   * `timeout`, the caller gets `CommitUnknown`.
+   */
+  readonly run: (
+    payload: NoInfer<Schema.Struct.Type<F>>
+  ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"]> | StoreError, R>
+}
+
+/**
+ * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
+ * directly, also within a transaction.
+ */
+export const make = <
+  const F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint = Schema.Never,
+  R = never,
+  Id = Store
+>(
+  name: string,
+  { error, payload, run, store: given, success }: Options<F, S, ES, R, Id>
+): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"], Exclude<R, Transaction> | Id> => {
+  const store: StoreKey<any> = given ?? Store
+  const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
+    Tx.transactWith(
+      Effect.suspend(() => run(input)),
+      { label: name, store }
+    )
+  return Object.assign(call, { "~serverFunction": { name, store, payload, success, error } })
+}

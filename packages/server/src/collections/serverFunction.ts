@@ -1,0 +1,46 @@
+/** Functions of the server (`ServerFunction`) over RPC. */
+import type * as Effect from "effect/Effect"
+import { hasProperty } from "effect/Predicate"
+import type * as Schema from "effect/Schema"
+import type { StoreKey } from "@weft/domain/extension"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Remote } from "../client/Remote.ts"
+import { type Call, type Caller, kind, type KindTypes, type Types } from "./Kind.ts"
+
+interface Declaration {
+  readonly name: string
+  readonly store: StoreKey<any>
+  readonly payload: Schema.Struct.Fields
+  readonly success: Schema.Constraint
+  readonly error: Schema.Constraint | undefined
+}
+
+/** A transaction with the input `P`, the result `A`, and the errors `E` and `StoreError`. */
+export interface ServerFunction<in out P, out A, out E, out R> {
+  (payload: P): Effect.Effect<A, E | StoreError, R>
+  readonly "~serverFunction": Declaration
+}
+
+interface FunctionTable<P, A, E> {
+  readonly call: Call<P, A, E>
+}
+
+type RemoteFunction<P, A, E> = (payload: P) => Effect.Effect<A, E | StoreError, Remote>
+
+const functionHandle =
+  <P, A, E>({ send }: Caller<FunctionTable<P, A, E>>): RemoteFunction<P, A, E> =>
+  (payload) =>
+    send("call", payload)
+
+export interface FunctionKind extends KindTypes {
+  readonly types: this["handle"] extends ServerFunction<infer P, infer A, infer E, infer R>
+    ? Types<FunctionTable<P, A, E>, RemoteFunction<P, A, E>, R>
+    : never
+}
+
+export const functionKind = kind<FunctionKind>((run: ServerFunction<unknown, unknown, unknown, unknown>) => {
+  if (!hasProperty(run, "~serverFunction")) return undefined
+  const { name, store, ...schemas } = run["~serverFunction"]
+  const table = { call: { ...schemas, mode: "write", run } } as const
+  return { name, need: "function", store, table, client: functionHandle }
+})
