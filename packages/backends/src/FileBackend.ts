@@ -52,7 +52,7 @@ export interface Options {
   readonly cacheBytes?: number | undefined
   /** Maximum size of the log of recent commits, in bytes. 256 MiB by default. */
   readonly maxLogBytes?: number | undefined
-  /** Cells that may be in the log only. When there are more, they are flushed to their table. 1,024 by default. */
+  /** Cells that may be in the log only. When there are more, they are flushed to their table. 16,384 by default. */
   readonly flushCells?: number | undefined
   /** Page size of a new file, in bytes. 4,096 by default. */
   readonly pageBytes?: number | undefined

@@ -48,6 +48,8 @@ withFile("two processes read what a map has, and stream each value that was writ
       .map((each) => ({ _tag: "Delete", key: each }))
     for (let n = random.pick([1, 3, 40]); n > 0; n--) sets.set(key(), `${step}`.padEnd(random.pick([0, 9, 9, 90, 900])))
     for (const [each, text] of sets) model.set(each, text)
+    // This one learns from the log how far a flush has come.
+    if (random.chance(0.1)) stores[1]!.reload()
     const writer = random.pick(stores)
     commit(writer, [...writes, ...[...sets].map(([each, text]) => set(each, text))])
     history.set(writer.version, new Map(model))

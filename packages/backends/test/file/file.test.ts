@@ -199,7 +199,7 @@ describe("two handles on one file", () => {
         const body = Uint8Array.of(2, 0)
         later
           .prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (3, 2, 1, ?, ?)")
-          .run(body, rowSum(3, 2, 1, body))
+          .run(body, rowSum({ seq: 3, version: 2, flushedTo: 1, body }))
         later.close()
         for (let i = 0; i < 2; i++) assert.match(String(yield* Effect.flip(contents(backend))), /Use a newer Weft/)
       })

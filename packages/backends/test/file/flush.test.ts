@@ -36,7 +36,7 @@ describe("unflushed cells", () => {
       if (unflushed.apply({ key: changed, before, after })) {
         assert.isTrue(table.delete(changed), "a missing row was to be deleted")
       }
-      if (unflushed.isFullWith(0)) {
+      if (unflushed.isStepDue(0)) {
         flushes++
         for (const { cell, key } of unflushed.entries()) table.set(key, cell)
         unflushed.clear()
@@ -83,6 +83,8 @@ describe("unflushed cells", () => {
         for (const key of ["a", "b", "c"]) yield* set(key, "1")
         assert.deepStrictEqual(table(), [])
         yield* set("d", "1")
+        assert.deepStrictEqual(table(), ["a", "b"])
+        yield* set("d", "2")
         assert.deepStrictEqual(table(), ["a", "b", "c", "d"])
         yield* set("a", "2")
         yield* commit([{ _tag: "Delete", key: "a" }])
@@ -101,7 +103,30 @@ describe("unflushed cells", () => {
         // The fourth cell makes the other process flush.
         for (const key of ["b", "c", "d"]) yield* there.set(key, "1")
         yield* here.commit([{ _tag: "Delete", key: "a" }])
-        assert.deepStrictEqual(keysInTable(file), ["b", "c", "d"])
+        assert.notInclude(keysInTable(file), "a")
+        assert.include(keysInTable(file), "b")
+      })
+    )
+  )
+
+  inDirectory("a flush takes short steps, and a process that opens the file meanwhile takes the next one", (file) =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const open = Effect.map(FileBackend.make({ path: file, flushCells: 64 }), (backend) => client(backend))
+        const keys = Array.from({ length: 65 }, (_, i) => `k${100 + i}`)
+        const first = yield* open
+        yield* first.commit(keys.slice(1).map((key) => ({ _tag: "Set", key, value: value("1") })))
+        const flushedTo = () => rows(file, "SELECT flushedTo FROM batches ORDER BY seq").at(-1)
+        const writers = [first]
+        for (let step = 1; step <= 16; step++) {
+          if (step % 5 === 0) writers.push(yield* open)
+          yield* writers[step % 5 === 0 ? writers.length - 1 : step % writers.length]!.set("k100", `${step}`)
+          assert.deepStrictEqual(keysInTable(file), keys.slice(0, 4 * step))
+          assert.strictEqual(flushedTo(), 1)
+        }
+        yield* first.set("k100", "last")
+        assert.deepStrictEqual(keysInTable(file), keys)
+        assert.isAbove(flushedTo() as number, 1)
       })
     )
   )

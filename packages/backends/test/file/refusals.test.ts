@@ -54,7 +54,9 @@ it.live("random commits, of which the file refuses many, have the right results 
       sequences.set(session, sequence)
       const write = (): Write => {
         const key = prng.pick(keys)
-        return prng.below(3) === 0 ? { _tag: "Delete", key } : { _tag: "Set", key, value: value(text) }
+        return prng.below(3) === 0
+          ? { _tag: "Delete", key }
+          : { _tag: "Set", key, value: value(text.padEnd(prng.pick([0, 0, 0, 0, 5000]))) }
       }
       return {
         id: { session, sequence },

@@ -4,8 +4,8 @@
  *
  * The file has two tables. `batches` is the log, with one row per batch of commits. Its last row has the current
  * version. `blocks` has the cells, a range of keys in each row (`Block.ts`). It may be behind the log: the column
- * `flushedTo` of the last log row names the batch that `blocks` reflects. Later changes are only in the log until they
- * are flushed. The column `sum` is a CRC-32 of the row.
+ * `flushedTo` of the last log row names the batch up to which `blocks` has all changes. Later ones may be only in the log
+ * (`UnflushedCells.ts`). The column `sum` is a CRC-32 of the row.
  */
 import type { DatabaseSync, StatementSync } from "node:sqlite"
 import { crc32 } from "node:zlib"
@@ -30,8 +30,10 @@ import * as SyncFailure from "./syncFailure.ts"
 export interface LogRow {
   readonly seq: number
   readonly version: Version
-  /** The batch that `blocks` reflects once this row is written: this one, or an earlier one. */
+  /** The batch up to which `blocks` has all changes once this row is written: this one, or an earlier one. */
   readonly flushedTo: number
+  /** If this batch takes one of several steps of a flush: the key before which it ends. UTF-8 in the file. */
+  readonly endOfStep?: Key | undefined
   readonly body: Uint8Array
 }
 
@@ -44,6 +46,7 @@ type Row = ReadonlyArray<unknown>
 const noBytes = Buffer.alloc(1).subarray(0, 0)
 const keyBytes = (key: Key): Buffer => (key === "" ? noBytes : Buffer.from(key, "latin1"))
 
+const selectLogRows = "SELECT seq, version, flushedTo, body, sum, endOfStep FROM batches WHERE seq > ? ORDER BY seq"
 const fromBlockAt = "FROM blocks WHERE start <= ? ORDER BY start DESC LIMIT 1"
 const fromBlockBefore = "FROM blocks WHERE start < ? ORDER BY start DESC LIMIT 1"
 const selectBlockAt = `SELECT sum, body ${fromBlockAt}`
@@ -174,7 +177,7 @@ export class Database {
     return (this.firstRow("SELECT max(seq) FROM batches")?.[0] as number | null) ?? 0
   }
 
-  /** The batch that `blocks` reflects. */
+  /** The batch up to which `blocks` has all changes. */
   flushedTo(): number {
     const [flushedTo = 0] = this.firstRow("SELECT flushedTo FROM batches ORDER BY seq DESC LIMIT 1") ?? []
     return Number(flushedTo)
@@ -185,15 +188,15 @@ export class Database {
    * statement with `LIMIT ?` again for each call.
    */
   logAfter(seq: number, limit: number): ReadonlyArray<LogRow> {
-    const sql = `SELECT seq, version, flushedTo, body, sum FROM batches WHERE seq > ? ORDER BY seq LIMIT ${limit}`
+    const sql = `${selectLogRows} LIMIT ${limit}`
     return this.rows(sql, seq).map((row) => this.verifiedLogRow(row))
   }
 
   /** The same rows, but each is read only when it is needed. */
   *logFrom(seq: number): Generator<LogRow> {
-    const sql = "SELECT seq, version, flushedTo, body, sum FROM batches WHERE seq > ? ORDER BY seq"
     // As in `rows`.
-    for (const row of this.prepare(sql).iterate(seq) as Iterable<unknown>) yield this.verifiedLogRow(row as Row)
+    for (const row of this.prepare(selectLogRows).iterate(seq) as Iterable<unknown>)
+      yield this.verifiedLogRow(row as Row)
   }
 
   /** Returns the last batch before the newest `maxBytes` bytes of the log, or 0 if the whole log fits. */
@@ -229,15 +232,16 @@ export class Database {
   }
 
   appendLog(row: LogRow): void {
-    const { body, flushedTo, seq, version } = row
+    const { body, endOfStep, flushedTo, seq, version } = row
     if (body.length > SqliteError.maxRowBytes) throw SqliteError.rowTooLarge(this.path, body.length)
     this.countLogRow(row)
-    this.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (?, ?, ?, ?, ?)").run(
+    this.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum, endOfStep) VALUES (?, ?, ?, ?, ?, ?)").run(
       seq,
       version,
       flushedTo,
       body,
-      rowSum(seq, version, flushedTo, body)
+      rowSum(row),
+      endOfStep === undefined ? null : Buffer.from(endOfStep)
     )
   }
 
@@ -391,13 +395,15 @@ export class Database {
     throw StoreError.make(new StoreError.Corrupt({ message, key }))
   }
 
-  private verifiedLogRow([seq, version, flushedTo, body, sum]: Row): LogRow {
+  private verifiedLogRow([seq, version, flushedTo, body, sum, end]: Row): LogRow {
     const isWhole =
       typeof seq === "number" &&
       typeof version === "number" &&
       typeof flushedTo === "number" &&
       body instanceof Uint8Array
-    if (isWhole && rowSum(seq, version, flushedTo, body) === sum) return { seq, version, flushedTo, body }
+    const endOfStep = end instanceof Uint8Array ? asBuffer(end).toString() : undefined
+    const row = isWhole ? { seq, version, flushedTo, body, endOfStep } : undefined
+    if (row !== undefined && rowSum(row) === sum) return row
     throw StoreError.make(
       new StoreError.Corrupt({
         message: `The log row ${String(seq)} in ${this.path} is corrupted: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`

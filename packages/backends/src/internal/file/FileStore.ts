@@ -26,9 +26,10 @@ import { Outcomes } from "@weft/domain/core/machine/Outcomes"
 import { RecentCommits } from "@weft/domain/core/machine/RecentCommits"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Database, LogRow } from "./Database.ts"
-import { decodeBatch, LogWriter, type DecodeDetail } from "../shared/logCodec.ts"
+import { decodeBatch, LogWriter, type DecodeDetail, type LoggedDelta } from "../shared/logCodec.ts"
 import { LogIndex } from "../shared/LogIndex.ts"
 import { needsNoSync, versionAfterLoss } from "./unsyncedCommits.ts"
+import { CellWrite } from "./blockWrites.ts"
 import { CellTable } from "./CellTable.ts"
 import { commitsAfter, type Step } from "./loggedCommits.ts"
 import { ReadCacheUndo } from "./ReadCacheUndo.ts"
@@ -70,7 +71,7 @@ export class FileStore implements Apply.View {
   private readonly options: Options
   private readonly table: CellTable
   private readonly unflushed: UnflushedCells
-  /** The batch that the cells table reflects. */
+  /** The batch up to which the table has all changes. */
   private flushedTo = 0
   private readonly writer = new LogWriter()
   recent: RecentCommits
@@ -180,20 +181,22 @@ export class FileStore implements Apply.View {
     const { version } = this
     const undo = new ReadCacheUndo(this.unflushed, this.outcomes)
     try {
-      const deltas: Array<Apply.Delta> = []
+      const deltas: Array<LoggedDelta> = []
       const replies = batches.map((batch) => {
         const { delta, replies } = Apply.apply(this, batch)
-        deltas.push(delta)
-        this.applyOwnCommits(delta, undo)
+        const isBulk = delta.commits.some(isBulkLoad)
+        deltas.push({ commits: delta.commits, outcomes: delta.outcomes, omitNewValues: isBulk })
+        undo.save(delta)
+        if (isBulk) this.writeToTable(delta)
+        else this.writeToUnflushed(delta)
+        this.recordOwnCommits(delta)
         return replies
       })
       const hasSeal = batches.some((batch) => batch.some(({ seal }) => seal === true))
       // Rejections are kept in memory only. If a request is sent again, it comes through this process.
       if (!hasSeal && deltas.every(({ commits }) => commits.length === 0)) database.rollback()
       else {
-        // A bulk load is flushed at once, so that the log needs no second copy of it.
-        const isBulk = deltas.some(({ commits }) => commits.some(isBulkLoad))
-        const updateReadCache = this.appendLogRow(this.writer.encode(deltas, isBulk), isBulk)
+        const updateReadCache = this.appendLogRow(deltas)
         const onCommitted = isUnsynced ? database.allowUnsynced() : undefined
         database.commit()
         onCommitted?.()
@@ -210,27 +213,43 @@ export class FileStore implements Apply.View {
   }
 
   /** Adds a row to the log. The read cache already has its changes. Call the result after the commit. */
-  private appendLogRow(body: Uint8Array, flush = false): () => void {
+  private appendLogRow(deltas: ReadonlyArray<LoggedDelta>, flushAll = false): () => void {
+    const { unflushed } = this
+    const body = this.writer.encode(deltas)
     const seq = this.seq + 1
-    const first = this.index.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes)
-    // Cells must be in the table before their log rows are deleted.
-    const isFlushed = flush || this.unflushed.isFullWith(body.length) || (first !== undefined && first > this.flushedTo)
-    if (isFlushed) this.table.write(this.unflushed.entries())
-    const row = { seq, version: this.version, flushedTo: isFlushed ? seq : this.flushedTo, body }
+    const toKeep = this.index.firstToKeep(this.limits.recentCommits, this.options.maxLogBytes)
+    const isDue =
+      unflushed.isStepDue(body.length) ||
+      (toKeep !== undefined && toKeep > this.flushedTo) ||
+      // Otherwise the next process that opens the file would have to decode the whole load.
+      deltas.some(({ omitNewValues }) => omitNewValues === true)
+    const endOfStep = isDue && !flushAll ? unflushed.endOfStep(unflushedChanges(deltas)) : undefined
+    let { flushedTo } = this
+    if (endOfStep !== undefined) {
+      this.table.write(unflushed.entriesOfStep(endOfStep))
+      flushedTo = unflushed.flushedToAfterStep(endOfStep) ?? flushedTo
+    } else if (isDue || flushAll) {
+      this.table.write(unflushed.entries())
+      flushedTo = seq
+    }
+    const row = { seq, version: this.version, flushedTo, endOfStep, body }
     this.database.appendLog(row)
+    // Cells must be in the table before their log rows are deleted.
+    const first = toKeep === undefined ? undefined : Math.min(toKeep, flushedTo)
     if (first !== undefined) this.database.trimLog(first)
     return () => {
-      this.unflushed.addLogBytes(body.length)
-      if (isFlushed) this.markFlushed(seq)
+      this.noticeFlush(row)
       this.indexRow(row)
       if (first !== undefined) this.index.trim(first)
     }
   }
 
-  /** The table now reflects batch `seq`. */
-  private markFlushed(seq: number): void {
-    this.unflushed.clear()
-    this.flushedTo = seq
+  /** Forgets the unflushed cells that the batch of this row has written to the table. */
+  private noticeFlush({ body, endOfStep, flushedTo, seq }: LogRow): void {
+    this.unflushed.addLogBytes(body.length)
+    if (flushedTo === seq) this.unflushed.clear()
+    else if (endOfStep !== undefined) this.unflushed.endStep(seq, endOfStep)
+    this.flushedTo = Math.max(this.flushedTo, flushedTo)
   }
 
   /** Flushes the cells, so that the next process opens the file faster, and closes it. */
@@ -250,7 +269,7 @@ export class FileStore implements Apply.View {
     try {
       this.refresh()
       this.isStale = true
-      this.appendLogRow(this.writer.encode([]), true)
+      this.appendLogRow([], true)
       this.database.commit()
     } finally {
       this.database.rollback()
@@ -333,7 +352,7 @@ export class FileStore implements Apply.View {
       const last = Math.max(this.version, lost)
       const isLast = Version.epochOf(last) === Version.maxEpoch
       this.version = versionAfterLoss(last)
-      this.appendLogRow(this.writer.encode([]), isLast)
+      this.appendLogRow([], isLast)
       if (isLast) database.trimLog(this.seq + 1)
       database.commit()
     } finally {
@@ -374,8 +393,9 @@ export class FileStore implements Apply.View {
     }
     this.recent.trim()
     this.outcomes.trim(this.version)
-    if (detail === "cells") this.unflushed.addLogBytes(row.body.length)
-    if (isFlush) this.markFlushed(row.seq)
+    if (detail !== "cells") return
+    if (row.endOfStep !== undefined) this.table.noticeWrites(this.unflushed.entriesOfStep(row.endOfStep))
+    this.noticeFlush(row)
   }
 
   private recentAfter(version: Version.Version): RecentCommits {
@@ -389,14 +409,24 @@ export class FileStore implements Apply.View {
     this.version = version
   }
 
-  private applyOwnCommits(delta: Apply.Delta, undo: ReadCacheUndo): void {
-    undo.save(delta)
+  /** Writes a bulk load straight to the table, so that the log needs no second copy of it. */
+  private writeToTable({ cells }: Apply.Delta): void {
+    const writes: Array<CellWrite> = []
+    cells.forEach((cell, key) => writes.push(new CellWrite(key, cell)))
+    this.table.write(writes.sort((a, b) => (a.key < b.key ? -1 : 1)))
+    if (this.unflushed.size > 0) for (const { key } of writes) this.unflushed.remove(key)
+  }
+
+  private writeToUnflushed({ commits }: Apply.Delta): void {
     const deleted: Array<Key> = []
-    for (const { atMillis, changes, id } of delta.commits) {
-      this.recent.pushKeys(id, atMillis, changes)
+    for (const { changes } of commits) {
       for (const change of changes) if (this.unflushed.apply(change)) deleted.push(change.key)
     }
-    if (deleted.length > 0) this.table.write(deleted.sort().map((key) => ({ key, cell: undefined })))
+    if (deleted.length > 0) this.table.write(deleted.sort().map((key) => new CellWrite(key, undefined)))
+  }
+
+  private recordOwnCommits(delta: Apply.Delta): void {
+    for (const { atMillis, changes, id } of delta.commits) this.recent.pushKeys(id, atMillis, changes)
     this.version = delta.version
     for (const { committed, id, resolvedBelow, tookNumber, version } of delta.outcomes) {
       this.outcomes.record(id.session, id.sequence, resolvedBelow, committed, version, tookNumber)
@@ -409,6 +439,14 @@ export class FileStore implements Apply.View {
     this.seq = seq
     this.index.push({ seq, version, bytes: body.length })
   }
+}
+
+/** How many changes of these deltas went to the unflushed cells. */
+const unflushedChanges = (deltas: ReadonlyArray<LoggedDelta>): number => {
+  let count = 0
+  for (const { commits, omitNewValues } of deltas)
+    if (omitNewValues !== true) for (const { changes } of commits) count += changes.length
+  return count
 }
 
 const isBulkLoad = ({ changes }: CommitRecord): boolean => {

@@ -6,16 +6,24 @@
  * emptied is cheap to read.
  *
  * `isInTable` says whether the table has an older row of the key. Only then does a deletion have to touch the table.
- * All of this follows from the log rows since the last flush, so every process has the same cells here.
+ *
+ * A flush goes through the keys in order, one step with each batch, so that no commit takes long. The log row of a step
+ * says up to which key it went. So all of this follows from the log rows, every process has the same cells here, and any
+ * of them can take the next step.
  */
-import type { Cell, Entry, KeyChange, Range } from "@weft/domain/core/commits/Commit"
+import type { Cell, Entry, Range } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { OrderedKeys } from "@weft/domain/core/keys/OrderedKeys"
+import type { LoggedChange } from "../shared/logCodec.ts"
+import { afterAllKeys } from "./Block.ts"
 
-/** Default of `flushCells`. A flush writes the cells in one transaction and takes a few microseconds for each. */
-export const flushCellsDefault = 1024
+/** Default of `flushCells`. The more cells a flush has, the more of them share the cost of rewriting a block. */
+export const flushCellsDefault = 16_384
 
-/** Maximum size of the unflushed log rows, in bytes: 8 MiB. A process reads all of them when it opens the file. */
+/** A flush of `flushCells` cells takes about so many steps. */
+const flushSteps = 16
+
+/** A flush begins after so many bytes of log rows: 8 MiB. A process reads the unflushed rows when it opens the file. */
 export const maxUnflushedBytes = 8 * 1024 * 1024
 
 /** `shortLived.ts` says why this is a class. */
@@ -31,10 +39,19 @@ class UnflushedCell implements Entry {
   }
 }
 
+/** A flush in progress. */
+interface Flush {
+  /** The batch before its first step. When it ends, the table has all changes up to that one. */
+  readonly after: number
+  /** Where its next step begins. */
+  readonly next: Key
+}
+
 export class UnflushedCells {
   private cells = new Map<Key, UnflushedCell>()
   private order = new OrderedKeys<UnflushedCell>()
-  /** Size of the log rows since the last flush, in bytes. */
+  private flush: Flush | undefined = undefined
+  /** Size of the log rows since the last flush began, in bytes. */
   private logBytes = 0
   private readonly maxCells: number
 
@@ -46,23 +63,56 @@ export class UnflushedCells {
     return this.cells.size
   }
 
-  /** Whether the cells should be flushed with the current batch, whose log row has so many bytes. */
-  isFullWith(rowBytes: number): boolean {
-    return this.cells.size > this.maxCells || this.logBytes + rowBytes > maxUnflushedBytes
+  /** Whether the current batch, whose log row has so many bytes, should take a step of a flush. */
+  isStepDue(rowBytes: number): boolean {
+    return this.flush !== undefined || this.cells.size > this.maxCells || this.logBytes + rowBytes > maxUnflushedBytes
+  }
+
+  /**
+   * The key before which the next step ends, or `undefined` if one step can write all cells. `changes` is how many the
+   * current batch has. A step writes more than that, so every flush ends.
+   */
+  endOfStep(changes: number): Key | undefined {
+    let left = Math.max(Math.ceil(this.maxCells / flushSteps), 2 * changes)
+    if (this.cells.size <= left) return undefined
+    let end = afterAllKeys
+    this.order.forEach(this.flush?.next ?? "", afterAllKeys, ({ key }) => {
+      if (left === 0) end = key
+      return left-- > 0
+    })
+    return end
+  }
+
+  /** The cells of the step that ends before `end`, in key order. */
+  entriesOfStep(end: Key): ReadonlyArray<Entry> {
+    return this.between(this.flush?.next ?? "", end)
+  }
+
+  /** If the step that ends before `end` is the last one, the batch up to which the table then has all changes. */
+  flushedToAfterStep(end: Key): number | undefined {
+    return end === afterAllKeys ? this.flush?.after : undefined
+  }
+
+  /** Call it when batch `seq` has written the cells of a step to the table. */
+  endStep(seq: number, end: Key): void {
+    for (const { key } of this.entriesOfStep(end)) this.remove(key)
+    if (this.flush === undefined) this.logBytes = 0
+    this.flush = end === afterAllKeys ? undefined : { after: this.flush?.after ?? seq - 1, next: end }
   }
 
   get(key: Key): Cell | undefined {
     return this.cells.get(key)?.cell
   }
 
-  /** Applies a change. Returns true if the row of the key must be deleted from the table now. */
-  apply({ after, before, key }: KeyChange): boolean {
+  /**
+   * Applies a change. Returns true if it changes the table: the key must be deleted there now, or the log omits its new
+   * value because it is there.
+   */
+  apply({ after, before, key, omittedBytes }: LoggedChange): boolean {
     const unflushed = this.cells.get(key)
     if (after === undefined) {
-      if (unflushed === undefined) return before !== undefined
-      this.cells.delete(key)
-      this.order.remove(key)
-      return unflushed.isInTable
+      this.remove(key)
+      return omittedBytes !== undefined || (unflushed?.isInTable ?? before !== undefined)
     }
     if (unflushed === undefined) {
       const made = new UnflushedCell(key, after, before !== undefined)
@@ -72,6 +122,11 @@ export class UnflushedCells {
     return false
   }
 
+  /** Forgets the cell of a key. The table must have its current state. */
+  remove(key: Key): void {
+    if (this.cells.delete(key)) this.order.remove(key)
+  }
+
   /** Counts the bytes of a new log row. */
   addLogBytes(bytes: number): void {
     this.logBytes += bytes
@@ -79,9 +134,12 @@ export class UnflushedCells {
 
   /** The cells, in key order. */
   entries(): ReadonlyArray<Entry> {
+    return this.between("", afterAllKeys)
+  }
+
+  private between(start: Key, end: Key): ReadonlyArray<Entry> {
     const all: Array<Entry> = []
-    // Sorts after every key, since keys are latin1.
-    this.order.forEach("", "\u0100", (unflushed) => all.push(unflushed) > 0)
+    this.order.forEach(start, end, (unflushed) => all.push(unflushed) > 0)
     return all
   }
 
@@ -92,8 +150,9 @@ export class UnflushedCells {
     return count
   }
 
-  /** Call it when the cells were written to the table. */
+  /** Call it when all cells were written to the table. */
   clear(): void {
+    this.flush = undefined
     this.logBytes = 0
     if (this.cells.size === 0) return
     this.cells = new Map()

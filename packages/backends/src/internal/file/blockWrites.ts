@@ -12,10 +12,15 @@ import { sharedLength } from "../shared/bytes.ts"
 import { afterAllKeys, Block, cellSizes, encodeBlock, type Span } from "./Block.ts"
 import type { Database } from "./Database.ts"
 
-/** The new cell of a key. `undefined` deletes it. */
-export interface CellWrite {
+/** The new cell of a key. `undefined` deletes it. `shortLived.ts` says why this is a class. */
+export class CellWrite {
   readonly key: Key
   readonly cell: Cell | undefined
+
+  constructor(key: Key, cell: Cell | undefined) {
+    this.key = key
+    this.cell = cell
+  }
 }
 
 /** Bytes of a page, and of a row, that are not for cells. A row also has about three copies of a key. */

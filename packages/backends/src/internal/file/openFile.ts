@@ -23,7 +23,7 @@ import * as SyncFailure from "./syncFailure.ts"
 export const applicationId = 0x57656674
 
 /** The file format of this version of Weft. A file with another one is rejected. */
-export const fileFormat = 3
+export const fileFormat = 4
 
 export interface OpenOptions {
   readonly path: string
@@ -279,7 +279,7 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
 const create = (db: DatabaseSync, version: Version): void => {
   db.exec(`
     CREATE TABLE blocks (start BLOB NOT NULL UNIQUE, sum INTEGER NOT NULL, body BLOB NOT NULL);
-    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, flushedTo INTEGER NOT NULL);
+    CREATE TABLE batches (seq INTEGER PRIMARY KEY, version INTEGER NOT NULL, body BLOB NOT NULL, sum INTEGER NOT NULL, flushedTo INTEGER NOT NULL, endOfStep BLOB);
     PRAGMA application_id = ${applicationId};
     PRAGMA user_version = ${fileFormat};
   `)
@@ -289,6 +289,6 @@ const create = (db: DatabaseSync, version: Version): void => {
   db.prepare("INSERT INTO batches (seq, version, flushedTo, body, sum) VALUES (1, ?, 1, ?, ?)").run(
     version,
     empty,
-    rowSum(1, version, 1, empty)
+    rowSum({ seq: 1, version, flushedTo: 1, body: empty })
   )
 }

@@ -1,15 +1,15 @@
 /** The CRC-32 checksum of a row of a file store's log. Pure. */
 import { crc32 } from "node:zlib"
-import type { Version } from "@weft/domain/core/commits/Version"
+import type { LogRow } from "./Database.ts"
 
 const versionBytes = Buffer.alloc(8)
 
-/** `flushedTo` is a column of the log: the row up to which the table of cells is up to date. */
-export const rowSum = (seq: number, version: Version, flushedTo: number, body: Uint8Array): number => {
+export const rowSum = ({ body, endOfStep, flushedTo, seq, version }: LogRow): number => {
   versionBytes.writeDoubleBE(version)
   let sum = crc32(versionBytes, crc32(body))
   versionBytes.writeDoubleBE(seq)
   sum = crc32(versionBytes, sum)
   versionBytes.writeDoubleBE(flushedTo)
-  return crc32(versionBytes, sum)
+  sum = crc32(versionBytes, sum)
+  return endOfStep === undefined ? sum : crc32(endOfStep, sum)
 }

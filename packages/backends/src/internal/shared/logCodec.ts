@@ -27,6 +27,10 @@ export interface LoggedCommit extends CommitRecord {
   readonly changes: ReadonlyArray<LoggedChange>
 }
 
+export interface LoggedDelta extends Pick<Delta, "commits" | "outcomes"> {
+  readonly omitNewValues?: boolean
+}
+
 export interface Batch {
   readonly commits: ReadonlyArray<LoggedCommit>
   /** Requests that took no version number: rejected, sealed, or without effect. */
@@ -44,10 +48,10 @@ export class LogWriter {
   private readonly to = new ByteWriter()
 
   /**
-   * Encodes the changes of a batch. The result is valid until the next call. `omitNewValues` is for a store that writes
-   * them elsewhere in the same step.
+   * Encodes the changes of a batch. The result is valid until the next call. A store may omit the new values of a delta
+   * that it writes elsewhere in the same step.
    */
-  encode(deltas: ReadonlyArray<Pick<Delta, "commits" | "outcomes">>, omitNewValues = false): Uint8Array {
+  encode(deltas: ReadonlyArray<LoggedDelta>): Uint8Array {
     const { to } = this
     to.reset()
     to.u8(formatByte)
@@ -58,7 +62,7 @@ export class LogWriter {
       outcomeCount += outcomes.length - commits.length
     }
     to.u32(commitCount)
-    for (const { commits, outcomes } of deltas) {
+    for (const { commits, omitNewValues = false, outcomes } of deltas) {
       let next = 0
       // Each commit has one outcome with `tookNumber`, in the same order.
       for (const { resolvedBelow, tookNumber } of outcomes) {

@@ -15,6 +15,7 @@ const cellTemplate = { value: undefined, version: 0 }
 const entryTemplate = { key: "", cell: undefined }
 const changeTemplate = { key: "", before: undefined, after: undefined }
 const setTemplate = { _tag: "Set", key: "", value: undefined } as const
+const pairTemplate: ReadonlyArray<unknown> = [undefined, undefined]
 
 export const makeCell = (value: Value, version: Version): { -readonly [K in keyof Cell]: Cell[K] } => ({
   ...cellTemplate,
@@ -33,4 +34,10 @@ export const makeChange = (key: Key, before: Cell | undefined, after: Cell | und
 
 export const makeSet = (key: Key, value: Value): Set => ({ ...setTemplate, key, value })
 
-export const makePair = <A, B>(first: A, second: B): readonly [A, B] => Array.of<A | B>(first, second) as [A, B]
+export const makePair = <A, B>(first: A, second: B): readonly [A, B] => {
+  const pair = pairTemplate.slice()
+  pair[0] = first
+  pair[1] = second
+  // It has just got these two.
+  return pair as [A, B]
+}

@@ -63,8 +63,10 @@ export const integrity = (database: Database): Integrity => {
       const row = tryOrAddCorruption(() => database.logAfter(at - 1, 1)[0])
       if (row !== undefined) {
         const batch = tryOrAddCorruption(() => decodeBatch(row.body))
-        if (row.seq > flushedTo)
+        if (row.seq > flushedTo) {
           for (const { changes } of batch?.commits ?? []) for (const change of changes) unflushed.apply(change)
+          if (row.endOfStep !== undefined) unflushed.endStep(row.seq, row.endOfStep)
+        }
         if (row.version < version)
           addCorruption(
             `The version of log row ${at} is ${Version.format(row.version)}, lower than ${Version.format(version)} before it.`

@@ -63,7 +63,7 @@ const copyReadable = (corrupted: Database, copy: Database): ReadonlyArray<string
   copy.beginImmediate()
   // This needs no index, because each block has its keys.
   for (const rowid of readableRows(first, "blocks", 0)) put(read(() => corrupted.blockInRow(rowid).entries()) ?? [])
-  // Later changes are only in the log. Without `flushedTo`, some of its changes are older than the cells.
+  // Later changes may be only in the log. Some of them may also be older than the cells.
   const flushedTo = read(() => corrupted.flushedTo()) ?? 0
   for (const seq of readableRows(first, "batches", flushedTo)) {
     const commits = read(() => decodeBatch(corrupted.logAfter(seq - 1, 1)[0]!.body).commits) ?? []
