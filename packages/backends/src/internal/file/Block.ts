@@ -82,7 +82,7 @@ export class Block {
     writer.copy(body, 0, at)
     writer.keyFrom(key, sharedBefore)
     writeHead(cell.value.size, cell.version, versionBefore)
-    writer.value(cell.value, true)
+    writer.value(cell.value)
     if (from.at < body.length) {
       // The next cell follows another key and another version now.
       const shared = from.varint()
@@ -162,7 +162,7 @@ export const encodeBlock = ({ end, entries, start }: Span): Buffer => {
   for (const { cell, key } of entries) {
     writer.key(key, previous)
     writeHead(cell.value.size, cell.version, previousVersion)
-    writer.value(cell.value, true)
+    writer.value(cell.value)
     previous = key
     previousVersion = cell.version
   }

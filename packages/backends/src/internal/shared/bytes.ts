@@ -92,13 +92,12 @@ export class ByteWriter {
     this.at += length
   }
 
-  /** Writes the bytes of a value, without their length. `isLastUse`: the value need not keep them. */
-  value(value: Value, isLastUse = false): void {
+  /** Writes the bytes of a value, without their length. */
+  value(value: Value): void {
     const { ascii, size } = value
     this.reserve(size)
     if (ascii === undefined) {
-      if (isLastUse) value.copyTo(this.bytes, this.at)
-      else this.bytes.set(value.bytes, this.at)
+      value.copyTo(this.bytes, this.at)
       this.at += size
       return
     }

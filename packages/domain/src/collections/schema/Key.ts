@@ -9,6 +9,7 @@ import * as SchemaTransformation from "effect/SchemaTransformation"
 import { checkLength, encodePart, encodeTuplePrefix, stampBytes } from "../../core/keys/KeyCodec.ts"
 import { decodePart, format } from "../../core/keys/KeyDecode.ts"
 import { type Key, KeyError, type Part, Stamp } from "../../core/keys/Key.ts"
+import { quickKeyOf } from "../../core/values/PlainCodec.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import {
   Corrupt,
@@ -57,6 +58,7 @@ const maxCachedKeys = 2048
 export class KeyOf<K> {
   readonly shape: Shape.Shape
   readonly #primitiveType: string | undefined
+  readonly #encodeQuickly: ((input: unknown) => unknown) | undefined
   readonly #encode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
   readonly #decode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
   #cache = new Map<unknown, Key>()
@@ -66,6 +68,7 @@ export class KeyOf<K> {
   constructor(schema: Schema.Constraint, label: string) {
     this.shape = Shape.ofKey(schema)
     this.#primitiveType = primitiveTypeOf(schema.ast)
+    this.#encodeQuickly = quickKeyOf(schema.ast)
     // `Check` has ensured that it needs no services.
     const codec = schema as Schema.Codec<unknown, unknown, never, never>
     this.#encode = Schema.encodeUnknownExit(codec)
@@ -79,19 +82,21 @@ export class KeyOf<K> {
    * `StoreError` (`InvalidInput`, `LimitExceeded`). About 20 ns for a cached key.
    */
   encode(prefix: Key, key: K): Key {
+    if (typeof key !== "string" && typeof key !== "number") return this.#encodeUncached(prefix, key)
     const memo = this.#cache.get(key)
     if (memo !== undefined) return memo
     const encoded = this.#encodeUncached(prefix, key)
-    if (typeof key === "string" || typeof key === "number") {
-      // Not `clear`: V8 links a map's old table to the next one, so all of them would stay until a full collection.
-      if (this.#cache.size >= maxCachedKeys) this.#cache = new Map()
-      this.#cache.set(key, encoded)
-    }
+    // Not `clear`: V8 links a map's old table to the next one, so all of them would stay until a full collection.
+    if (this.#cache.size >= maxCachedKeys) this.#cache = new Map()
+    this.#cache.set(key, encoded)
     return encoded
   }
 
   #encodeUncached(prefix: Key, key: K): Key {
     if (typeof key === this.#primitiveType) return this.#appendPart(prefix, key as Part)
+    const plain = this.#encodeQuickly?.(key)
+    // It is a primitive or a tuple of primitives.
+    if (plain !== undefined) return this.#appendPart(prefix, plain as Part)
     const exit = this.#primitiveType === undefined ? this.#encode(key) : undefined
     if (exit === undefined) throw this.#invalid(`expected a ${this.#primitiveType}, got ${typeof key}`)
     if (Exit.isFailure(exit)) throw this.#invalid(messageOf(exit))

@@ -148,13 +148,17 @@ const scaleOf = (n: number): number => {
 const putString = (s: string, at: number): number => {
   const { length } = s
   if (at + 3 * length + maxScalarBytes > maxFrameBytes) return -1
+  if (length > maxLoopBytes) return putUtf8(s, at)
   for (let i = 0; i < length; i++) {
     const c = s.charCodeAt(i)
-    if (c > 0x7f) return s.isWellFormed() ? at + utf8.encodeInto(s, buffer.subarray(at)).written : -1
+    if (c > 0x7f) return putUtf8(s, at)
     buffer[at + i] = c
   }
   return at + length
 }
+
+const putUtf8 = (s: string, at: number): number =>
+  s.isWellFormed() ? at + utf8.encodeInto(s, buffer.subarray(at)).written : -1
 
 const putArray = (element: Node, values: ReadonlyArray<unknown>, at: number): number => {
   at = putUvarint(values.length, at)

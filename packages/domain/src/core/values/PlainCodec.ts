@@ -56,6 +56,23 @@ export const quickTestOf = (ast: SchemaAST.AST): ((input: unknown) => boolean) |
   }
 }
 
+/**
+ * Returns a quick encoder for keys whose Schema is a primitive or a tuple of primitives, or `undefined` for other
+ * Schemas. It returns the encoded form of a valid key. After `undefined`, ask the Schema.
+ */
+export const quickKeyOf = (ast: SchemaAST.AST): ((input: unknown) => unknown) | undefined => {
+  const node = nodeOf(ast)
+  if (node === undefined || node.kind === Kind.struct || node.kind === Kind.array) return undefined
+  return (input) => {
+    try {
+      const copy = node.kind === Kind.tuple ? copyTuple(node.elements, input) : copyIfPlain(node, input)
+      return copy === notPlain ? undefined : copy
+    } catch {
+      return undefined
+    }
+  }
+}
+
 const encode = (node: Node, input: unknown, schema: number, codec: LateEncoder): Value | undefined => {
   let copy: unknown
   try {
@@ -93,7 +110,7 @@ const copyIfPlain = (node: Node, input: unknown): unknown => {
     case Kind.array:
       return copyArray(node.element!, input)
     case Kind.tuple:
-      return copyTuple(node.elements, input)
+      return Object.freeze(copyTuple(node.elements, input))
     case Kind.literal:
       return Object.is(input, node.literal) ? input : notPlain
     default:
@@ -146,5 +163,5 @@ const copyTuple = (elements: ReadonlyArray<Node>, input: unknown): unknown => {
     return notPlain
   const out: ReadonlyArray<unknown> = input.slice()
   for (let i = 0; i < elements.length; i++) if (copyIfPlain(elements[i]!, out[i]) === notPlain) return notPlain
-  return Object.freeze(out)
+  return out
 }

@@ -65,7 +65,7 @@ export class Value {
     return { text: this.decoded, schema: this.header }
   }
 
-  /** Copies the bytes into `target`. If they are not made yet, it may not keep them. So use it for their last use. */
+  /** Copies the bytes into `target`. Those of a struct are not kept, because encoding it again costs less than an array. */
   copyTo(target: Uint8Array, at: number): void {
     const late =
       this.encoded === undefined && typeof this.decoded === "object" ? (this.codec as LateEncoder) : undefined
