@@ -11,11 +11,10 @@ import type { DatabaseSync, StatementSync } from "node:sqlite"
 import { crc32 } from "node:zlib"
 import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
-import type { Version } from "@weft/domain/core/commits/Version"
 import * as StoreError from "@weft/domain/StoreError"
 import { asBuffer } from "../shared/bytes.ts"
 import { afterAllKeys, Block } from "./Block.ts"
-import { rowSum } from "./rowChecksums.ts"
+import { type LogRow, rowSum } from "./LogRow.ts"
 import { LogCheckpoint } from "./LogCheckpoint.ts"
 import { open, type OpenOptions, locate, pragma } from "./openFile.ts"
 import { OpenedFiles } from "./OpenedFiles.ts"
@@ -25,17 +24,6 @@ import * as FileChecksums from "./fileChecksums.ts"
 import { connect } from "./sqlite.ts"
 import * as SqliteError from "./sqliteError.ts"
 import * as SyncFailure from "./syncFailure.ts"
-
-/** A row of the log. */
-export interface LogRow {
-  readonly seq: number
-  readonly version: Version
-  /** The batch up to which `blocks` has all changes once this row is written: this one, or an earlier one. */
-  readonly flushedTo: number
-  /** If this batch takes one of several steps of a flush: the key before which it ends. UTF-8 in the file. */
-  readonly endOfStep?: Key | undefined
-  readonly body: Uint8Array
-}
 
 /** Default of `walPages`. */
 export const walPagesDefault = 1000
