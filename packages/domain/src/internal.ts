@@ -14,6 +14,7 @@ export {
   maxContendedKeys
 } from "./transaction/engine/ContendedTransactions.ts"
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
+export { liveQuery, readOnly } from "./transaction/run/liveQuery.ts"
 export { attemptOf } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"

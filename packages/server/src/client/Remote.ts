@@ -25,6 +25,8 @@ import { make as makeClient, noHeaders } from "./calls.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import { type CallId, deduplicationMillis, toHeaders } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
+import { LeaveServer } from "./leaveServer.ts"
+import { type Resume, resuming } from "./resume.ts"
 import { defaultRetry } from "./retry.ts"
 
 /** How a connection retries calls. */
@@ -50,8 +52,8 @@ export interface RemoteShape {
   readonly call: (tag: string, mode: Mode, payload: unknown) => Effect.Effect<any, StoreError>
   /** Calls an operation that reads a list. If that is too long for one message, the stream `chunksTag` sends it. */
   readonly list: (tag: string, chunksTag: string, payload: unknown) => Effect.Effect<any, StoreError>
-  /** Calls an operation whose result is a stream. */
-  readonly feed: (tag: string, payload: unknown) => Stream.Stream<any, StoreError>
+  /** Calls an operation whose result is a stream. With `resume`, it goes on after a lost connection. */
+  readonly feed: (tag: string, payload: unknown, resume?: Resume<any, any>) => Stream.Stream<any, StoreError>
 }
 
 /** The connection that remote handles use. */
@@ -103,21 +105,27 @@ export const make = (
           : write(tag, payload, mode)
       })
 
+    const leaveServer = yield* LeaveServer
+    const stream: RemoteShape["feed"] = (tag, payload, resume) => {
+      const opened = (next: unknown) => listen(tag, next, (loss) => unavailable(tag, loss))
+      return resume === undefined
+        ? opened(payload)
+        : resuming(opened, payload, resume, { leaveServer, retry, timeoutMillis })
+    }
+
     return {
       call,
       list: (tag, chunksTag, payload) =>
         Effect.catchIf(call(tag, "read", payload), isTooLong, () =>
           Effect.map(call(chunksTag, "read", payload), (chunks: ReadonlyArray<ReadonlyArray<unknown>>) => chunks.flat())
         ),
-      feed: (tag, payload) =>
+      feed: (tag, payload, resume) =>
         open.stream(
           tag,
           Stream.unwrap(
             Effect.withFiber((fiber) => {
               const defect = misplaced(tag, fiber)
-              return defect === undefined
-                ? Effect.succeed(listen(tag, payload, (loss) => unavailable(tag, loss)))
-                : Effect.die(defect)
+              return defect === undefined ? Effect.succeed(stream(tag, payload, resume)) : Effect.die(defect)
             })
           )
         )

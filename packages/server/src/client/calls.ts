@@ -14,7 +14,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
 import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
-import { isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
+import { denialOf, isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
 
 /** No headers. Only calls that write have an id there, so that a retried one takes effect once. */
 export const noHeaders: Readonly<Record<string, string>> = {}
@@ -110,7 +110,9 @@ export const make = ({
           Stream.catchCause((cause): Stream.Stream<never, StoreError> => {
             const died = defectOf(cause)
             if (died !== undefined) return Stream.fail(unencodable(tag, payload) ?? protocolError(tag, died.defect))
-            return isAnswer(cause) ? Stream.failCause(cause) : Stream.fail(lost(whyUnanswered(cause)))
+            return isAnswer(cause)
+              ? Stream.failCause(cause)
+              : Stream.fail(denialOf(cause) ?? lost(whyUnanswered(cause)))
           })
         )
     }

@@ -42,7 +42,7 @@ export const wasNotSent = (cause: Cause.Cause<unknown>): boolean =>
   cause.reasons.some((reason) => reason._tag === "Fail" && notOpened(reason.error) !== undefined)
 
 /** The error of a server that will never let this client in. */
-const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined => {
+export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined => {
   const reason = cause.reasons[0]
   const denial = reason?._tag === "Fail" ? notOpened(reason.error) : undefined
   return denial instanceof Denied ? make(denial) : undefined

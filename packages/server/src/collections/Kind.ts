@@ -15,6 +15,7 @@ import { Description } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
+import type { Resume } from "../client/resume.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import type { RecentCalls } from "../serve/RecentCalls.ts"
@@ -23,7 +24,7 @@ import type { RecentCalls } from "../serve/RecentCalls.ts"
 export interface ServerCall {
   /** The id of a call that writes, if the client has sent one. */
   readonly id: CallId | undefined
-  /** For operations that run `unguarded`. */
+  /** For operations that run `unguarded`, and for streams that check the right again with what they read. */
   readonly permit: Permit
   /** Deduplicates the calls of a member that lives in the server's memory. */
   readonly recentCalls: RecentCalls
@@ -67,9 +68,11 @@ export interface Call<in out P, out A, out E> extends Described {
 }
 
 /** An operation whose result is a stream. */
-export interface Feed<in out P, out A, out E> extends Described {
+export interface Feed<in out P, in out A, out E> extends Described {
   readonly mode: "feed"
   readonly run: (payload: P, server: ServerCall) => Stream.Stream<A, E | StoreError, any>
+  /** With this, a client opens the stream again after a lost connection. Otherwise it fails with `Unavailable`. */
+  readonly resume?: Resume<P, A> | undefined
 }
 
 export type Operation = Call<any, any, any> | Feed<any, any, any>
@@ -99,7 +102,7 @@ export const feed = <
   payload: F,
   element: S,
   run: NoInfer<Feed<Schema.Struct.Type<F>, S["Type"], ES["Type"]>["run"]>,
-  options?: Omit<Options<ES>, "runs">
+  options?: Omit<Options<ES>, "runs"> & NoInfer<Pick<Feed<Schema.Struct.Type<F>, S["Type"], never>, "resume">>
 ): NoInfer<Feed<Schema.Struct.Type<F>, S["Type"], ES["Type"]>> => ({
   mode: "feed",
   payload,

@@ -32,5 +32,9 @@ export const callerOf = (tag: string, { name, table }: Member): Caller<any> => (
           Effect.flatMap(Remote, ({ call }) => call(label, mode, { ...payload, ...millis }))
         )
   },
-  listen: (operation, payload) => Stream.unwrap(Effect.map(Remote, ({ feed }) => feed(`${tag}.${operation}`, payload)))
+  listen: (name, payload) => {
+    const operation = table[name]!
+    const resume = operation.mode === "feed" ? operation.resume : undefined
+    return Stream.unwrap(Effect.map(Remote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
+  }
 })

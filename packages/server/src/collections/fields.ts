@@ -32,6 +32,9 @@ export const requeue = rpc("read", callIdFields, Schema.Void, (id, server) => se
   right: "write"
 })
 
+/** For `follow`, which begins with a snapshot: after a lost connection, it simply begins again. */
+export const fromStart = { resume: <P>(payload: P): P => payload }
+
 /** Runs `write` if the condition holds. Returns whether it did. */
 export const onlyIf = <E, R>(
   condition: Effect.Effect<boolean, E, R>,

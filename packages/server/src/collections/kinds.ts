@@ -15,6 +15,7 @@ import type { Call, Feed, Kind, Types } from "./Kind.ts"
 import { listKind } from "./list.ts"
 import { localTuplesKind } from "./localTuples.ts"
 import { mapKind } from "./map.ts"
+import { queryKind } from "./query.ts"
 import { queueKind } from "./queue.ts"
 import { refKind } from "./ref.ts"
 import { functionKind } from "./serverFunction.ts"
@@ -36,6 +37,7 @@ export const kinds = [
   bytesKind,
   docKind,
   localTuplesKind,
+  queryKind,
   functionKind
 ] as const
 

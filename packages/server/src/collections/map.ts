@@ -20,6 +20,7 @@ import {
 import {
   changesPayload,
   Expected,
+  fromStart,
   limitField,
   limitPayload,
   onlyIf,
@@ -105,7 +106,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     requeue,
     changes: feed(changesPayload, changeOf(k, v), (p) => h.changes(p)),
     stream: feed(range, entry, (p) => h.stream(p.range)),
-    follow: feed(range, followedOf(k, v), (p) => h.follow(p.range))
+    follow: feed(range, followedOf(k, v), (p) => h.follow(p.range), fromStart)
   }
 }
 
@@ -178,7 +179,7 @@ const indexTable = <I, K, V>(h: MapIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, 
     by: rpc("read", range, Schema.Array(entry), (p) => h.entries(p.range)),
     resultsBy: rpc("read", range, results, (p) => h.results(p.range)),
     pageBy: rpc("read", atPage(i), page, (p) => h.page(pageOf(p))),
-    followBy: feed(range, followedIndexOf(k, v), (p) => h.follow(p.range))
+    followBy: feed(range, followedIndexOf(k, v), (p) => h.follow(p.range), fromStart)
   }
 }
 

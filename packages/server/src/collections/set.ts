@@ -6,7 +6,7 @@ import type { SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
-import { changesPayload, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
+import { changesPayload, fromStart, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
@@ -26,7 +26,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue,
     changes: feed(changesPayload, changeOf(value, Schema.Void), (p) => h.changes(p)),
-    follow: feed(range, followedOf(value, Schema.Void), (p) => h.follow(p.range))
+    follow: feed(range, followedOf(value, Schema.Void), (p) => h.follow(p.range), fromStart)
   }
 }
 

@@ -1,7 +1,6 @@
 /** Runs the operations of the tables in `collections/` on a server: with rights, limits and deduplication. */
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
-import { identity } from "effect/Function"
 import type * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
@@ -9,7 +8,8 @@ import type * as Rpc from "effect/rpc/Rpc"
 import { type StoreKey, wholeOption } from "@weft/domain/extension"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import type { Permit } from "../auth/permitted.ts"
+import { type Permit, permitted } from "../auth/permitted.ts"
+import { User } from "../auth/Rights.ts"
 import type { Call, Member, Operation, ServerCall } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
@@ -112,8 +112,10 @@ const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Memb
   const store = storeOf(member, operation)
   const target = { kind: member.need, name: member.name, isWrite: right === "write", store, waits: waits(mode) }
   if (operation.mode === "feed") {
+    const permitPart: Permit = (run) =>
+      Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
     return guard.stream(label, target, (payload, _, permit) =>
-      permit(operation.run(payload, new MemberCall(member, undefined, identity)))
+      permit(operation.run(payload, new MemberCall(member, undefined, permitPart)))
     )
   }
   const around = wrapperOf(label, store, operation)

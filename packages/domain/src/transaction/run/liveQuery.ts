@@ -30,22 +30,34 @@ export interface LiveOptions<A> {
   readonly minVersion?: Version | undefined
 }
 
-/** Runs a transaction of its own that must not write. If it does, it fails with `InvalidInput`. */
+const nameOf = (label: string | undefined): string => (label === undefined ? "A query" : `The query "${label}"`)
+
+/** Makes the body of a transaction fail with `InvalidInput` if it has written. Then the transaction drops the writes. */
+export const readOnly = <A, E, R>(
+  self: Effect.Effect<A, E, R>,
+  label: string | undefined
+): Effect.Effect<A, E | StoreError, R> =>
+  Effect.tap(
+    self,
+    Effect.withFiber((fiber) => {
+      if (!attemptOf(fiber)!.journal.hasWrites) return Effect.void
+      const message = `${nameOf(label)} has tried to write, but a query may only read. Nothing was written. Move the write into a transaction of its own`
+      return Effect.fail(storeError(new InvalidInput({ message })))
+    })
+  )
+
+/** Runs a query as a transaction of its own. */
 export const runQuery = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   store: StoreKey<any>,
   options: Pick<TransactOptions, "label">
 ): Effect.Effect<QueryResult<A>, E | StoreError, R> => {
-  const name = options.label === undefined ? "A query" : `The query "${options.label}"`
-  const body = Effect.flatMap(self, (value) =>
-    Effect.withFiber((fiber) => {
-      const attempt = attemptOf(fiber)!
-      return attempt.journal.hasWrites ? Effect.fail(wroteError(name)) : Effect.succeed({ value, attempt })
-    })
+  const body = Effect.flatMap(readOnly(self, options.label), (value) =>
+    Effect.withFiber((fiber) => Effect.succeed({ value, attempt: attemptOf(fiber)! }))
   )
   return Effect.withFiber((fiber) => {
     if (attemptOf(fiber) !== undefined)
-      return Effect.die(new Error(`${name} can't run inside a transaction. Call it outside.`))
+      return Effect.die(new Error(`${nameOf(options.label)} can't run inside a transaction. Call it outside.`))
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, options) as typeof body
     // If it has read unacknowledged commits of this process, a commit has checked it.
@@ -56,13 +68,6 @@ export const runQuery = <A, E, R>(
     }))
   })
 }
-
-const wroteError = (name: string): StoreError =>
-  storeError(
-    new InvalidInput({
-      message: `${name} has tried to write, but a query may only read. Nothing was written. Move the write into a transaction of its own`
-    })
-  )
 
 /** Waits until a result may be outdated. Ends at once if it is already. */
 export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<void, StoreError> =>

@@ -1,0 +1,74 @@
+/**
+ * Gives a read-only transaction a name and Schemas, so that clients can run it or follow its result. Put it into the
+ * record of collections that you serve:
+ *
+ * ```ts
+ * const leaders = ServerQuery.make("leaders", {
+ *   payload: { limit: Schema.Int },
+ *   success: Schema.Array(Schema.Tuple([Schema.String, Schema.Int])),
+ *   run: ({ limit }) => scores.by.points.entries({ reverse: true, limit })
+ * })
+ * // client: remote.leaders({ limit: 10 }) is an Effect, and remote.leaders.live({ limit: 10 }) a Stream
+ * ```
+ */
+import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import type { StoreKey } from "@weft/domain/extension"
+import { liveQuery, readOnly } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
+import type { Permit } from "./auth/permitted.ts"
+import type { ServerQuery } from "./collections/query.ts"
+import { wire } from "./protocol/Wire.ts"
+
+export type { Query, ServerQuery } from "./collections/query.ts"
+
+export interface Options<
+  F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint,
+  R,
+  Id
+> {
+  /** The fields of the input. */
+  readonly payload: F
+  /** Schema of the result. It also decides whether two results are the same. */
+  readonly success: S
+  /** Schema of its errors besides `StoreError`. */
+  readonly error?: ES | undefined
+  /** The store that it reads. Default: `Store`. */
+  readonly store?: StoreKey<Id> | undefined
+  /** The body. `Rights.User` is the user who asks. If it writes, the query fails with `InvalidInput`. */
+  readonly run: (
+    payload: NoInfer<Schema.Struct.Type<F>>
+  ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"]> | StoreError, R>
+}
+
+/**
+ * Makes a query. A user needs its name among the `functions` of `Rights.rights`, and no right to the collections that it
+ * reads. Each run checks the right first, and a stream ends with `Denied` when the user loses it.
+ */
+export const make = <
+  const F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint = Schema.Never,
+  R = never,
+  Id = Store
+>(
+  name: string,
+  { error, payload, run, store: given, success }: Options<F, S, ES, R, Id>
+): ServerQuery<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R, Id>> => {
+  type Input = Schema.Struct.Type<F>
+  const store: StoreKey<any> = given ?? Store
+  const body = (input: Input) => Effect.suspend(() => run(input))
+  const call = (input: Input): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
+    Tx.transactWith(readOnly(body(input), name), { label: name, store })
+  const equivalence = Schema.toEquivalence(wire<S["Type"]>(success))
+  const results = (input: Input, permit: Permit, minVersion?: number) =>
+    liveQuery(permit(body(input)), store, { equivalence, label: name, minVersion })
+  const live = (input: Input) => Stream.map(results(input, identity), ({ value }) => value)
+  return Object.assign(call, { live, "~serverQuery": { name, store, payload, success, error, results } })
+}

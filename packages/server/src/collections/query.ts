@@ -1,0 +1,86 @@
+/** Queries (`ServerQuery`) over RPC. */
+import type * as Effect from "effect/Effect"
+import { hasProperty } from "effect/Predicate"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import type { StoreKey } from "@weft/domain/extension"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Permit } from "../auth/permitted.ts"
+import type { Remote } from "../client/Remote.ts"
+import { omittable, wire, type Wire } from "../protocol/Wire.ts"
+import { Version } from "./fields.ts"
+import { type Caller, feed, kind, type KindTypes, rpc, type Types } from "./Kind.ts"
+
+/** A read-only transaction with a name. Call it for one result. */
+export interface Query<in P, out A, out E, out R> {
+  (payload: P): Effect.Effect<A, E | StoreError, R>
+  /**
+   * Streams the result, and each later one that differs, as `Tx.live` does. A client's stream goes on after a lost
+   * connection, on any server, and never gives a result that is older than the one before.
+   */
+  readonly live: (payload: P) => Stream.Stream<A, E | StoreError, R>
+}
+
+interface Declaration<in P, out A, out E> {
+  readonly name: string
+  readonly store: StoreKey<any>
+  readonly payload: Schema.Struct.Fields
+  readonly success: Schema.Constraint
+  readonly error?: Schema.Constraint | undefined
+  /** Like `live`, with versions. Each run passes its body to `permit`. */
+  readonly results: (
+    payload: P,
+    permit: Permit,
+    minVersion?: number
+  ) => Stream.Stream<{ readonly value: A; readonly version: number }, E | StoreError, any>
+}
+
+/** A query where its store is. */
+export interface ServerQuery<in P, out A, out E, out R> extends Query<P, A, E, R> {
+  readonly "~serverQuery": Declaration<P, A, E>
+}
+
+const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>) => {
+  const declaration = h["~serverQuery"]
+  const args: Wire<P> = wire(Schema.Struct(declaration.payload))
+  const value: Wire<A> = wire(declaration.success)
+  const error = declaration.error && wire<E>(declaration.error)
+  return {
+    call: rpc("read", { args }, value, (p) => h(p.args), { error }),
+    live: feed(
+      { args, minVersion: omittable(Version) },
+      Schema.Struct({ value, version: Version }),
+      (p, server) => declaration.results(p.args, server.permit, p.minVersion),
+      { error, resume: (p, { version }) => ({ ...p, minVersion: version }) }
+    )
+  }
+}
+
+type QueryTable<P, A, E> = ReturnType<typeof queryTable<P, A, E>>
+
+const queryHandle = <P, A, E>(
+  { listen, send }: Caller<QueryTable<P, A, E>>,
+  success: Wire<A>
+): Query<P, A, E, Remote> =>
+  Object.assign((args: P) => send("call", { args }), {
+    live: (args: P) =>
+      listen("live", { args }).pipe(
+        Stream.map(({ value }) => value),
+        // The protocol would keep results for a slow consumer.
+        Stream.buffer({ capacity: 1, strategy: "sliding" }),
+        // After a reconnect, the server begins with its present result.
+        Stream.changesWith(Schema.toEquivalence(success))
+      )
+  })
+
+export interface QueryKind extends KindTypes {
+  readonly types: this["handle"] extends ServerQuery<infer P, infer A, infer E, infer R>
+    ? Types<QueryTable<P, A, E>, Query<P, A, E, Remote>, R>
+    : never
+}
+
+export const queryKind = kind<QueryKind>((h: ServerQuery<unknown, unknown, unknown, unknown>) => {
+  if (!hasProperty(h, "~serverQuery")) return undefined
+  const { name, store, success } = h["~serverQuery"]
+  return { name, need: "function", store, table: queryTable(h), client: (caller) => queryHandle(caller, wire(success)) }
+})

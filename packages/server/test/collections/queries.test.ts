@@ -1,0 +1,205 @@
+/** Queries and `follow` over RPC: results, errors, rights, and streams that go on at another server. */
+import { assert, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as References from "effect/References"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { Backend, DMap, Store, Tx } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { nextOf } from "@weft/domain/testing/collections/liveLaws"
+import { rights, User } from "../../src/auth/Rights.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import { protocol, proxy, serve } from "../support/connection.ts"
+
+class TooMany extends Schema.TaggedError<TooMany>()("TooMany", { count: Schema.Int }) {}
+
+const scores = DMap.indexed("scores", {
+  key: Schema.String,
+  value: Schema.Int,
+  indexes: { points: { key: Schema.Int, of: (points) => [points] } }
+})
+
+let runs = 0
+const above = ServerQuery.make("above", {
+  payload: { points: Schema.Int },
+  success: Schema.Array(Schema.String),
+  error: TooMany,
+  run: Effect.fnUntraced(function* ({ points }) {
+    runs++
+    const found = yield* scores.by.points.entries({ after: points })
+    return found.length > 3 ? yield* new TooMany({ count: found.length }) : found.map(([name]) => name)
+  })
+})
+const writing = ServerQuery.make("writing", { payload: {}, success: Schema.Void, run: () => scores.set("x", 1) })
+const broken = ServerQuery.make("broken", { payload: {}, success: Schema.Void, run: () => Effect.die("broken") })
+
+const collections = { scores, above, writing, broken }
+const remote = Collections.remote(collections)
+
+const serveAs = (user?: string) =>
+  Effect.provideService(serve(Collections.rpcs(collections), Collections.layerHandlers(collections)), User, user)
+
+const connect = (port: number, timeout = 60_000) =>
+  Collections.layerRemote(collections, { retry: Schedule.spaced("5 millis"), timeout }).pipe(
+    Layer.provide(protocol(port))
+  )
+
+const connected = <A, E, R>(program: Effect.Effect<A, E, R>, user?: string) =>
+  Effect.flatMap(serveAs(user), (port) => Effect.provide(Effect.scoped(program), connect(port))).pipe(
+    Effect.provideService(References.MinimumLogLevel, "None"),
+    Effect.provide(Store.layerMemory)
+  )
+
+const until = (holds: () => boolean) => Effect.repeat(Effect.sleep(1), { until: holds })
+
+it.live("a client runs a query once or follows it, and gets its typed errors", () =>
+  connected(
+    Effect.gen(function* () {
+      yield* scores.setMany(Object.entries({ a: 1, b: 20 }))
+      assert.deepStrictEqual(yield* remote.above({ points: 10 }), ["b"])
+      const next = yield* nextOf(remote.above.live({ points: 10 }))
+      assert.deepStrictEqual(yield* next, ["b"])
+      yield* scores.set("b", 21)
+      yield* scores.set("a", 30)
+      assert.deepStrictEqual(yield* next, ["b", "a"])
+      yield* scores.setMany(Object.entries({ c: 11, d: 12 }))
+      assert.deepStrictEqual(yield* Effect.flip(next), new TooMany({ count: 4 }))
+      assert.deepStrictEqual(yield* Effect.flip(remote.above({ points: 0 })), new TooMany({ count: 4 }))
+    })
+  )
+)
+
+it.live("a query that writes or has a defect fails, and is not retried", () =>
+  connected(
+    Effect.gen(function* () {
+      for (const [query, reason] of [
+        [remote.writing, "InvalidInput"],
+        [remote.broken, "Unavailable"]
+      ] as const) {
+        assert.strictEqual((yield* Effect.flip(query({}))).reason._tag, reason)
+        assert.strictEqual((yield* Effect.flip(Stream.runHead(query.live({})))).reason._tag, reason)
+      }
+      assert.strictEqual(yield* scores.size, 0)
+      // On the server, a query joins a transaction that writes.
+      assert.deepStrictEqual(yield* Tx.transact(Effect.andThen(scores.set("a", 1), above({ points: 0 }))), ["a"])
+    })
+  )
+)
+
+it.live("a slow client gets the newest result, and no backlog", () =>
+  connected(
+    Effect.gen(function* () {
+      const next = yield* nextOf(remote.above.live({ points: 0 }))
+      yield* next
+      // The server runs the query again only after the client has the result before.
+      for (const name of ["a", "b", "c", "d", "e", "f"]) {
+        const before = runs
+        yield* Tx.transact(Effect.andThen(scores.clear, scores.set(name, 1)))
+        yield* until(() => runs > before)
+        yield* remote.scores.size
+      }
+      assert.oneOf((yield* next)[0], ["e", "f"])
+    })
+  )
+)
+
+it.live("a query needs the right to its name before it runs, and shows nothing of after its loss", () =>
+  connected(
+    Effect.gen(function* () {
+      yield* rights.set("ada", { read: ["*"], write: ["*"] })
+      const before = runs
+      for (const call of [remote.above({ points: 0 }), Stream.runDrain(remote.above.live({ points: 0 }))])
+        assert.include((yield* Effect.flip(Effect.asVoid(call))).message, 'may not call "above"')
+      assert.strictEqual(runs, before)
+
+      yield* rights.set("ada", { read: [], write: [], functions: ["above"] })
+      const next = yield* nextOf(remote.above.live({ points: 0 }))
+      assert.deepStrictEqual(yield* next, [])
+      const allowed = runs
+      yield* Tx.transact(Effect.andThen(scores.set("secret", 1), rights.remove("ada")))
+      assert.include(String(yield* Effect.flip(next)), "Denied")
+      assert.strictEqual(runs, allowed)
+    }),
+    "ada"
+  )
+)
+
+it.live("follow takes a range of keys or of an index", () =>
+  connected(
+    Effect.gen(function* () {
+      yield* scores.setMany(Object.entries({ a: 1, b: 20 }))
+      const byKey = yield* nextOf(remote.scores.follow({ prefix: "a" }))
+      const byPoints = yield* nextOf(remote.scores.by.points.follow({ from: 10 }))
+      assert.deepInclude(yield* byKey, { entries: [["a", 1]] })
+      assert.deepInclude(yield* byPoints, { entries: [["b", 20]] })
+      yield* scores.set("b", 2)
+      yield* scores.set("a", 2)
+      assert.include(yield* byKey, { _tag: "Updated", key: "a", value: 2 })
+      assert.include(yield* byPoints, { _tag: "Deleted", key: "b", oldValue: 20 })
+    })
+  )
+)
+
+/** Two servers of one store. The reads of the second may lag: it has a store of its own, which the test brings up to date. */
+const twoServers = Effect.gen(function* () {
+  const member = Effect.gen(function* () {
+    const memory = MemoryBackend.make()
+    const backend = Layer.succeed(Backend, { ...memory, capabilities: { ...memory.capabilities, reads: "local" } })
+    const store = yield* Layer.build(Store.layer(backend))
+    const port = yield* Effect.provideContext(serveAs(), store)
+    return { port, set: (name: string, points: number) => Effect.provideContext(scores.set(name, points), store) }
+  })
+  const [first, second] = [yield* member, yield* member]
+  let { port } = first
+  const between = yield* proxy(() => port)
+  const failOver = Effect.sync(() => {
+    port = second.port
+    between.cut()
+  })
+  return { first, second, failOver, client: yield* Layer.build(connect(between.port)) }
+})
+
+it.live("a live query goes on at another server, never back in time, and without a repeated result", () =>
+  Effect.gen(function* () {
+    const { client, failOver, first, second } = yield* twoServers
+    for (const server of [first, second]) yield* server.set("a", 1)
+    yield* first.set("b", 2)
+    const next = yield* Effect.provideContext(nextOf(remote.above.live({ points: 0 })), client)
+    assert.deepStrictEqual(yield* next, ["a", "b"])
+    const waiting = yield* Effect.forkChild(next)
+    let before = runs
+    yield* failOver
+    yield* until(() => runs > before + 1)
+    before = runs
+    yield* second.set("b", 2)
+    yield* until(() => runs > before)
+    yield* Effect.provideContext(remote.scores.size, client)
+    yield* second.set("c", 3)
+    assert.deepStrictEqual(yield* Fiber.join(waiting), ["a", "b", "c"])
+  })
+)
+
+it.live("follow goes on at another server with a snapshot", () =>
+  Effect.gen(function* () {
+    const { client, failOver, second } = yield* twoServers
+    const next = yield* Effect.provideContext(nextOf(remote.scores.follow()), client)
+    yield* next
+    yield* second.set("a", 1)
+    yield* failOver
+    assert.deepInclude(yield* next, { entries: [["a", 1]] })
+  })
+)
+
+it.live("a live query that reaches no server fails after the timeout", () =>
+  Effect.gen(function* () {
+    const port = yield* proxy(() => 1)
+    const error = yield* Effect.flip(
+      Effect.provide(Stream.runHead(remote.above.live({ points: 0 })), connect(port.port, 50))
+    )
+    assert.include(String(error), "Unavailable")
+  })
+)
