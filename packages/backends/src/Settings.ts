@@ -82,3 +82,5 @@ export const fromQuery = (query = ""): Readonly<Record<string, unknown>> => {
   }
   return Object.fromEntries(settings)
 }
+
+export { type Contents, followFiles } from "./internal/shared/followFiles.ts"

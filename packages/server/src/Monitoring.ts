@@ -12,7 +12,7 @@
  * | `/metrics` | all metrics of this process, for Prometheus |
  * | `/traces` | the latest spans, if the application has `layerTraces` |
  *
- * The responses have no stored values, but names of nodes, and keys with conflicts.
+ * The responses have no stored keys or values, but names of nodes and of collections.
  */
 import { createServer } from "node:http"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
@@ -24,10 +24,10 @@ import * as HttpMiddleware from "effect/http/HttpMiddleware"
 import * as HttpRouter from "effect/http/HttpRouter"
 import { HttpServer } from "effect/http/HttpServer"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
-import * as PrometheusMetrics from "effect/observability/PrometheusMetrics"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import { healthOf } from "./monitoring/health.ts"
+import { metricsWithoutKeys } from "./monitoring/withoutKeys.ts"
 import { checkPort, portProblem } from "./serve/listen.ts"
 import { RecentSpans } from "./monitoring/recentSpans.ts"
 
@@ -108,7 +108,7 @@ const routes = HttpRouter.use(
       "GET",
       "/metrics",
       // Asking for the health brings the metrics of the cluster up to date.
-      Effect.map(Effect.andThen(health, PrometheusMetrics.format()), (text) =>
+      Effect.map(Effect.andThen(health, metricsWithoutKeys), (text) =>
         HttpServerResponse.text(text, { contentType: "text/plain; version=0.0.4; charset=utf-8" })
       )
     )

@@ -5,12 +5,15 @@
  * `routes` adds the page to an HTTP server. With a token, the page first asks for it. Otherwise, whoever reaches the
  * port can use the page. Requests that other web sites make in somebody's browser are refused.
  */
-import { createHash, randomBytes, timingSafeEqual } from "node:crypto"
+import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
+import { IncomingMessage } from "node:http"
 import { isIP } from "node:net"
 import * as ByteSize from "effect/ByteSize"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
+import * as Stream from "effect/Stream"
 import * as HttpIncomingMessage from "effect/http/HttpIncomingMessage"
 import * as HttpRouter from "effect/http/HttpRouter"
 import * as HttpServerRequest from "effect/http/HttpServerRequest"
@@ -25,11 +28,18 @@ import { layerHandlers } from "./admin/handlers.ts"
 import { loadOf } from "./admin/load.ts"
 import { pageFiles } from "./admin/pageFiles.ts"
 import { AdminRpcs } from "./protocol/AdminRpcs.ts"
+import { hashOf, presented } from "./protocol/tokenProof.ts"
+import type { Authenticator } from "./auth/Authenticator.ts"
+import type * as Tokens from "./auth/Tokens.ts"
 import { audited } from "./auth/withAuditLog.ts"
+import { openCredentials } from "./serve/credentials.ts"
+import { type Refused, refusals } from "./serve/refusals.ts"
 
 export interface Options {
   /** What people must know to use the page. An empty token lets nobody in. */
-  readonly token?: Redacted.Redacted | undefined
+  readonly token?: Tokens.Accepted | undefined
+  /** Replaces `token` while the server runs. Logins with a token that is gone end. */
+  readonly updates?: Stream.Stream<Pick<Options, "token">> | undefined
   /** Names under which browsers reach the server. Its IP addresses and `localhost` always work. */
   readonly names?: ReadonlyArray<string> | undefined
   /** Records what people change here in `Rights.audit`, as a server with `audit` does for its clients. */
@@ -57,15 +67,30 @@ const crossSiteMessage =
 
 /** Adds the page at `/`. With `audit`, fails if the store does not answer. */
 export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> => {
-  // Who knows the token gets this cookie. It is valid until the server stops.
-  const cookieValue = randomBytes(32).toString("base64url")
+  const updates = options.updates?.pipe(
+    Stream.filter(({ token }) => token !== undefined),
+    Stream.map(({ token }) => ({ token }))
+  )
+  const opened = openCredentials({ token: options.token, updates })
+  return Layer.unwrap(Effect.map(opened, ({ authenticator }) => routesFor(options, authenticator)))
+}
+
+const routesFor = (options: Options, authenticator: Authenticator) => {
+  const refused = refusals()
+  const secret = randomBytes(32)
+  const cookieOf = (hash: Buffer) => createHmac("sha256", secret).update(hash).digest("base64url")
   const requireToken = HttpRouter.middleware((answer) =>
-    Effect.flatMap(HttpServerRequest.HttpServerRequest, (request) => {
-      if (!isFromThisPage(request, options.names))
-        return Effect.succeed(HttpServerResponse.text(crossSiteMessage, { status: 403 }))
-      const isKnown =
-        options.token === undefined || isEqualText(request.cookies[cookieName(request)] ?? "", cookieValue)
-      return isKnown || request.url === "/login" ? answer : Effect.succeed(loginPage(request.url === "/" ? 200 : 401))
+    Effect.gen(function* () {
+      const request = yield* HttpServerRequest.HttpServerRequest
+      if (!isFromThisPage(request, options.names)) {
+        yield* refused({ what: "client", reason: "CrossSite", who: addressOf(request), message: crossSiteMessage })
+        return HttpServerResponse.text(crossSiteMessage, { status: 403 })
+      }
+      const cookie = request.cookies[cookieName(request)] ?? ""
+      const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
+      const identified = authenticator.identify(socket, (hash) => isEqualText(cookie, cookieOf(hash)))
+      if (request.url === "/login" || (yield* Effect.isSuccess(identified))) return yield* answer
+      return loginPage(request.url === "/" ? 200 : 401)
     })
   )
   const rpcs = RpcServer.layer(AdminRpcs, { disableTracing: true }).pipe(
@@ -73,7 +98,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
     Layer.provide(RpcServer.layerProtocolWebsocket({ path: "/rpc" })),
     Layer.provide(RpcSerialization.layerJson)
   )
-  return Layer.mergeAll(fileRoutes, rpcs, loginRoute(options, cookieValue)).pipe(
+  return Layer.mergeAll(fileRoutes, rpcs, loginRoute(authenticator, cookieOf, refused)).pipe(
     Layer.provide(requireToken.layer),
     Layer.provide(
       Store.Store.layer(options.audit === true ? Layer.effect(Backend, audited) : Layer.effect(Backend, Backend))
@@ -90,8 +115,10 @@ const fileRoutes = HttpRouter.use((router) =>
   })
 )
 
-/** Gives the cookie to whoever sends the token. */
-const loginRoute = ({ token }: Options, cookieValue: string) =>
+const addressOf = ({ remoteAddress }: HttpServerRequest.HttpServerRequest) => Option.getOrUndefined(remoteAddress)
+
+/** Gives a cookie to whoever sends a token. It is valid until that token is revoked, or the server stops. */
+const loginRoute = (authenticator: Authenticator, cookieOf: (hash: Buffer) => string, refused: Refused) =>
   HttpRouter.use((router) =>
     router.add(
       "POST",
@@ -103,13 +130,16 @@ const loginRoute = ({ token }: Options, cookieValue: string) =>
           Effect.orElseSucceed(() => UrlParams.empty)
         )
         const [given = ""] = UrlParams.getAll(form, "token")
-        if (token === undefined || given === "" || !isEqualText(given, Redacted.value(token)))
+        const token = Redacted.make(given)
+        if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, presented(token))))) {
+          yield* refused({ what: "login", reason: "Denied", who: addressOf(request), message: "a wrong token" })
           return loginPage(401, "This is not the token.")
+        }
         return yield* Effect.orDie(
           HttpServerResponse.setCookie(
             HttpServerResponse.redirect("/", { status: 303 }),
             cookieName(request),
-            cookieValue,
+            cookieOf(hashOf(token)),
             {
               httpOnly: true,
               sameSite: "strict"

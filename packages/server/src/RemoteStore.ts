@@ -18,7 +18,7 @@ import type { Plugin } from "@weft/backends/BackendRegistry"
 import * as Settings from "@weft/backends/Settings"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
-import type { Certificates, Server } from "./client/dial.ts"
+import { type Certificates, checkCertificates, type Server } from "./client/dial.ts"
 import { connectToAny, protocolOptions } from "./client/failover.ts"
 import { LeaveServer, ServerFailoverMillis } from "./client/leaveServer.ts"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
@@ -68,16 +68,19 @@ const withAddress = (given: Options): Effect.Effect<Options, StoreError.StoreErr
         const message = `The settings after the address of the server are invalid. Nothing was opened. ${error.message}`
         return StoreError.make(new StoreError.InvalidInput({ message }))
       },
-      onSuccess: ({ failoverMillis, timeout, tls = {} }) => ({
+      onSuccess: ({ failoverMillis, timeout, tls }) => ({
         ...given,
         url,
         failoverMillis: given.failoverMillis ?? failoverMillis,
         timeout: given.timeout ?? timeout,
-        tls: {
-          ca: given.tls?.ca ?? tls.ca,
-          cert: given.tls?.cert ?? tls.cert,
-          key: given.tls?.key ?? (tls.key === undefined ? undefined : Redacted.make(tls.key))
-        }
+        tls:
+          tls === undefined
+            ? given.tls
+            : {
+                ca: given.tls?.ca ?? tls.ca,
+                cert: given.tls?.cert ?? tls.cert,
+                key: given.tls?.key ?? (tls.key === undefined ? undefined : Redacted.make(tls.key))
+              }
       })
     })
   )
@@ -106,10 +109,10 @@ const connect = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, St
     )
   )
 
-/** Whoever gives certificates expects encryption. */
-const checkTls = ({ tls = {}, url }: ConnectionOptions): Effect.Effect<void, StoreError.StoreError> => {
-  if (!/^weft:/i.test(url) || !Object.values(tls).some(Boolean)) return Effect.void
-  const message = "Certificates were given, but weft:// does not encrypt. Nothing was opened. Use wefts://"
+/** Whoever gives `tls` expects encryption. */
+const checkTls = ({ tls, url }: ConnectionOptions): Effect.Effect<void, StoreError.StoreError> => {
+  if (tls === undefined || !/^weft:/i.test(url)) return checkCertificates(tls)
+  const message = "The option tls was given, but weft:// does not encrypt. Nothing was opened. Use wefts://"
   return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
 }
 

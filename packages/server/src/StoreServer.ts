@@ -29,6 +29,11 @@ import { withMetrics } from "./monitoring/withMetrics.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRights } from "./auth/withRights.ts"
 import { IsAdministrator, layerMemberHandlers } from "./admin/members.ts"
+import { layerCatalogHandlers } from "./admin/catalog.ts"
+import { User } from "./auth/Rights.ts"
+import { withRefusals } from "./auth/withRefusals.ts"
+import { refusals } from "./serve/refusals.ts"
+import { CatalogRpcs } from "./protocol/CatalogRpcs.ts"
 import { MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { defaultPort, layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
 import { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"
@@ -59,8 +64,8 @@ export interface Options extends ListenOptions {
  * `Unavailable` if the port is taken.
  */
 export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketServer, StoreError, Backend> =>
-  RpcServer.layer(StoreRpcs.merge(MemberRpcs), { disableTracing: options.traces !== true }).pipe(
-    Layer.provide([layerHandlers, layerMemberHandlers]),
+  RpcServer.layer(StoreRpcs.merge(MemberRpcs, CatalogRpcs), { disableTracing: options.traces !== true }).pipe(
+    Layer.provide([layerHandlers, layerMemberHandlers, layerCatalogHandlers]),
     Layer.provide(RpcServer.layerProtocolSocketServer),
     Layer.provide(layerSerialization),
     Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept(options)))
@@ -78,7 +83,8 @@ const accept = Effect.fnUntraced(function* (options: Options) {
   const storeOf = yield* storesOf(options)
   const contextOf = (identity: Identity) =>
     Context.make(ConnectionStore, limited(refusing(storeOf(identity)), { maxCalls, maxSubscriptions })).pipe(
-      Context.add(IsAdministrator, identity === undefined)
+      Context.add(IsAdministrator, identity === undefined),
+      Context.add(User, identity)
     )
   return yield* listen({ ...options, port }, contextOf, () => ({
     isLate: isLate(),
@@ -93,8 +99,11 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, users }: Options) 
   if (admin === undefined && users === undefined && audit !== true) return () => served
   const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend))), Store)
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined
+  const refused = refusals()
   return (identity: Identity) => {
     const recorded = schemaNumber === undefined ? served : withAuditLog(served, identity, schemaNumber)
-    return identity === undefined ? recorded : withRights(withOwnIds(recorded, identity), store, identity)
+    return identity === undefined
+      ? recorded
+      : withRefusals(withRights(withOwnIds(recorded, identity), store, identity), refused)
   }
 })

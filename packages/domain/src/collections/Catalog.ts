@@ -85,6 +85,12 @@ export const list: Effect.Effect<ReadonlyArray<Entry | Unreadable>, StoreError, 
   (stored) => [...Map.groupBy(stored, ({ name }) => name)].map(([name, schemas]) => open(name, schemas))
 )
 
+/** Lists the names of all collections. Costs as many cells as `list`, but opens no collection. */
+export const names: Effect.Effect<ReadonlyArray<string>, StoreError, Store> = Effect.map(
+  Operation.make(Store, "Catalog.names", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
+  (stored) => [...new Set(stored.map(({ name }) => name))]
+)
+
 /** Returns one collection, or `None` if nothing was ever written to it. */
 export const get = (name: string): Effect.Effect<Option.Option<Entry | Unreadable>, StoreError, Store> =>
   Effect.map(

@@ -69,23 +69,23 @@ export class Authenticator {
    * Tells who the client is. `knowsToken` is `undefined` if it has no token. If the server needs no token, the client's
    * certificate counts, which TLS has checked.
    */
-  identify(socket: Socket, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
+  identify(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
     return Effect.suspend(() => (this.needsToken ? this.#byToken(socket, knowsToken) : this.#byCertificate(socket)))
   }
 
-  #byToken(socket: Socket, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
+  #byToken(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
     if (knowsToken === undefined)
       return denied("needs a token. Put it into the URL (weft://TOKEN@host), or into WEFT_TOKEN for the command line")
     const grant = [...this.#grants.values()].find(({ hash }) => knowsToken(hash))
     if (grant === undefined) return denied("expects another token")
-    if (!socket.destroyed) {
+    if (socket?.destroyed === false && !grant.sockets.has(socket)) {
       grant.sockets.add(socket)
       socket.once("close", () => grant.sockets.delete(socket))
     }
     return Effect.succeed(grant.identity)
   }
 
-  #byCertificate(socket: Socket): Effect.Effect<Identity, StoreError.Reason> {
+  #byCertificate(socket: Socket | undefined): Effect.Effect<Identity, StoreError.Reason> {
     if (this.#admin === undefined) return Effect.undefined
     const name = socket instanceof TLSSocket ? socket.getPeerCertificate().subject?.CN : undefined
     if (typeof name !== "string" || name === "") return denied("needs a certificate with a common name")

@@ -35,7 +35,9 @@ export const Commit = Schema.Struct({
   /** The client id and the number of the transaction, as in `Store.changes`. */
   session: Schema.String,
   sequence: Schema.Int,
-  /** Names of the first 20 collections that it has written. `*`: it has deleted a range of keys of several. */
+  /** When the server got the commit, by its own clock, in milliseconds since 1970. */
+  atMillis: Schema.Finite,
+  /** Names of all collections whose data or Schemas it has written. `*`: it has deleted a range of keys of several. */
   collections: Schema.Array(Schema.String)
 })
 

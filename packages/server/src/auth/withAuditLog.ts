@@ -14,14 +14,12 @@ import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import { perCollection } from "@weft/domain/core/SystemKeys"
 import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { Description } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { audit, type Commit } from "./Rights.ts"
-
-/** Names of collections in one record. */
-const maxNames = 20
 
 const { base } = Description.of(audit)!
 
@@ -40,8 +38,14 @@ export const withAuditLog = (
 ): Backend["Service"] => {
   const recorded = (request: CommitRequest, nowMillis: number): CommitRequest => {
     const collections = namesOf(request.writes)
+    // A store refuses writes without an id.
     if (request.id === undefined || collections.length === 0) return request
-    const commit: typeof Commit.Type = { ...request.id, ...(user !== undefined && { user }), collections }
+    const commit: typeof Commit.Type = {
+      ...request.id,
+      ...(user !== undefined && { user }),
+      atMillis: nowMillis,
+      collections
+    }
     const value = withExpiry(base.codec!.encode(commit, schemaNumber, base.items), nowMillis + base.timeToLiveMillis)
     return {
       ...request,
@@ -60,15 +64,9 @@ export const withAuditLog = (
   }
 }
 
-/** The collections that some writes change. Cells of Weft itself belong to none. */
-const namesOf = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
-  const names = new Set<string>()
-  for (const write of writes) {
-    for (const name of namesOfWrite(write)) if (name !== undefined && names.size < maxNames) names.add(name)
-    if (names.size === maxNames) break
-  }
-  return [...names]
-}
+/** The collections whose data or schemas some writes change. Other cells of Weft itself belong to none. */
+const namesOf = (writes: ReadonlyArray<Write>): ReadonlyArray<string> =>
+  [...new Set(writes.flatMap(namesOfWrite))].filter((name) => name !== undefined)
 
 const namesOfWrite = (write: Write): ReadonlyArray<string | undefined> => {
   if (write._tag === "DeleteRange") return [nameOf(write.start, write.end)]
@@ -77,13 +75,21 @@ const namesOfWrite = (write: Write): ReadonlyArray<string | undefined> => {
 }
 
 const firstName = String.fromCharCode(typeBytes.string)
-const afterNames = prefixEnd(firstName)
+
+/** The keys that go on with the name of a collection after `at` bytes. */
+const named = ["", ...Object.values(perCollection)].map((root) => ({
+  at: root.length,
+  start: root + firstName,
+  end: prefixEnd(root + firstName)
+}))
 
 /** `*` if the range has keys of several collections, which only a foreign client deletes at once. */
 const nameOf = (start: Key, end: Key = successor(start)): string | undefined => {
-  if (end <= firstName || start >= afterNames) return undefined
+  const keys = named.find((each) => end > each.start && start < each.end)
+  if (keys === undefined) return undefined
+  if (start < keys.start) return "*"
   try {
-    const { next, part } = decodePart(start, 0)
+    const { next, part } = decodePart(start, keys.at)
     return end <= prefixEnd(start.slice(0, next)) ? String(part) : "*"
   } catch {
     return "*"

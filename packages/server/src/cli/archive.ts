@@ -1,4 +1,5 @@
 /** The commands `weft export` and `weft import`. They write collections as lines of JSON, and store them again. */
+import * as Arr from "effect/Array"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
@@ -19,6 +20,7 @@ import * as Catalog from "@weft/domain/Catalog"
 import { StoreError } from "@weft/domain/StoreError"
 import { onStore, refuse, target } from "./common.ts"
 import { printRows } from "./output.ts"
+import { escaped } from "./output.ts"
 import { progress } from "./progress.ts"
 
 const names = Argument.String("name").pipe(
@@ -73,7 +75,10 @@ export const linesOf = (
   restarts = 0
 ): Stream.Stream<string, StoreError | CliError.UserError, Store> =>
   Effect.gen(function* () {
-    const entries = yield* Catalog.list
+    // An export of all collections must not leave out those that a user may not read.
+    const entries = yield* names.length === 0
+      ? Catalog.list
+      : Effect.map(Effect.forEach(new Set(names), Catalog.get), Arr.getSomes)
     const pull = yield* Stream.toPull(Archive.export(yield* collectionsOf(entries, names)))
     // An export has at least two lines.
     const first = yield* Pull.catchDone(pull, () => Effect.succeed([]))
@@ -107,8 +112,9 @@ const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream
   const fs = yield* FileSystem.FileSystem
   const partial = `${path}.${process.pid}.partial`
   const write = Effect.gen(function* () {
+    yield* fs.remove(partial, { force: true })
     // An export has all data of the store, so only its owner may read it.
-    const file = yield* fs.open(partial, { flag: "w", mode: 0o600 })
+    const file = yield* fs.open(partial, { flag: "wx", mode: 0o600 })
     yield* Stream.runForEach(bytes, (chunk) => file.writeAll(chunk))
     yield* file.sync
   })
@@ -164,10 +170,11 @@ export const exported = Command.make(
     if (Option.isSome(output)) yield* checkReplaceable(output.value)
     const count = yield* progress("lines")
     const left = Option.isSome(output) ? `${output.value} is unchanged` : "Discard what was written"
+    const isShown = Option.isNone(output) && (yield* (yield* Stdio.Stdio).stdoutIsTerminal)
     const bytes = linesOf(names).pipe(
       Stream.chunks,
       Stream.tap((lines) => count(lines.length)),
-      Stream.map((lines) => lines.join("")),
+      Stream.map((lines) => (isShown ? escaped(lines.join("")) : lines.join(""))),
       Stream.encodeText
     )
     const incomplete = (why: string) => `The export is not complete${why}. ${left}.`

@@ -4,31 +4,52 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import type * as CliError from "effect/cli/CliError"
+import * as RpcClient from "effect/rpc/RpcClient"
 import type { Store } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import { JsonCodec, toJsonBy } from "@weft/domain/internal"
-import type { StoreError } from "@weft/domain/StoreError"
-import { refuse } from "./common.ts"
+import { StoreError } from "@weft/domain/StoreError"
+import { CatalogRpcs } from "../protocol/CatalogRpcs.ts"
+import * as RemoteStore from "../RemoteStore.ts"
+import { refuse, Server } from "./common.ts"
 
 export const name = Argument.String("name").pipe(Argument.withDescription("The name of the collection"))
 
 type Kind = Catalog.Entry["kind"]
 type EntryOfKind<K extends Kind> = Extract<Catalog.Entry, { readonly kind: K }>
 
+/** Lists the collections that this client may read. Only an administrator may read the whole catalog. */
+export const readable: typeof Catalog.list = Effect.catchIf(
+  Catalog.list,
+  ({ reason }) => reason._tag === "Denied",
+  Effect.fnUntraced(function* (denied: StoreError) {
+    const server = yield* Server
+    if (server === undefined) return yield* denied
+    const names = yield* Effect.flatMap(RpcClient.make(CatalogRpcs), (client) => client["Catalog.names"]()).pipe(
+      Effect.scoped,
+      Effect.provide(RemoteStore.layerConnection(server)),
+      Effect.timeout("15 seconds"),
+      Effect.mapError((error) => (error instanceof StoreError ? error : denied))
+    )
+    return (yield* Effect.forEach(names, Catalog.get, { concurrency: 64 })).flatMap(Option.toArray)
+  })
+)
+
 /** Opens a collection of one of the given kinds. If there is none, the error names those that there are. */
 export const open = <const K extends Kind>(
   name: string,
   ...kinds: ReadonlyArray<K>
 ): Effect.Effect<EntryOfKind<K>, CliError.UserError | StoreError, Store> =>
-  Effect.flatMap(Catalog.list, (entries) => {
+  Effect.gen(function* () {
     const isOf = (entry: Catalog.Entry | Catalog.Unreadable): entry is EntryOfKind<K> =>
       kinds.some((kind) => kind === entry.kind)
-    const found = entries.find((entry) => entry.name === name)
-    if (found !== undefined && isOf(found)) return Effect.succeed(found)
-    const names = entries.filter(isOf).map((entry) => entry.name)
+    const found = Option.getOrUndefined(yield* Catalog.get(name))
+    if (found !== undefined && isOf(found)) return found
+    const names = (yield* readable).filter(isOf).map((entry) => entry.name)
     const other = names.length === 0 ? `The store has no ${kinds.join(" or ")}` : `Use one of ${names.join(", ")}`
     const what =
       found === undefined
@@ -38,7 +59,7 @@ export const open = <const K extends Kind>(
           : `is a ${found.kind}`
     const hint =
       found === undefined && kinds.some((kind) => kind === "DMap") ? " `weft set --create` makes a new map." : ""
-    return refuse(`${JSON.stringify(name)} ${what}. ${other}.${hint}`)
+    return yield* refuse(`${JSON.stringify(name)} ${what}. ${other}.${hint}`)
   })
 
 /**

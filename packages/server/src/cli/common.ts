@@ -1,6 +1,7 @@
 /** What the commands of the program `weft` share: options, opening the store, and showing errors. */
 import * as Config from "effect/Config"
 import * as Console from "effect/Console"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as FileSystem from "effect/FileSystem"
@@ -19,6 +20,7 @@ import { Store } from "@weft/domain"
 import { StoreError } from "@weft/domain/StoreError"
 import * as RemoteStore from "../RemoteStore.ts"
 import { defaultPort } from "../StoreServer.ts"
+import { escaped } from "./output.ts"
 
 export const token = Flag.Redacted("token").pipe(
   Flag.withDescription("The text that clients must send. Default: WEFT_TOKEN, which other users cannot see"),
@@ -32,7 +34,7 @@ export const json = Flag.Boolean("json").pipe(
 )
 
 /** An option that names a file, and has its contents. */
-export const file = (name: string, description: string) =>
+const file = (name: string, description: string) =>
   Flag.FileText(name).pipe(Flag.withDescription(description), Flag.optional)
 
 /** Who this client is, and whom it trusts. */
@@ -49,11 +51,13 @@ type Credentials = Command.Command.Config.Infer<typeof credentials>
 export const connectionTo = (url: string, { tlsCa, tlsCert, tlsKey, token }: Credentials) => ({
   url,
   token: Option.getOrUndefined(token),
-  tls: {
-    ca: Option.getOrUndefined(tlsCa),
-    cert: Option.getOrUndefined(tlsCert),
-    key: Option.getOrUndefined(Option.map(tlsKey, Redacted.make))
-  }
+  tls: [tlsCa, tlsCert, tlsKey].some(Option.isSome)
+    ? {
+        ca: Option.getOrUndefined(tlsCa),
+        cert: Option.getOrUndefined(tlsCert),
+        key: Option.getOrUndefined(Option.map(tlsKey, Redacted.make))
+      }
+    : undefined
 })
 
 /** The server of this machine. */
@@ -136,6 +140,11 @@ const timeout = "15 seconds"
 export const announceWait = (store: string) =>
   Effect.delay(Console.error(`Waiting for ${Backends.withoutPassword(store)} ...`), "2 seconds")
 
+/** The server that a command uses. `undefined` if it opens a store itself. */
+export const Server = Context.Reference<RemoteStore.Options | undefined>("@weft/server/cli/Server", {
+  defaultValue: () => undefined
+})
+
 /** Runs a command on the store that its options name. */
 export const onStore = Effect.fnUntraced(function* <A, E, R>(
   { create = false, store, ...credentials }: Target,
@@ -145,12 +154,16 @@ export const onStore = Effect.fnUntraced(function* <A, E, R>(
   const fs = yield* FileSystem.FileSystem
   if (path !== undefined && !create && !(yield* Effect.orElseSucceed(fs.exists(path), () => true)))
     return yield* refuse(`There is no file ${path}. Nothing was created. \`weft set --create\` makes a new store.`)
-  const backend = /^wefts?:/i.test(store)
-    ? RemoteStore.layer({ ...connectionTo(store, credentials), timeout })
-    : Backends.layer(store)
+  const isServer = /^wefts?:/i.test(store)
+  const connection = connectionTo(store, credentials)
+  if (!isServer && connection.tls !== undefined)
+    return yield* refuse(
+      "--tls-ca, --tls-cert and --tls-key are for servers (wefts://). Nothing was opened. Other stores take certificates in their address."
+    )
+  const backend = isServer ? RemoteStore.layer({ ...connection, timeout }) : Backends.layer(store)
   const waiting = yield* Effect.forkChild(announceWait(store))
   const opened = Layer.tap(Store.layer(backend), () => Fiber.interrupt(waiting))
-  return yield* Effect.provide(self, opened)
+  return yield* Effect.provide(isServer ? Effect.provideService(self, Server, connection) : self, opened)
 })
 
 /** The message of a store's error for somebody who can't call `Store.outcome`. */
@@ -164,7 +177,7 @@ export const showStoreError = <A, E, R>(self: Effect.Effect<A, E | StoreError, R
   Effect.catchIf(
     self,
     (error): error is StoreError & E => error instanceof StoreError,
-    (error) => Effect.fail(new CliError.UserError({ cause: error, userMessage: messageOf(error) }))
+    (error) => Effect.fail(new CliError.UserError({ cause: error, userMessage: escaped(messageOf(error)) }))
   )
 
 /** What was asked for is not there: a key, an item, a job. The exit code is 2. */
@@ -172,10 +185,10 @@ export class NothingThere extends Schema.TaggedError<NothingThere>()("NothingThe
   override readonly [Runtime.errorExitCode] = 2
   override readonly [Runtime.errorReported] = false
   override get [CliError.userMessage](): string {
-    return this.message
+    return escaped(this.message)
   }
 }
 
 /** The command can't do what was asked. The exit code is 1. */
 export const refuse = (message: string): Effect.Effect<never, CliError.UserError> =>
-  Effect.fail(new CliError.UserError({ cause: message }))
+  Effect.fail(new CliError.UserError({ cause: escaped(message) }))

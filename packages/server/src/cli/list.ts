@@ -3,9 +3,10 @@ import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
-import * as Catalog from "@weft/domain/Catalog"
+import type * as Catalog from "@weft/domain/Catalog"
 import * as Shape from "@weft/domain/core/values/Shape"
 import { describe } from "@weft/domain/core/values/ShapeDifference"
+import { readable } from "./collections.ts"
 import { onStore, showStoreError, target } from "./common.ts"
 import { printRows, type Row } from "./output.ts"
 
@@ -20,7 +21,7 @@ export const list = Command.make(
   "list",
   target,
   Effect.fnUntraced(function* ({ json, ...options }) {
-    const entries = yield* onStore(options, Catalog.list)
+    const entries = yield* onStore(options, readable)
     if (entries.length === 0) return yield* Console.error("The store has no collections.")
     yield* printRows(json, entries.map(rowOf))
   }, showStoreError)

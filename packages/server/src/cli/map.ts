@@ -67,7 +67,7 @@ export const set = Command.make(
   },
   Effect.fnUntraced(function* ({ create, key, name, timeToLive, value, ...options }) {
     const write = Effect.gen(function* () {
-      const isNew = create && !(yield* Catalog.list).some((entry) => entry.name === name)
+      const isNew = create && Option.isNone(yield* Catalog.get(name))
       const map = isNew ? newMap(name) : yield* Effect.flatMap(open(name, "DMap"), writable)
       const at = yield* fromText("key", map.key, key)
       const next = yield* fromText("value", map.value, value)

@@ -1,18 +1,34 @@
 /** Prints the results of `weft` commands: as a table for people, and as one JSON object per line for tools. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
+import * as Stdio from "effect/Stdio"
 
 export type Row = Readonly<Record<string, unknown>>
 
 /** Characters that a terminal would obey instead of showing them, and those that change the direction of a text. */
-const invisible = /[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu
+const invisible = /[\p{Cc}\u061c\u200e\u200f\u2028\u2029\u202a-\u202e\u2066-\u2069]/gu
+
+const escape = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`
 
 /** A value in a line for people. Whoever has written it must not control the terminal of the reader. */
 export const textOf = (value: unknown): string =>
-  (value === undefined ? "" : typeof value === "string" ? value : JSON.stringify(value)).replace(
-    invisible,
-    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`
-  )
+  (value === undefined ? "" : typeof value === "string" ? value : JSON.stringify(value)).replace(invisible, escape)
+
+/** The same for several lines. JSON keeps its meaning. */
+export const escaped = (text: string): string =>
+  text.replace(invisible, (character) => (character === "\n" || character === "\t" ? character : escape(character)))
+
+/** The console of all commands. It escapes all messages, and results unless they go to a file or another program. */
+export const escapingConsole: Effect.Effect<Console.Console, never, Stdio.Stdio> = Effect.gen(function* () {
+  const console = yield* Console.Console
+  const isTerminal = yield* (yield* Stdio.Stdio).stdoutIsTerminal
+  const safe = (parts: ReadonlyArray<unknown>) => parts.map((part) => (typeof part === "string" ? escaped(part) : part))
+  return {
+    ...console,
+    log: (...parts) => console.log(...(isTerminal ? safe(parts) : parts)),
+    error: (...parts) => console.error(...safe(parts))
+  }
+})
 
 /**
  * Columns in the order in which the rows have them, without empty ones. Each line is cut to the width of the terminal.

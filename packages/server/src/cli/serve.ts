@@ -12,6 +12,7 @@ import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
@@ -22,16 +23,26 @@ import * as OtlpSerialization from "effect/observability/OtlpSerialization"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as Backends from "@weft/backends/Backends"
 import { Backend } from "@weft/domain/Backend"
-import * as StoreError from "@weft/domain/StoreError"
+import { tokenProblem } from "../auth/safety.ts"
 import * as Monitoring from "../Monitoring.ts"
 import * as Page from "../Page.ts"
+import { readCredentials } from "../serve/credentialFiles.ts"
 import * as StoreServer from "../StoreServer.ts"
-import { announceWait, file, fileOf, json, showStoreError, token } from "./common.ts"
+import { announceWait, fileOf, json, showStoreError, token } from "./common.ts"
 
 /** A whole number from 1 on. The server has the default. */
 const setting = (name: string, description: string) =>
   Flag.Int(name).pipe(
     Flag.withSchema(Schema.Int.check(Schema.isGreaterThanOrEqualTo(1))),
+    Flag.withDescription(description),
+    Flag.optional,
+    Flag.map(Option.getOrUndefined)
+  )
+
+/** The path of a file that the server reads again when it changes. */
+const followed = (name: string, description: string) =>
+  Flag.String(name).pipe(
+    Flag.withMetavar("file"),
     Flag.withDescription(description),
     Flag.optional,
     Flag.map(Option.getOrUndefined)
@@ -54,10 +65,11 @@ const options = {
     Flag.withDefault(StoreServer.defaultPort)
   ),
   token,
-  users: file("users", "A file with a line name:token for each user. Users may do what an administrator has allowed"),
-  cert: file("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
-  key: file("tls-key", "The key of the certificate, as PEM"),
-  ca: file("tls-ca", "The authority that signs the certificates of clients, as PEM. Others are refused"),
+  adminTokens: followed("admin-tokens", "More tokens of administrators, as `weft token create --file` writes them"),
+  users: followed("users", "The tokens of users, in the same form. Users may do what an administrator has allowed"),
+  cert: followed("tls-cert", "The server's certificate, as PEM. Clients use wefts://"),
+  key: followed("tls-key", "The key of the certificate, as PEM"),
+  ca: followed("tls-ca", "The authorities that sign the certificates of clients, as PEM. Others are refused"),
   admin: Flag.String("admin").pipe(
     Flag.withDescription("Common name in the administrator's certificate. All others are users"),
     Flag.optional
@@ -100,25 +112,6 @@ const options = {
 
 type ServeOptions = Command.Command.Config.Infer<typeof options>
 
-const invalid = (message: string) => Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
-
-/** Without this check, a server with a forgotten option would send everything unencrypted. */
-const tlsOf = ({ ca, cert, key }: ServeOptions) => {
-  if (Option.isSome(cert) && Option.isSome(key))
-    return Effect.succeed({ cert: cert.value, key: Redacted.make(key.value), ca: Option.getOrUndefined(ca) })
-  if (Option.isNone(cert) && Option.isNone(key) && Option.isNone(ca)) return Effect.succeed(undefined)
-  return invalid("TLS needs both --tls-cert and --tls-key. The server was not started. Add the missing one")
-}
-
-const usersOf = ({ users }: ServeOptions) => {
-  if (Option.isNone(users)) return Effect.succeed(undefined)
-  const lines = users.value.split(/\r?\n/).filter((line) => line.trim() !== "")
-  const named = lines.map((line) => [line.slice(0, line.indexOf(":")), line.slice(line.indexOf(":") + 1)] as const)
-  if (!lines.every((line) => /^[^:]+:.+$/.test(line)) || new Set(named.map(([name]) => name)).size < named.length)
-    return invalid("The file of --users needs a line name:token for each user. The server was not started")
-  return Effect.succeed(Object.fromEntries(named.map(([name, token]) => [name, Redacted.make(token)])))
-}
-
 /** Sends logs, metrics and spans to a collector, if the environment variables of OpenTelemetry name one. */
 const collector = Otlp.layerFromConfig({ resource: { serviceName: "weft" } }).pipe(
   Layer.provide([OtlpSerialization.layerJson, FetchHttpClient.layer])
@@ -146,17 +139,22 @@ const untilStopped = Effect.flatMap(Backend, ({ read }) =>
 /** Runs the servers until the process or the store is stopped. */
 const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const { allowAnyone, audit, httpHost, httpPort, json, store } = given
-  const [tls, users] = yield* Effect.all([tlsOf(given), usersOf(given)])
   // `Config` takes an empty variable for a missing one. But here a secret that failed to load must not open the server.
-  const token = Option.getOrElse(given.token, () => (process.env["WEFT_TOKEN"] === "" ? Redacted.make("") : undefined))
+  const fixed = Option.getOrElse(given.token, () => (process.env["WEFT_TOKEN"] === "" ? Redacted.make("") : undefined))
+  const paths = { adminTokens: given.adminTokens, users: given.users, cert: given.cert, key: given.key, ca: given.ca }
+  const { tls, token, updates, users } = yield* readCredentials(paths, fixed)
   const admin = Option.getOrUndefined(given.admin)
-  const server = StoreServer.layer({ ...given, token, admin, users, tls })
+  const server = StoreServer.layer({ ...given, token, admin, users, tls, updates })
   if (Option.isSome(httpPort)) yield* StoreServer.checkSafety({ host: httpHost, token, allowAnyone })
   // Whoever can use the page can do everything. So it needs the token, unless that is true of the server, too.
   const hasPage = token !== undefined || (users === undefined && admin === undefined && tls?.ca === undefined)
+  const pageTokens = updates.pipe(
+    Stream.filter((update) => token !== undefined && tokenProblem({ ...update, host: httpHost }) === undefined)
+  )
+  const page = hasPage ? Page.routes({ token, audit, updates: pageTokens }) : Layer.empty
   const monitoring = Option.match(httpPort, {
     onNone: () => Layer.empty,
-    onSome: (port) => Monitoring.layer({ host: httpHost, port }, hasPage ? Page.routes({ token, audit }) : Layer.empty)
+    onSome: (port) => Monitoring.layer({ host: httpHost, port }, page)
   })
   const path = fileOf(store)?.path
   const fs = yield* FileSystem.FileSystem
@@ -176,11 +174,7 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
     )
     return yield* untilStopped
   })
-  const logs = json ? Logger.layer([Logger.withConsoleError(Logger.formatJson)]) : Layer.empty
-  const telemetry = Layer.provideMerge(
-    given.traces ? Monitoring.layerTraces : Layer.empty,
-    Layer.merge(collector, logs)
-  )
+  const telemetry = Layer.provideMerge(given.traces ? Monitoring.layerTraces : Layer.empty, collector)
   const servers = Layer.merge(server, monitoring).pipe(
     Layer.provideMerge(Backends.layer(store)),
     Layer.provide(telemetry)
@@ -188,6 +182,8 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   return yield* Effect.provide(serving, servers)
 })
 
-export const serve = Command.make("serve", options, (given) => showStoreError(run(given))).pipe(
-  Command.withDescription("Serves a store to clients")
-)
+const jsonLogs = Logger.layer([Logger.withConsoleError(Logger.formatJson)])
+
+export const serve = Command.make("serve", options, (given) =>
+  run(given).pipe(Effect.scoped, Effect.provide(given.json ? jsonLogs : Layer.empty), showStoreError)
+).pipe(Command.withDescription("Serves a store to clients"))

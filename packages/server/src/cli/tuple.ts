@@ -5,16 +5,15 @@ import type * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import * as Catalog from "@weft/domain/Catalog"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
-import { fromText, name, parse, toJson } from "./collections.ts"
+import { fromText, name, parse, readable, toJson } from "./collections.ts"
 import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
 import { printLine } from "./output.ts"
 
 /** Opens a space whose templates need no predicates of its applications. */
 const open = Effect.fnUntraced(function* (name: string) {
-  const entries = yield* Catalog.list
+  const entries = yield* readable
   const spaces = entries.flatMap((entry) =>
     entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace()") ? [entry] : []
   )

@@ -2,6 +2,7 @@
  * Collects all commands of the program `weft`, in the groups that its help shows. docs/guide/command-line.md explains
  * them.
  */
+import * as Console from "effect/Console"
 import * as Command from "effect/cli/Command"
 import { exported, imported } from "./archive.ts"
 import { backup, restore } from "./backup.ts"
@@ -14,18 +15,21 @@ import { list } from "./list.ts"
 import { lock } from "./lock.ts"
 import { get, indexes, range, remove, set, watch } from "./map.ts"
 import { member, snapshot } from "./member.ts"
+import { escapingConsole } from "./output.ts"
 import { queue } from "./queue.ts"
 import { serve } from "./serve.ts"
 import { status } from "./status.ts"
+import { token } from "./token.ts"
 import { topic } from "./topic.ts"
 import { tuple } from "./tuple.ts"
 
 export const weft = Command.make("weft").pipe(
   Command.withDescription("Transactional, distributed data for Effect programs"),
   Command.withSubcommands([
-    { group: "Servers", commands: [serve, status, member, snapshot, bench, chaos] },
+    { group: "Servers", commands: [serve, status, token, member, snapshot, bench, chaos] },
     { group: "Collections", commands: [list, get, set, remove, range, watch, indexes, queue, job, topic, tuple, drop] },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }
-  ])
+  ]),
+  Command.provideEffect(Console.Console, escapingConsole)
 )

@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import * as Redacted from "effect/Redacted"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
-import { Denied } from "@weft/domain/StoreError"
+import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { introduce, type ServerState } from "../protocol/handshake.ts"
 
 export interface Server {
@@ -21,6 +21,22 @@ export interface Certificates {
   readonly cert?: string | undefined
   readonly key?: Redacted.Redacted | undefined
 }
+
+/** Fails with `InvalidInput` if Node would ignore a part of the certificates, or can't read them. */
+export const checkCertificates = (certificates: Certificates | undefined): Effect.Effect<void, StoreError> =>
+  Effect.try({
+    try: () => {
+      if (certificates === undefined) return
+      const { ca, cert, key } = tlsOptions("", 0, certificates)
+      // Without an authority, Node trusts all public ones.
+      if (certificates.ca?.includes("CERTIFICATE-----") === false) throw new Error("`ca` has no certificate")
+      if (cert === "" || key === "" || (cert === undefined) !== (key === undefined))
+        throw new Error("`cert` and `key` go together")
+      tls.createSecureContext({ ca, cert, key })
+    },
+    catch: (cause) =>
+      storeError(new InvalidInput({ message: `The option tls can't be used: ${String(cause)}. Nothing was opened` }))
+  })
 
 export interface Credentials {
   readonly token?: Redacted.Redacted | undefined

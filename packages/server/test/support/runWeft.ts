@@ -22,7 +22,7 @@ export const withoutWait = (errors: string): string => errors.replace(/^Waiting 
 
 /** Runs `weft` in this process, with these environment variables. Calls `onPrint` before each line that it prints. */
 export const runWeft =
-  (environment: Readonly<Record<string, string>>, onPrint = (): void => {}) =>
+  (environment: Readonly<Record<string, string>>, onPrint = (): void => {}, isTerminal = false) =>
   async (...args: ReadonlyArray<string>): Promise<Result> => {
     const out: Array<string> = []
     const err: Array<string> = []
@@ -42,6 +42,7 @@ export const runWeft =
           ConfigProvider.layer(ConfigProvider.fromEnvRecord(environment)),
           // Replaces that of Node.
           Stdio.layerTest({
+            stdoutIsTerminal: Effect.succeed(isTerminal),
             stdout: () =>
               Sink.forEach((text) =>
                 Effect.sync(() => void out.push(typeof text === "string" ? text : new TextDecoder().decode(text)))

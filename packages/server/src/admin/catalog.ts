@@ -1,0 +1,34 @@
+/** Tells a user the names of the collections that it may read. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import type * as Rpc from "effect/rpc/Rpc"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import * as Semaphore from "effect/Semaphore"
+import { Backend } from "@weft/domain/Backend"
+import * as Catalog from "@weft/domain/Catalog"
+import { Store } from "@weft/domain/Store"
+import { covers } from "../auth/needs.ts"
+import { rights, User } from "../auth/Rights.ts"
+import { CatalogRpcs } from "../protocol/CatalogRpcs.ts"
+
+const readableNames = Effect.gen(function* () {
+  const user = yield* User
+  if (user === undefined) return yield* Catalog.names
+  const entry = yield* rights.get(user)
+  if (Option.isNone(entry)) return []
+  return (yield* Catalog.names).filter((name) => covers(entry.value, { kind: "collection", name, isWrite: false }))
+})
+
+export const layerCatalogHandlers: Layer.Layer<
+  Rpc.ToHandler<RpcGroup.Rpcs<typeof CatalogRpcs>>,
+  never,
+  Backend
+> = CatalogRpcs.toLayer(
+  Effect.map(Backend, (backend) => {
+    const names = Effect.provide(readableNames, Store.layer(Layer.succeed(Backend, backend)), { local: true })
+    // One at a time, because each call reads all schemas.
+    const turn = Semaphore.makeUnsafe(1)
+    return CatalogRpcs.of({ "Catalog.names": () => turn.withPermit(names) })
+  })
+)

@@ -1,0 +1,26 @@
+/** Reports each read and commit that a user's rights do not allow. */
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import type { Backend } from "@weft/domain/Backend"
+import type { Reply } from "@weft/domain/core/commits/Commit"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Refused } from "../serve/refusals.ts"
+
+type Denial = Extract<Reply, { readonly _tag: "Refused" }>
+
+const isDenial = (reply: Reply): reply is Denial => reply._tag === "Refused" && reply.reason === "Denied"
+
+/** Returns the same store. The messages of denials name the user. */
+export const withRefusals = (backend: Backend["Service"], refused: Refused): Backend["Service"] => {
+  const report = ({ message }: { readonly message: string }) => refused({ what: "call", reason: "Denied", message })
+  const reportError = ({ reason }: StoreError) => (reason._tag === "Denied" ? report(reason) : Effect.void)
+  return {
+    ...backend,
+    read: (request) => Effect.tapError(backend.read(request), reportError),
+    commit: (requests) =>
+      Effect.tap(Effect.tapError(backend.commit(requests), reportError), (replies) =>
+        replies.some(isDenial) ? Effect.forEach(replies.filter(isDenial), report, { discard: true }) : Effect.void
+      ),
+    changes: (request) => Stream.tapError(backend.changes(request), reportError)
+  }
+}

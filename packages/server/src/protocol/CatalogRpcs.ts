@@ -1,0 +1,9 @@
+/** The RPC by which a user finds its collections. Only administrators may read the catalog of a store itself. */
+import * as Schema from "effect/Schema"
+import * as Rpc from "effect/rpc/Rpc"
+import * as RpcGroup from "effect/rpc/RpcGroup"
+import { StoreError } from "@weft/domain/StoreError"
+
+export class CatalogRpcs extends RpcGroup.make(
+  Rpc.make("Catalog.names", { success: Schema.Array(Schema.String), error: StoreError })
+) {}
