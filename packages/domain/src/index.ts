@@ -46,6 +46,7 @@ export {
   InvalidInput,
   LimitExceeded,
   NotUnique,
+  Overloaded,
   SchemaMismatch,
   StoreError,
   Unavailable,

@@ -12,6 +12,7 @@
  */
 import type { Server, Socket } from "node:net"
 import * as Effect from "effect/Effect"
+import * as Metric from "effect/Metric"
 import * as Random from "effect/Random"
 import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
@@ -23,6 +24,7 @@ import { type Multicast, multicastProblem } from "./tcp/multicast.ts"
 import { type Certificates, describeSocketError, type Security, securityOf } from "./tcp/security.ts"
 import type { FrameSocket } from "./tcp/FrameSocket.ts"
 import { TcpConnections } from "./tcp/TcpConnections.ts"
+import { Unauthenticated } from "./tcp/Unauthenticated.ts"
 import type { Connections, Endpoint, Transport } from "./Transport.ts"
 
 export type { Multicast } from "./tcp/multicast.ts"
@@ -52,7 +54,10 @@ export interface Options {
   readonly maxFrameBytes?: number
   /** Bytes that may wait for each connection, then messages are dropped and requests refused. Default 64 MiB. */
   readonly maxQueueBytes?: number
-  /** Connections that other processes may open to this node. Default 1,024. */
+  /**
+   * Connections that other nodes may open to this one. As many more may be in their handshake, for 5 seconds. Beyond that,
+   * the oldest of these is closed. Default 1,024.
+   */
   readonly maxConnections?: number
 }
 
@@ -103,6 +108,32 @@ const warnOfRefusals = (warn: (message: string) => void): ((why: string) => void
   }
 }
 
+/** Longer than the limits of TLS and of `FrameSocket`, which can say more exactly what went wrong. */
+const handshakeMillis = 5000
+
+const refusedConnections = Metric.counter("weft_raft_refused_connections_total", {
+  description: "Connections to the port of a Raft node that it has refused or closed",
+  incremental: true
+})
+
+/** Unauthenticated connections count by themselves, so they can't keep other nodes out. */
+const connectionLimits = (maxConnections: number, reportRefusal: (why: string) => void) => {
+  const unauthenticated = new Unauthenticated({
+    maxConnections,
+    handshakeMillis,
+    onClosed: (limit, address, message) => reportRefusal(`${address}: ${message} (${limit})`)
+  })
+  let open = 0
+  const admit: Acceptor["admit"] = (socket) => {
+    if (open >= maxConnections) return `the node has ${maxConnections} connections already (maxConnections)`
+    unauthenticated.authenticated(socket)
+    open++
+    socket.once("close", () => open--)
+    return undefined
+  }
+  return { admit, unauthenticated }
+}
+
 /** Listens until the scope ends, which also closes all accepted connections. Returns the address with the real port. */
 const listen = (server: Server, { host, port }: HostPort): Effect.Effect<string, CannotListen, Scope.Scope> => {
   const sockets = new Set<Socket>()
@@ -147,7 +178,12 @@ export const make = Effect.fnUntraced(function* (
   const run = (effect: Effect.Effect<void>): void => void Effect.runForkWith(context)(effect)
   let acceptor: Acceptor | undefined
   const accepted = new Set<FrameSocket>()
-  const reportRefusal = warnOfRefusals((message) => run(Effect.logWarning(message)))
+  const warnOfRefusal = warnOfRefusals((message) => run(Effect.logWarning(message)))
+  const reportRefusal = (why: string): void => {
+    refusedConnections.updateUnsafe(1, context)
+    warnOfRefusal(why)
+  }
+  const { admit, unauthenticated } = connectionLimits(maxConnections, reportRefusal)
   const server = yield* Effect.try({
     try: () =>
       security.listen((socket) => {
@@ -159,10 +195,11 @@ export const make = Effect.fnUntraced(function* (
     catch: (error) =>
       new CannotListen({ address: options.listen, detail: `the certificates are wrong: ${String(error)}` })
   })
-  server.maxConnections = maxConnections
   // Until the node has started, the key of the password is not known. A handshake would fail as with a wrong password.
-  server.on("connection", (socket: Socket) => acceptor === undefined && socket.destroy())
-  server.on("tlsClientError", (error: NodeJS.ErrnoException) => {
+  server.on("connection", (socket: Socket) => (acceptor === undefined ? socket.destroy() : unauthenticated.add(socket)))
+  server.on("tlsClientError", (error: NodeJS.ErrnoException, socket: Socket) => {
+    // After `handshakeTimeout`, Node leaves the connection open.
+    socket.destroy()
     // ECONNRESET: one side has closed the connection during the handshake. Nothing was refused.
     if (acceptor !== undefined && error.code !== "ECONNRESET") reportRefusal(describeSocketError(error))
   })
@@ -184,7 +221,7 @@ export const make = Effect.fnUntraced(function* (
     const connections = new TcpConnections({ endpoint, runId, security, address, ...limits, discover, warn })
     return yield* Effect.acquireRelease(
       Effect.sync((): Connections => {
-        acceptor = { connections, endpoint, runId, maxFrameBytes, reportRefusal, run }
+        acceptor = { connections, endpoint, runId, maxFrameBytes, admit, reportRefusal, run }
         return connections
       }),
       () =>

@@ -2,3 +2,4 @@
 export { formatAddress, isLoopback, isUnspecified, parseAddress } from "./tcp/address.ts"
 export { defaultLimits } from "./core/Config.ts"
 export { certificatesIn, dropsAuthority } from "./tcp/pem.ts"
+export { Unauthenticated } from "./tcp/Unauthenticated.ts"

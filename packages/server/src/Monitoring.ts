@@ -14,7 +14,6 @@
  *
  * The responses have no stored keys or values, but names of nodes and of collections.
  */
-import { createServer } from "node:http"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -28,13 +27,16 @@ import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import { healthOf } from "./monitoring/health.ts"
 import { metricsWithoutKeys } from "./monitoring/withoutKeys.ts"
+import type { ConnectionLimits } from "./serve/connectionLimits.ts"
+import { limitedHttpServer } from "./serve/httpLimits.ts"
 import { checkPort, portProblem } from "./serve/listen.ts"
 import { RecentSpans } from "./monitoring/recentSpans.ts"
 
 /** The port that the guide uses for `weft serve --http-port`. */
 export const defaultPort = 7412
 
-export interface Options {
+/** A connection serves one request, and is closed after `handshakeMillis`. Only WebSockets of the page stay open. */
+export interface Options extends ConnectionLimits {
   /** Address to listen on. Default `127.0.0.1`. Whoever reaches it gets the responses. */
   readonly host?: string | undefined
   /** Default {@link defaultPort}. 0: any free port. */
@@ -46,14 +48,14 @@ export type Routes = Layer.Layer<never, StoreError.StoreError, HttpRouter.HttpRo
 
 /** Answers until the scope ends. Fails with `Unavailable` if the port is taken. */
 export const layer = (
-  { host = "127.0.0.1", port = defaultPort }: Options = {},
+  { host = "127.0.0.1", port = defaultPort, ...limits }: Options = {},
   more: Routes = Layer.empty
 ): Layer.Layer<HttpServer, StoreError.StoreError, Backend> =>
   Layer.unwrap(
-    Effect.as(
-      checkPort(port),
+    Effect.map(Effect.andThen(checkPort(port), limitedHttpServer(limits)), ({ context, server }) =>
       HttpRouter.serve(Layer.merge(routes, more), { disableLogger: true, disableListenLog: true }).pipe(
-        Layer.provideMerge(NodeHttpServer.layer(createServer, { host, port, gracefulShutdownTimeout: "1 second" })),
+        Layer.provideMerge(NodeHttpServer.layer(() => server, { host, port, gracefulShutdownTimeout: "1 second" })),
+        Layer.provide(Layer.succeedContext(context)),
         // These requests are no part of the application's work.
         Layer.provide(Layer.succeed(HttpMiddleware.TracerDisabledWhen, () => true)),
         Layer.catchTag("ServeError", ({ cause }) =>

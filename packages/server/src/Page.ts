@@ -27,6 +27,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { layerHandlers } from "./admin/handlers.ts"
 import { loadOf } from "./admin/load.ts"
 import { pageFiles } from "./admin/pageFiles.ts"
+import { keepOpen } from "./serve/httpLimits.ts"
 import { AdminRpcs } from "./protocol/AdminRpcs.ts"
 import { hashOf, presented } from "./protocol/tokenProof.ts"
 import type { Authenticator } from "./auth/Authenticator.ts"
@@ -89,8 +90,10 @@ const routesFor = (options: Options, authenticator: Authenticator) => {
       const cookie = request.cookies[cookieName(request)] ?? ""
       const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
       const identified = authenticator.identify(socket, (hash) => isEqualText(cookie, cookieOf(hash)))
-      if (request.url === "/login" || (yield* Effect.isSuccess(identified))) return yield* answer
-      return loginPage(request.url === "/" ? 200 : 401)
+      if (request.url === "/login") return yield* answer
+      if (!(yield* Effect.isSuccess(identified))) return loginPage(request.url === "/" ? 200 : 401)
+      if (request.headers["upgrade"] !== undefined) yield* keepOpen(request)
+      return yield* answer
     })
   )
   const rpcs = RpcServer.layer(AdminRpcs, { disableTracing: true }).pipe(

@@ -18,10 +18,11 @@ import { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { defaultMaxCalls, limited } from "./protocol/callLimits.ts"
 import type { Identity } from "./auth/Authenticator.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions } from "./serve/listen.ts"
+import { withLimits } from "./serve/withLimits.ts"
+import { type WorkLimits, Workload } from "./serve/Workload.ts"
 import { watchStore } from "./serve/storeWatch.ts"
 import { checkFailover } from "./protocol/pings.ts"
 import { withAuditLog, openAudit } from "./auth/withAuditLog.ts"
@@ -41,13 +42,11 @@ import { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"
 export type { Credentials } from "./serve/credentials.ts"
 export { checkSafety, defaultPort }
 
-export interface Options extends ListenOptions {
+export interface Options extends ListenOptions, WorkLimits {
   /** Default {@link defaultPort}. 0: any free port. */
   readonly port?: number | undefined
   /** Records each change in `Rights.audit`, in the same commit. */
   readonly audit?: boolean | undefined
-  /** Calls that each connection may have in flight. The next one fails with `LimitExceeded`. Default 10,000. */
-  readonly maxCalls?: number | undefined
   /** Streams of changes that each connection may have open. Default 1,024. */
   readonly maxSubscriptions?: number | undefined
   /**
@@ -73,7 +72,7 @@ export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketSer
 
 /** Listens, and gives each client the store as it may use it. */
 const accept = Effect.fnUntraced(function* (options: Options) {
-  const { maxCalls = defaultMaxCalls, maxSubscriptions = 1024, port = defaultPort } = options
+  const { maxSubscriptions = 1024, port = defaultPort } = options
   yield* checkSafety(options)
   yield* checkFailover(options.failoverMillis)
   const ofStore = (yield* Backend).capabilities.failoverMillis
@@ -81,11 +80,12 @@ const accept = Effect.fnUntraced(function* (options: Options) {
   const failoverMillis = ofStore === undefined ? options.failoverMillis : Math.max(ofStore, options.failoverMillis ?? 0)
   const { isLate, refusing } = yield* watchStore(timeoutsOf(failoverMillis))
   const storeOf = yield* storesOf(options)
+  const workload = new Workload(options)
   const contextOf = (identity: Identity) =>
-    Context.make(ConnectionStore, limited(refusing(storeOf(identity)), { maxCalls, maxSubscriptions })).pipe(
-      Context.add(IsAdministrator, identity === undefined),
-      Context.add(User, identity)
-    )
+    Context.make(
+      ConnectionStore,
+      withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
+    ).pipe(Context.add(IsAdministrator, identity === undefined), Context.add(User, identity))
   return yield* listen({ ...options, port }, contextOf, () => ({
     isLate: isLate(),
     ...(failoverMillis !== undefined && { failoverMillis })

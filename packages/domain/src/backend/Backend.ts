@@ -58,6 +58,11 @@ export interface Capabilities {
   readonly identity?: string | undefined
   /** How long a failover may take, in milliseconds, if that was set. Sessions derive their default lease from it. */
   readonly failoverMillis?: number | undefined
+  /**
+   * Only for the store of a server: how long work may wait under overload, in milliseconds. Transactions that wait longer
+   * for their turn fail with `Overloaded`.
+   */
+  readonly maxQueueMillis?: number | undefined
 }
 
 export type { ChangesRequest, Limits, ReadReply, ReadRequest }

@@ -4,6 +4,7 @@
  *
  * A read never joins a call that was sent already. So it sees every commit that was acknowledged before it.
  */
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as FiberSet from "effect/FiberSet"
@@ -11,6 +12,8 @@ import type * as Scope from "effect/Scope"
 import type { Range, ReadReply, ReadRequest } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
+import { isUpkeepRead } from "../core/sessions/upkeep.ts"
+import { BatchThrottle } from "./BatchThrottle.ts"
 import type { CacheUpdate, ReadCache } from "./ReadCache.ts"
 import { closedError, InvalidInput, make as storeError, type StoreError } from "./StoreError.ts"
 
@@ -23,6 +26,8 @@ export interface Options {
   readonly send: (request: ReadRequest, since: Version) => Effect.Effect<ReadReply & CacheUpdate, StoreError>
   /** Calls that may be in flight at once. Further reads wait, and share the next call. */
   readonly maxCalls: number
+  /** As in `Capabilities`. If left out, reads wait for a call as long as it takes. */
+  readonly maxQueueMillis?: number | undefined
 }
 
 /** A call takes no further read once it has so many reads, keys and ranges together. */
@@ -30,13 +35,15 @@ const maxCallSize = 1024
 
 interface QueuedRead {
   readonly request: ReadRequest
+  /** Monotonic time at which it was queued, in milliseconds. Only with `maxQueueMillis`. */
+  readonly sinceMillis: number
   /** `undefined` once the read has its result, or was interrupted. */
   resume: ((result: Exit.Exit<ReadReply, StoreError>) => void) | undefined
 }
 
 /**
  * Returns the `read` of a `Backend`. A read with `at` needs no call if the cache has its cells at that version. A read that
- * the store refuses fails alone, but all reads of a call fail if the store is `Unavailable`. Reads fail once the scope has
+ * the store refuses fails alone, but all reads of a call fail if the store is `Unavailable` or `Overloaded`. Reads fail once the scope has
  * closed.
  */
 export const make = Effect.fnUntraced(function* (
@@ -46,6 +53,9 @@ export const make = Effect.fnUntraced(function* (
   let calls = 0
   let isScheduled = false
   let isClosed = false
+  let sinceMillis = 0
+  const { maxQueueMillis } = options
+  const throttle = maxQueueMillis === undefined ? undefined : new BatchThrottle(maxQueueMillis, yield* Clock.Clock)
   const fork = yield* FiberSet.makeRuntime<never, void, never>()
   yield* Effect.addFinalizer(() =>
     Effect.sync(() => {
@@ -55,13 +65,18 @@ export const make = Effect.fnUntraced(function* (
   )
 
   const sendNext = Effect.suspend(() => {
-    const reads = takeCall(queue)
+    const sentMillis = throttle?.now() ?? 0
+    if (throttle !== undefined) refuseLate(queue, throttle, sentMillis)
+    const reads = takeCall(queue, throttle?.maxBatchLength)
     isScheduled = false
     calls++
     schedule()
     return Effect.onExit(send(options, reads), (exit) =>
       Effect.sync(() => {
         calls--
+        const oldestSince = queue.values().next().value?.sinceMillis
+        if (Exit.isSuccess(exit) && exit.value) throttle?.answered(reads.length, sentMillis, oldestSince)
+        else if (reads.length > 0) throttle?.refused(oldestSince)
         if (Exit.isFailure(exit))
           for (const read of reads) finish(read, isClosed ? Exit.fail(closedError()) : Exit.failCause(exit.cause))
         schedule()
@@ -83,7 +98,10 @@ export const make = Effect.fnUntraced(function* (
       if (invalid !== undefined) return resume(Exit.fail(invalidLimit(invalid)))
       const cached = options.cache.read(request)
       if (cached !== undefined) return resume(Exit.succeed(cached))
-      const read: QueuedRead = { request, resume }
+      // The reads of one turn of the event loop share one look at the clock.
+      if (!isScheduled && throttle !== undefined) sinceMillis = throttle.now()
+      throttle?.backlog.arrive(1)
+      const read: QueuedRead = { request, sinceMillis, resume }
       queue.add(read)
       schedule()
       return Effect.sync(() => {
@@ -99,23 +117,39 @@ const finish = (read: QueuedRead, result: Exit.Exit<ReadReply, StoreError>): voi
   resume?.(result)
 }
 
+/** Fails the reads that have waited too long for a call. Upkeep stays. */
+const refuseLate = (queue: Set<QueuedRead>, { backlog }: BatchThrottle, now: number): void => {
+  const latest = now - backlog.maxWaitMillis
+  const late: Array<QueuedRead> = []
+  for (const read of queue) {
+    if (read.sinceMillis >= latest) break
+    if (!isUpkeepRead(read.request) && queue.delete(read)) late.push(read)
+  }
+  if (late.length === 0) return
+  const refusal = Exit.fail(backlog.tooLate("The read"))
+  for (const read of late) finish(read, refusal)
+}
+
 /** Removes the reads of the next call from the queue. */
-const takeCall = (queue: Set<QueuedRead>): ReadonlyArray<QueuedRead> => {
+const takeCall = (queue: Set<QueuedRead>, maxReads = Infinity): ReadonlyArray<QueuedRead> => {
   const reads: Array<QueuedRead> = []
   let size = 0
   for (const read of queue) {
     size += 1 + read.request.keys.length + read.request.ranges.length
-    if (size > maxCallSize && reads.length > 0) break
+    if ((size > maxCallSize && reads.length > 0) || reads.length >= maxReads) break
     reads.push(read)
     queue.delete(read)
   }
   return reads
 }
 
-/** Sends reads as one, and gives each its result. If the store refuses the call, each half is sent by itself. */
-const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect<void> =>
+/**
+ * Sends reads as one, and gives each its result. If the store refuses the call, each half is sent by itself. Returns false
+ * if the store was unavailable or overloaded.
+ */
+const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect<boolean> =>
   Effect.suspend(() => {
-    if (reads.length === 0) return Effect.void
+    if (reads.length === 0) return Effect.succeed(false)
     const { cache } = options
     const since = cache.version()
     const joined = join(reads)
@@ -124,15 +158,21 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
         cache.addRead(joined, exit.value, since)
         // A fiber that gets its reply runs at once, and may change the cache.
         split(reads, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
-        return Effect.void
+        return Effect.succeed(true)
       }
       const isUnavailable = exit.cause.reasons.some(
-        (reason) => reason._tag === "Fail" && reason.error.reason._tag === "Unavailable"
+        (reason) => reason._tag === "Fail" && ["Unavailable", "Overloaded"].includes(reason.error.reason._tag)
       )
-      if (reads.length === 1 || isUnavailable) return Effect.sync(() => reads.forEach((read) => finish(read, exit)))
+      if (reads.length === 1 || isUnavailable) {
+        for (const read of reads) finish(read, Exit.failCause(exit.cause))
+        return Effect.succeed(!isUnavailable)
+      }
       const half = reads.length >> 1
       const halves = [reads.slice(0, half), reads.slice(half)]
-      return Effect.forEach(halves, (part) => send(options, part), { concurrency: 2, discard: true })
+      return Effect.as(
+        Effect.forEach(halves, (part) => send(options, part), { concurrency: 2, discard: true }),
+        true
+      )
     })
   })
 

@@ -18,6 +18,16 @@ export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable"
   cause: Schema.optionalKey(Schema.Defect())
 }) {}
 
+/**
+ * The server gets more work than it can do in time, and has refused this call. Nothing was changed. Retry with a backoff.
+ * `limit` is the name of the setting, and `max` its value.
+ */
+export class Overloaded extends Schema.TaggedError<Overloaded>()("Overloaded", {
+  message: Schema.String,
+  limit: Schema.String,
+  max: Schema.Number
+}) {}
+
 /** The commit was sent, but no response came. It took effect once or not at all. `Store.outcome(id)` tells which. */
 export class CommitUnknown extends Schema.TaggedError<CommitUnknown>()("CommitUnknown", {
   message: Schema.String,
@@ -90,7 +100,8 @@ export const Reason = Schema.Union([
   Corrupt,
   SchemaMismatch,
   NotUnique,
-  UnsupportedEffect
+  UnsupportedEffect,
+  Overloaded
 ])
 export type Reason = typeof Reason.Type
 
@@ -101,7 +112,8 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
   }
   /** Whether the same call may succeed later. `false` for `CommitUnknown`: ask `Store.outcome` first. */
   get isRetryable(): boolean {
-    return this.reason._tag === "Unavailable" && !(this.reason.cause instanceof Stopped)
+    const { reason } = this
+    return reason._tag === "Overloaded" || (reason._tag === "Unavailable" && !(reason.cause instanceof Stopped))
   }
 
   /** Whether the store no longer serves this process, however often it asks. Then nothing can wait for a change. */

@@ -22,6 +22,8 @@ export interface Acceptor {
     /** The node reads responses from this connection, which it has opened for its messages with data. */
     readonly replyThrough: (connection: FrameSocket, hello: Hello) => void
   }
+  /** Counts a connection whose handshake is right, or returns why there is no capacity for it. */
+  readonly admit: (socket: Socket) => string | undefined
   readonly reportRefusal: (why: string) => void
   readonly run: (effect: Effect.Effect<void>) => void
 }
@@ -46,7 +48,7 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
       : undefined
   const handleHello = (payload: Uint8Array): void => {
     const received = decodeHello(payload)
-    const refusal = refusalOf(received, endpoint) ?? impostorRefusal(received)
+    const refusal = refusalOf(received, endpoint) ?? impostorRefusal(received) ?? acceptor.admit(socket)
     connection.send(withHead(encodeWelcome({ runId, refusal })))
     if (refusal !== undefined) return connection.finish(refusal)
     hello = received

@@ -24,6 +24,8 @@ export interface Target {
   readonly store: StoreKey<any> | undefined
   /** Whether the call may wait, for example until there is an item to take. */
   readonly waits: boolean
+  /** Whether the call keeps a session alive or releases what it holds. Overload does not refuse it. */
+  readonly isUpkeep?: boolean | undefined
 }
 
 const needsOf = ({ isWrite, kind = "collection", name }: Target): ReadonlyArray<Need> => [{ kind, name, isWrite }]

@@ -87,6 +87,9 @@ const options = {
     Flag.withDefault(1024)
   ),
   maxCalls: setting("max-calls", "Calls that each connection may have in flight. Default 10,000"),
+  maxQueueMillis: setting("max-queue-millis", "Time that a call may wait under overload. Default 500"),
+  maxQueueBytes: setting("max-queue-bytes", "Bytes of calls that each connection may have in flight. Default 64 MiB"),
+  maxUserQueueBytes: setting("max-user-queue-bytes", "The same for all connections of a user. Default 256 MiB"),
   maxSubscriptions: setting("max-subscriptions", "Streams of changes that each connection may have. Default 1,024"),
   handshakeMillis: setting("handshake-millis", "Time that a client has to say who it is. Default 10,000"),
   failoverMillis: setting(
@@ -154,7 +157,11 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const page = hasPage ? Page.routes({ token, audit, updates: pageTokens }) : Layer.empty
   const monitoring = Option.match(httpPort, {
     onNone: () => Layer.empty,
-    onSome: (port) => Monitoring.layer({ host: httpHost, port }, page)
+    onSome: (port) =>
+      Monitoring.layer(
+        { host: httpHost, port, maxConnections: given.maxConnections, handshakeMillis: given.handshakeMillis },
+        page
+      )
   })
   const path = fileOf(store)?.path
   const fs = yield* FileSystem.FileSystem

@@ -22,12 +22,11 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { checkFormat, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
-import { sizeOf } from "@weft/domain/core/commits/Writes"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as StoreError from "@weft/domain/StoreError"
 import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
 import { checkFailover } from "../protocol/pings.ts"
-import { maxFrameBytes } from "../protocol/messageSize.ts"
+import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
 import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
@@ -88,7 +87,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 
   const commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> =>
     Effect.suspend(() => {
-      const bytes = requests.reduce((sum, request) => sum + bytesOf(request), 0)
+      const bytes = requests.reduce((sum, request) => sum + bytesOfCommit(request), 0)
       if (bytes > maxBatchBytes) return batchTooLarge(requests.length, bytes)
       let wasLost = false
       const copy = Effect.suspend(() => sendCommits(requests)).pipe(
@@ -121,7 +120,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 
   return Backend.of({
     capabilities,
-    read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls }),
+    read: yield* ReadBatcher.make({ cache, send, maxCalls: maxReadCalls, maxQueueMillis: supported.maxQueueMillis }),
     readCache: cache,
     recentKeys: cache.recentKeys,
     commit,
@@ -247,13 +246,6 @@ const seenVersions = (isLocal: boolean, leaveServer = () => Effect.void) => {
 
 /** Longest batch of commits in bytes. The rest of a message is for names and numbers. */
 const maxBatchBytes = maxFrameBytes / 2
-
-/** Bytes of the keys and values of a request. */
-const bytesOf = ({ ranges, reads, writes }: CommitRequest): number => {
-  let bytes = reads.reduce((sum, { key }) => sum + key.length, 0)
-  for (const { entries = [] } of ranges) for (const { key } of entries) bytes += key.length
-  return writes.reduce((sum, write) => sum + sizeOf(write), bytes)
-}
 
 /**
  * The result of a batch that is too large for one message. A single request is refused. Several requests fail together,

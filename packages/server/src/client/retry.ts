@@ -117,8 +117,8 @@ export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | unde
   for (const failure of cause.reasons) {
     if (failure._tag !== "Fail" || !(failure.error instanceof StoreError)) continue
     const { reason } = failure.error
-    if (reason._tag === "Unavailable" || (reason._tag === "LimitExceeded" && reason.limit === "maxCalls"))
-      return failure.error
+    const isBusy = reason._tag === "Overloaded" || (reason._tag === "LimitExceeded" && reason.limit === "maxCalls")
+    if (isBusy || reason._tag === "Unavailable") return failure.error
   }
   return undefined
 }

@@ -54,6 +54,8 @@ interface Options<ES> {
   readonly runs?: Runs | undefined
   /** The right that a user needs. Default: `write` in the modes that write. */
   readonly right?: "read" | "write" | undefined
+  /** Whether it keeps a session alive, or releases what the caller holds. Overload does not refuse it. It must not wait. */
+  readonly isUpkeep?: boolean | undefined
 }
 
 interface Described extends Options<Schema.Constraint> {

@@ -29,7 +29,8 @@ export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonl
 /** Requeues what an earlier call of this client took, if its caller was interrupted before the result arrived. */
 export const requeue = rpc("read", callIdFields, Schema.Void, (id, server) => server.requeue(id), {
   runs: "unguarded",
-  right: "write"
+  right: "write",
+  isUpkeep: true
 })
 
 /** For `follow`, which begins with a snapshot: after a lost connection, it simply begins again. */

@@ -84,7 +84,8 @@ const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, 
     notify: feed(template, notice, (p) => Stream.unwrap(Effect.map(templateOf(p), space.notify))),
     requeue: rpc("read", callIdFields, Schema.Void, (p, { permit, recentCalls }) => recentCalls.requeue(p, permit), {
       ...unguarded,
-      right: "write"
+      right: "write",
+      isUpkeep: true
     })
   }
 }

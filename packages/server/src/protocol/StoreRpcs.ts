@@ -174,6 +174,7 @@ const StoreCapabilities = wire<Capabilities>(
     rules: Schema.Number,
     limits: Schema.Record(Schema.String, Schema.Number),
     reads: Schema.optional(Schema.Literals(["latest", "local"])),
+    maxQueueMillis: Schema.optional(Schema.Number),
     identity: Schema.optional(Schema.String)
   })
 )

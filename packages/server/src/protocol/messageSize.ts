@@ -8,7 +8,8 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as Rpc from "effect/rpc/Rpc"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
-import type { Cell, Change, Reply } from "@weft/domain/core/commits/Commit"
+import type { Cell, Change, CommitRequest, Range, Reply } from "@weft/domain/core/commits/Commit"
+import { sizeOf as bytesOfWrite } from "@weft/domain/core/commits/Writes"
 import { LimitExceeded, make as storeError, StoreError } from "@weft/domain/StoreError"
 
 /** Longest message in bytes. A batch of commits is one message. */
@@ -20,6 +21,17 @@ const overheadBytes = 512
 /** At most so many bytes. A character of a key takes one or two. */
 export const sizeOf = (key: string, ...cells: ReadonlyArray<Cell | undefined>): number =>
   cells.reduce((sum, cell) => sum + (cell === undefined ? 0 : cell.value.size + 32), 2 * key.length + 8)
+
+/** Bytes of the bounds of ranges. */
+export const bytesOfRanges = (ranges: ReadonlyArray<Range>): number =>
+  ranges.reduce((sum, { end, start }) => sum + start.length + end.length, 0)
+
+/** Bytes of the keys and values of a request. */
+export const bytesOfCommit = ({ ranges, reads, writes }: CommitRequest): number => {
+  let bytes = reads.reduce((sum, { key }) => sum + key.length, bytesOfRanges(ranges))
+  for (const { entries = [] } of ranges) for (const { key } of entries) bytes += key.length
+  return writes.reduce((sum, write) => sum + bytesOfWrite(write), bytes)
+}
 
 /** Leaves out what takes have moved, where it would make the replies too long for a message. The client reads it then. */
 export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArray<Reply> => {

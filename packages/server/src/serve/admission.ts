@@ -10,25 +10,32 @@ import * as Metric from "effect/Metric"
 import * as Socket from "effect/socket/Socket"
 import * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
+import type { Unauthenticated } from "@weft/raft/internal"
+import type { Identity } from "../auth/Authenticator.ts"
 import { batchWrites } from "../protocol/batchWrites.ts"
 import { greet, type ServerState, refuse } from "../protocol/handshake.ts"
 import type { TokenCheck } from "../protocol/tokenProof.ts"
+import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "./refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
 
 export interface Options {
-  /** Clients that may be connected at once. As many unauthenticated clients may be in their handshake. */
+  /** Clients that may be connected at once. */
   readonly maxConnections: number
   /** Time that a client has to say who it is, in milliseconds. */
   readonly handshakeMillis: number
+  /** It has each connection from its start, until the client has said who it is. */
+  readonly unauthenticated: Unauthenticated
   /**
-   * Returns the context of a client's calls, or why it may not connect. `knowsToken` tells whether the client knows the
-   * token that it is given. It is `undefined` if the client has no token.
+   * Returns who a client is, or why it may not connect. `knowsToken` tells whether the client knows the token that it is
+   * given. It is `undefined` if the client has no token.
    */
-  readonly contextFor: (
+  readonly identify: (
     socket: net.Socket,
     knowsToken: TokenCheck | undefined
-  ) => Effect.Effect<Context.Context<never>, StoreError.Reason>
+  ) => Effect.Effect<Identity, StoreError.Reason>
+  /** Returns the context of a client's calls. */
+  readonly contextOf: (identity: Identity) => Context.Context<never>
   readonly refused: Refused
   readonly state: () => ServerState
   /** See `signsOfLife`. */
@@ -37,35 +44,42 @@ export interface Options {
 
 const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
 
+/** Returns a function that gives an authenticated connection a slot until it closes, or fails if there is none. */
+const entrance = ({ maxConnections, refused, unauthenticated }: Options) => {
+  const slots = new ConnectionSlots<net.Socket>(maxConnections)
+  return (socket: net.Socket, user: Identity, context: Context.Context<never>) => {
+    if (socket.destroyed) return Effect.void
+    const evicted = slots.add(user, socket)
+    if (evicted === "full") return Effect.fail(full(maxConnections))
+    unauthenticated.authenticated(socket)
+    connections.updateUnsafe(slots.size, context)
+    socket.once("close", () => {
+      slots.remove(user, socket)
+      connections.updateUnsafe(slots.size, context)
+    })
+    if (evicted === undefined) return Effect.void
+    evicted.connection.destroy()
+    const message = "it had the most connections of a full server, and lost one to another user"
+    return refused({ what: "client", reason: "maxConnections", who: evicted.user, message })
+  }
+}
+
 /** Returns a server that passes only connections of clients that may use it. */
 export const admitClients = (
   server: SocketServer.SocketServer["Service"],
-  { contextFor, handshakeMillis, maxConnections, refused, state, withSignsOfLife }: Options
+  options: Options
 ): SocketServer.SocketServer["Service"] => {
-  /** Those who have not said who they are, the oldest first. They must not keep the clients out. */
-  const unauthenticated = new Set<net.Socket>()
-  let open = 0
-  const count = (change: number, context: Context.Context<never>): void => {
-    open += change
-    connections.updateUnsafe(open, context)
-  }
-  const enter = (socket: net.Socket, context: Context.Context<never>) =>
-    Effect.suspend(() => {
-      if (open >= maxConnections) return Effect.fail(full(maxConnections))
-      if (socket.closed) return Effect.void
-      count(1, context)
-      socket.once("close", () => count(-1, context))
-      return Effect.void
-    })
-  const admit = (socket: net.Socket, context: Context.Context<never>) => {
-    const [oldest] = unauthenticated
-    if (unauthenticated.size >= maxConnections) oldest?.destroy()
-    unauthenticated.add(socket)
-    return Effect.timeoutOrElse(
-      greet(socket, (knowsToken) => Effect.tap(contextFor(socket, knowsToken), () => enter(socket, context)), state),
-      { duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }
-    ).pipe(Effect.ensuring(Effect.sync(() => unauthenticated.delete(socket))))
-  }
+  const { contextOf, handshakeMillis, identify, refused, state, unauthenticated, withSignsOfLife } = options
+  const enter = entrance(options)
+  const admit = (socket: net.Socket, context: Context.Context<never>) =>
+    greet(
+      socket,
+      (knowsToken) =>
+        Effect.flatMap(identify(socket, knowsToken), (user) =>
+          Effect.map(enter(socket, user, context), () => contextOf(user))
+        ),
+      state
+    ).pipe(Effect.timeoutOrElse({ duration: handshakeMillis, orElse: () => Effect.fail(late(handshakeMillis)) }))
   return SocketServer.SocketServer.of({
     address: server.address,
     run: (handler) =>
@@ -77,9 +91,16 @@ export const admitClients = (
             Effect.onInterrupt(admit(socket, context), () => Effect.sync(() => socket.destroy())),
             {
               onFailure: (reason) => {
+                // `unauthenticated` has closed it, and has reported why.
+                if (unauthenticated.hasClosed(socket)) return Effect.void
                 const who = socket.remoteAddress ?? "a client that has left"
                 refuse(socket, reason)
-                return refused({ what: "client", reason: reason._tag, who, message: reason.message })
+                return refused({
+                  what: "client",
+                  reason: "limit" in reason ? reason.limit : reason._tag,
+                  who,
+                  message: reason.message
+                })
               },
               // Clients may leave at any time, or be killed.
               onSuccess: (services) => {
@@ -109,11 +130,16 @@ export const admitClients = (
 }
 
 const full = (max: number): StoreError.Reason =>
-  new StoreError.Unavailable({
-    message: `The server has ${max} connections already (maxConnections). Nothing was read or written. Try again later, or raise maxConnections`
+  new StoreError.Overloaded({
+    message: `The server has ${max} connections already (maxConnections). Nothing was read or written. Try again later, or raise maxConnections`,
+    limit: "maxConnections",
+    max
   })
 
 const late = (millis: number): StoreError.Reason =>
-  new StoreError.Unavailable({
-    message: `The client did not say who it is within ${millis} ms. Nothing was read or written`
+  new StoreError.LimitExceeded({
+    message: `The client did not say who it is within ${millis} ms (handshakeMillis). Nothing was read or written`,
+    limit: "handshakeMillis",
+    max: millis,
+    actual: millis
   })

@@ -5,7 +5,7 @@ import type * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
-import { type StoreKey, wholeOption } from "@weft/domain/extension"
+import type { StoreKey } from "@weft/domain/extension"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { type Permit, permitted } from "../auth/permitted.ts"
@@ -14,21 +14,15 @@ import type { Call, Member, Operation, ServerCall } from "../collections/Kind.ts
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
 import { type CallId, fromHeaders } from "../protocol/callId.ts"
-import { defaultMaxCalls } from "../protocol/callLimits.ts"
 import { waits, writes } from "../protocol/Mode.ts"
 import { wire } from "../protocol/Wire.ts"
 import * as idempotency from "./idempotency.ts"
 import { guards } from "./middleware.ts"
 import { RecentCalls } from "./RecentCalls.ts"
+import type { WorkLimits } from "./Workload.ts"
 
 /** Options of a server of collections. */
-export interface ServerOptions {
-  /**
-   * Calls, waits and streams that each connection may have in flight. The next one fails with `LimitExceeded`. Default
-   * 10,000.
-   */
-  readonly maxCalls?: number | undefined
-}
+export type ServerOptions = WorkLimits
 
 /** All servers of a member in this process share them. */
 const recentCalls = new WeakMap<Member, RecentCalls>()
@@ -108,9 +102,16 @@ const wrapperOf = (
 }
 
 const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Member, operation: Operation) => {
-  const { mode, right = writes(mode) ? "write" : "read", runs } = operation
+  const { isUpkeep, mode, right = writes(mode) ? "write" : "read", runs } = operation
   const store = storeOf(member, operation)
-  const target = { kind: member.need, name: member.name, isWrite: right === "write", store, waits: waits(mode) }
+  const target = {
+    kind: member.need,
+    name: member.name,
+    isWrite: right === "write",
+    store,
+    waits: waits(mode),
+    isUpkeep
+  }
   if (operation.mode === "feed") {
     const permitPart: Permit = (run) =>
       Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
@@ -134,10 +135,10 @@ const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Memb
  */
 export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
-  { maxCalls = defaultMaxCalls }: ServerOptions = {}
+  limits: ServerOptions = {}
 ): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
   const { group, members } = planOf(collections)
-  const guard = guards(wholeOption("maxCalls", maxCalls))
+  const guard = guards(limits)
   const handlers = members.flatMap(([tag, member]) =>
     Object.entries(member.table).map(([name, operation]) => {
       const label = `${tag}.${name}`

@@ -1,24 +1,27 @@
 /** Listens for clients, finds out who each one is, and lets in those that may use the server. */
+import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import * as NodeSocketServer from "@effect/platform-node/NodeSocketServer"
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
-import type * as SocketServer from "effect/socket/SocketServer"
+import * as SocketServer from "effect/socket/SocketServer"
 import * as StoreError from "@weft/domain/StoreError"
 import type { ServerState } from "../protocol/handshake.ts"
 import { admitClients } from "./admission.ts"
+import {
+  type ConnectionLimits,
+  defaultHandshakeMillis,
+  defaultMaxConnections,
+  unauthenticatedOf
+} from "./connectionLimits.ts"
 import { signsOfLife } from "./signsOfLife.ts"
 import type { Identity } from "../auth/Authenticator.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
 import { refusals } from "./refusals.ts"
 
-export interface ListenOptions extends CredentialOptions {
+export interface ListenOptions extends CredentialOptions, ConnectionLimits {
   /** Listens beyond this machine although anyone may connect. */
   readonly allowAnyone?: boolean | undefined
-  /** Connections that may be open at once. Further clients are refused, and try again. Default 1,024. */
-  readonly maxConnections?: number | undefined
-  /** Time that a client has to say who it is, in milliseconds. Default 10,000. */
-  readonly handshakeMillis?: number | undefined
 }
 
 /**
@@ -30,7 +33,12 @@ export const listen = Effect.fnUntraced(function* (
   contextOf: (identity: Identity) => Context.Context<never>,
   state: () => ServerState = () => ({})
 ): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError.StoreError, Scope.Scope> {
-  const { handshakeMillis = 10_000, host = "127.0.0.1", maxConnections = 1024, port } = options
+  const {
+    handshakeMillis = defaultHandshakeMillis,
+    host = "127.0.0.1",
+    maxConnections = defaultMaxConnections,
+    port
+  } = options
   yield* checkPort(port)
   // Without `noDelay`, a message can wait 40 ms for the acknowledgement of the one before. Without `keepAlive`, the
   // connection of a client that has lost its power or its network would stay open for ever.
@@ -45,13 +53,27 @@ export const listen = Effect.fnUntraced(function* (
     )
   )
   const refused = refusals()
-  return admitClients(terminator?.secure(plain, refused) ?? plain, {
+  // Its time is a little longer, so that a client is told why it has to leave.
+  const unauthenticated = yield* unauthenticatedOf({ maxConnections, handshakeMillis: handshakeMillis + 1000 }, refused)
+  const bounded = SocketServer.SocketServer.of({
+    address: plain.address,
+    run: (handler) =>
+      plain.run((connection) =>
+        Effect.contextWith((context: Context.Context<never>) => {
+          unauthenticated.add(Context.getUnsafe(context, NodeSocket.NetSocket))
+          return handler(connection)
+        })
+      )
+  })
+  return admitClients(terminator?.secure(bounded, refused) ?? bounded, {
     refused,
     state,
     withSignsOfLife: yield* signsOfLife(state),
+    unauthenticated,
     handshakeMillis,
     maxConnections,
-    contextFor: (socket, knowsToken) => Effect.map(authenticator.identify(socket, knowsToken), contextOf)
+    identify: (socket, knowsToken) => authenticator.identify(socket, knowsToken),
+    contextOf
   })
 })
 

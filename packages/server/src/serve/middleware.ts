@@ -1,5 +1,5 @@
 /**
- * What a server does around each call of a collection: it counts the calls of a connection, checks the rights of users,
+ * What a server does around each call of a collection: it refuses overload (`Workload.ts`), checks the rights of users,
  * and turns defects into typed errors.
  */
 import * as Effect from "effect/Effect"
@@ -8,10 +8,11 @@ import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
 import type { StoreError } from "@weft/domain/StoreError"
 import { User } from "../auth/Rights.ts"
-import { Open } from "../protocol/callLimits.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import { permitted, permittedStream, type Target } from "../auth/permitted.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
+import { payloadBytes } from "./payloadBytes.ts"
+import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "./Workload.ts"
 
 /** What `effect/rpc` tells a handler of a call. */
 export interface Call {
@@ -29,36 +30,60 @@ type Guard<S> = (
   handler: (payload: unknown, call: Call, permit: (run: S) => S) => S
 ) => (payload: unknown, call: Call) => S
 
+/** A call without a target may wait, too, as far as we know. */
+const laneOf = (target: Target | undefined): LaneName => {
+  if (target?.isUpkeep === true) return "upkeep"
+  if (target === undefined || target.waits) return "wait"
+  return target.isWrite ? "write" : "read"
+}
+
 /** Returns the guards of one server, for calls with one result and for streams. */
 export const guards = (
-  maxCalls: number
+  limits: WorkLimits
 ): {
   readonly call: Guard<Effect.Effect<any, StoreError, any>>
   readonly stream: Guard<Stream.Stream<any, StoreError, any>>
 } => {
-  const open = new WeakMap<ServerClient, Open>()
-  const openOf = (client: ServerClient): Open => {
-    let own = open.get(client)
-    if (own === undefined) open.set(client, (own = new Open("maxCalls", maxCalls, "server")))
-    return own
+  const workload = new Workload(limits)
+  const connections = new WeakMap<ServerClient, InFlight>()
+  const workOf = (name: string, lane: LaneName, user: string | undefined, payload: unknown, call: Call): Work => {
+    let connection = connections.get(call.client)
+    if (connection === undefined) connections.set(call.client, (connection = new InFlight()))
+    const max = workload.limits.maxUserQueueBytes
+    return {
+      name,
+      lane,
+      connection,
+      user,
+      bytes: payloadBytes(payload, max) + payloadBytes(call.headers, max),
+      weight: 1
+    }
   }
   return {
-    call: (name, target, handler) => (payload, call) => {
-      const counted = openOf(call.client).call(name, (fiber) => {
-        const user = fiber.getRef(User)
-        return handler(payload, call, (run) =>
-          user === undefined || target === undefined ? run : permitted(user, target, run)
-        )
-      })
-      return withoutDefects(name, answerWhenRead(counted))
+    call: (name, target, handler) => {
+      const lane = laneOf(target)
+      return (payload, call) => {
+        const counted = Effect.withFiber((fiber) => {
+          const user = fiber.getRef(User)
+          return workload.call(workOf(name, lane, user, payload, call), () =>
+            handler(payload, call, (run) =>
+              user === undefined || target === undefined ? run : permitted(user, target, run)
+            )
+          )
+        })
+        return withoutDefects(name, answerWhenRead(counted))
+      }
     },
     stream: (name, target, handler) => (payload, call) => {
-      const opened = Effect.map(User, (user) =>
-        handler(payload, call, (run) =>
-          user === undefined || target === undefined ? run : permittedStream(user, target, run)
+      const opened = Effect.map(User, (user) => {
+        const parts = Stream.suspend(() =>
+          handler(payload, call, (run) =>
+            user === undefined || target === undefined ? run : permittedStream(user, target, run)
+          )
         )
-      )
-      return streamWithoutDefects(name, partsWhenRead(openOf(call.client).stream(name, Stream.unwrap(opened))))
+        return workload.stream(workOf(name, "wait", user, payload, call), parts)
+      })
+      return streamWithoutDefects(name, partsWhenRead(Stream.unwrap(opened)))
     }
   }
 }

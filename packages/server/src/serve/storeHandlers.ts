@@ -44,7 +44,9 @@ export const layerHandlers: Layer.Layer<
     }
     return StoreRpcs.of({
       "Store.open": ({ protocol: theirs }) =>
-        theirs === protocol ? Effect.succeed(shared.capabilities) : Effect.fail(otherProtocol(theirs)),
+        theirs === protocol
+          ? Effect.map(ConnectionStore, (own) => (own ?? shared).capabilities)
+          : Effect.fail(otherProtocol(theirs)),
       "Store.read": ({ request, since }, call) =>
         withoutDefects(
           "Store.read",

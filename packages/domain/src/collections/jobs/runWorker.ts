@@ -21,6 +21,7 @@ const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
 /** Whether the store did not answer or was too busy. All other errors would come again. */
 export const isTemporary = ({ reason }: StoreError): boolean =>
   reason._tag === "Unavailable" ||
+  reason._tag === "Overloaded" ||
   reason._tag === "CommitUnknown" ||
   (reason._tag === "LimitExceeded" && limitsOfWaiting.includes(reason.limit))
 

@@ -16,6 +16,7 @@ import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as StoreError from "../../backend/StoreError.ts"
 import type { AttemptState } from "./AttemptState.ts"
+import { CommitThrottle } from "./CommitThrottle.ts"
 import { SpeculativeReads } from "./SpeculativeReads.ts"
 import { refusedError } from "./commitSync.ts"
 import {
@@ -39,6 +40,9 @@ import type { StoreClient } from "./StoreClient.ts"
 const firstResendMillis = 2
 const maxResendMillis = 250
 
+/** Backoff after an overloaded server has refused a batch, in milliseconds. */
+const overloadBackoffMillis = 50
+
 export class GroupCommit {
   private readonly engine: StoreClient
   readonly speculativeReads: SpeculativeReads = new SpeculativeReads()
@@ -47,12 +51,16 @@ export class GroupCommit {
   /** Whether the last commit had a batch of its own, and none arrived while it was in flight. */
   private isAlone = false
   private sentNanos = 0n
+  /** Only for the store of a server. */
+  private readonly throttle: CommitThrottle | undefined
   private wakeSender: (() => void) | undefined = undefined
   /** Sequences of commits whose outcome is still unknown. The store must remember them. */
   readonly unknownSequences: Set<number> = new Set()
 
   constructor(engine: StoreClient) {
     this.engine = engine
+    const { maxQueueMillis } = engine.backend.capabilities
+    this.throttle = maxQueueMillis === undefined ? undefined : new CommitThrottle(maxQueueMillis, engine.clock)
   }
 
   /**
@@ -86,6 +94,7 @@ export class GroupCommit {
       return pending
     }
     if (pending.writes.length > 0) this.speculativeReads.add(pending)
+    this.throttle?.queued(pending)
     this.queue.push(pending)
     const wake = this.wakeSender
     this.wakeSender = undefined
@@ -196,6 +205,7 @@ export class GroupCommit {
   }
 
   private sendBatch(): Effect.Effect<void> {
+    if (this.throttle !== undefined) this.refuseLate(this.throttle)
     const { batch, requests } = this.makeBatch()
     if (batch.length === 0) return Effect.void
     const { stats } = this.engine
@@ -204,10 +214,16 @@ export class GroupCommit {
     this.sentNanos = this.engine.clock.monotonicTimeNanosUnsafe()
     return Effect.flatMap(Effect.exit(this.engine.backend.commit(requests)), (exit) => {
       if (Exit.isSuccess(exit) && exit.value.length === batch.length) {
+        this.throttle?.answered(batch.length, Number(this.sentNanos) / 1e6, this.queue[0]?.queuedMillis)
         this.recordOutcomes(batch, exit.value)
         return Effect.void
       }
       const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+      if (error?.reason._tag === "Overloaded") {
+        this.throttle?.refused(this.queue[0]?.queuedMillis)
+        this.failAll(batch, () => error)
+        return Effect.sleep(overloadBackoffMillis)
+      }
       if (error !== undefined && error.reason._tag !== "CommitUnknown") {
         if (separate(batch, error, this.unknownSequences)) [this.queue, this.inFlight] = [[...batch, ...this.queue], []]
         else this.failAll(batch, () => error)
@@ -217,6 +233,14 @@ export class GroupCommit {
     })
   }
 
+  private refuseLate(throttle: CommitThrottle): void {
+    const late = throttle.takeLate(this.queue)
+    if (late.length === 0) return
+    const error = throttle.backlog.tooLate("The commit")
+    for (const pending of late) this.recordOutcome(pending, { _tag: "Failed", error })
+    this.notifyAll(late)
+  }
+
   private makeBatch(): { batch: ReadonlyArray<PendingCommit>; requests: ReadonlyArray<CommitRequest> } {
     const { engine } = this
     const resolvedBelow = this.resolvedBelow(engine.sequence + 1)
@@ -224,7 +248,10 @@ export class GroupCommit {
     const batch: Array<PendingCommit> = []
     const requests: Array<CommitRequest> = []
     const refused: Array<PendingCommit> = []
-    for (const pending of this.queue.splice(0, nextBatchLength(this.queue, engine.limits))) {
+    for (const pending of this.queue.splice(
+      0,
+      nextBatchLength(this.queue, engine.limits, this.throttle?.maxBatchLength)
+    )) {
       // A commit without reads gets the newest version as its base, so the store would accept it in the new epoch.
       const isOfOldEpoch = pending.opened !== undefined && pending.opened !== engine.opened
       const checks = isOfOldEpoch ? { keys: [], ranges: [], local: false } : checksOf(pending, batch.length)

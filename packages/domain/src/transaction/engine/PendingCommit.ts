@@ -65,6 +65,8 @@ export class PendingCommit {
   bytes: number
   /** Wall time of the commit. If negative, the time at which its batch is built, by the store's clock. */
   atMillis = -1
+  /** Monotonic time at which it was queued, in milliseconds. Only `CommitThrottle` sets it. */
+  queuedMillis = 0
   durability: Durability | undefined = undefined
   /** `opened` of its attempt. */
   opened: object | undefined = undefined
@@ -228,8 +230,8 @@ const rangeCheckOf = (
  * together as one may write, so there is room for what they have read. Otherwise a store could refuse commits that are
  * small enough by themselves.
  */
-export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Limits): number => {
-  const maxCommits = Math.min(queue.length, limits.batchRequests, Math.ceil(limits.outcomesPerSession / 4))
+export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Limits, max = Infinity): number => {
+  const maxCommits = Math.min(queue.length, max, limits.batchRequests, Math.ceil(limits.outcomesPerSession / 4))
   let bytes = 0
   for (let count = 0; count < maxCommits; count++) {
     bytes += queue[count]!.bytes

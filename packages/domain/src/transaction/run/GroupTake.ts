@@ -174,7 +174,7 @@ export class GroupTake<A> {
 /** Whether a failure is an error of the store, which all fibers would get. */
 const isOfStore = (exit: Exit.Failure<unknown, StoreError>): boolean => {
   const error = Exit.findErrorOption(exit)
-  return error._tag === "Some" && ["Unavailable", "CommitUnknown"].includes(error.value.reason._tag)
+  return error._tag === "Some" && ["Unavailable", "Overloaded", "CommitUnknown"].includes(error.value.reason._tag)
 }
 
 /** Takes from a collection, together with other fibers where possible. */

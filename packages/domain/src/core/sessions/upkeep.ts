@@ -1,0 +1,24 @@
+/**
+ * Recognizes upkeep: the reads and commits by which a process keeps its session, or releases what it holds. Overload must
+ * not refuse them. Otherwise processes would lose their locks, or keep them too long.
+ */
+import type { ReadRequest, Write } from "../commits/Commit.ts"
+import type { Key } from "../keys/Key.ts"
+import { shared } from "../SystemKeys.ts"
+
+const held = [shared.sessions, shared.locks, shared.modeLocks]
+
+const isOfHeld = (key: Key): boolean => key[0] === shared.sessions[0] && held.some((prefix) => key.startsWith(prefix))
+
+const isOfSession = (write: Write): boolean => write._tag === "Set" && write.key.startsWith(shared.sessions)
+
+/** A release of a lock and an acknowledgement delete the cleanup action that the session has for them. */
+const isRelease = (write: Write): boolean => write._tag === "Delete" && isOfHeld(write.key)
+
+/** Also true for the commit that opens a session. */
+export const isHeartbeat = (writes: ReadonlyArray<Write>): boolean => writes.length > 0 && writes.every(isOfSession)
+
+export const isUpkeepCommit = (writes: ReadonlyArray<Write>): boolean => isHeartbeat(writes) || writes.some(isRelease)
+
+export const isUpkeepRead = ({ keys, ranges }: ReadRequest): boolean =>
+  keys.some(isOfHeld) || ranges.some(({ start }) => isOfHeld(start))

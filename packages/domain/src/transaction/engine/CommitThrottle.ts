@@ -1,0 +1,39 @@
+/** Finds the commits that have waited too long for an overloaded server. */
+import { BatchThrottle } from "../../backend/BatchThrottle.ts"
+import { isHeartbeat, isUpkeepCommit } from "../../core/sessions/upkeep.ts"
+import type { PendingCommit } from "./PendingCommit.ts"
+
+/** A heartbeat waits at most so many times `maxQueueMillis` behind a burst. Its lease would end before the burst does. */
+const heartbeatFactor = 8
+
+export class CommitThrottle extends BatchThrottle {
+  #heartbeats: Array<PendingCommit> = []
+
+  queued(pending: PendingCommit): void {
+    pending.queuedMillis = this.now()
+    this.backlog.arrive(1)
+    if (isHeartbeat(pending.writes)) this.#heartbeats.push(pending)
+  }
+
+  /** Removes the commits that have waited too long from the queue, and returns them. Upkeep stays. */
+  takeLate(queue: Array<PendingCommit>): ReadonlyArray<PendingCommit> {
+    const now = this.now()
+    const latest = now - (this.#isHeartbeatLate(now) ? this.backlog.maxQueueMillis : this.backlog.maxWaitMillis)
+    const late: Array<PendingCommit> = []
+    let kept = 0
+    for (let i = 0; i < queue.length && queue[i]!.queuedMillis < latest; i++) {
+      const pending = queue[i]!
+      if (isUpkeepCommit(pending.writes)) queue[kept++] = pending
+      else late.push(pending)
+    }
+    if (late.length > 0) queue.splice(kept, late.length)
+    return late
+  }
+
+  #isHeartbeatLate(now: number): boolean {
+    if (this.#heartbeats.length === 0) return false
+    this.#heartbeats = this.#heartbeats.filter(({ status }) => status === "queued")
+    const since = this.#heartbeats[0]?.queuedMillis ?? now
+    return now - since > this.backlog.maxQueueMillis * heartbeatFactor + this.backlog.stallMillis
+  }
+}

@@ -1,0 +1,92 @@
+/**
+ * Bounds the connections of a port that have not authenticated yet, in number and in time. They must not keep the real
+ * clients out. So a new connection is never refused: the oldest one of the address with the most is closed instead.
+ */
+import type { Socket } from "node:net"
+
+export interface Options {
+  /** Connections that may be unauthenticated at once. */
+  readonly maxConnections: number
+  /** Time from the start of a connection until it must have authenticated, in milliseconds. Bytes don't prolong it. */
+  readonly handshakeMillis: number
+  /** Called for each connection that is closed here, with the name of the limit. */
+  readonly onClosed: (limit: "maxConnections" | "handshakeMillis", address: string, message: string) => void
+}
+
+interface Pending {
+  readonly socket: Socket
+  readonly timer: NodeJS.Timeout
+}
+
+/** Node takes a longer delay for 1 ms. */
+const maxTimerMillis = 2 ** 31 - 1
+
+/** With the remote address, this names a connection. A socket and the TLS socket on top of it have the same name. */
+const nameOf = ({ localAddress, remotePort }: Socket): string => `${localAddress} ${remotePort}`
+
+export class Unauthenticated {
+  readonly #options: Options
+  /** The connections of each address by their names, the oldest first. No address has none. */
+  readonly #byAddress = new Map<string, Map<string, Pending>>()
+  readonly #closed = new WeakSet<Socket>()
+  #size = 0
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  /** Call it with each new connection, before any TLS handshake. */
+  add(socket: Socket): void {
+    const { handshakeMillis, maxConnections } = this.#options
+    const address = socket.remoteAddress
+    // It has left already.
+    if (address === undefined || socket.destroyed) return void socket.destroy()
+    if (this.#size >= maxConnections) this.#closeOne()
+    const name = nameOf(socket)
+    const late = () =>
+      this.#close(address, name, "handshakeMillis", `it did not authenticate within ${handshakeMillis} ms`)
+    this.#remove(address, name)?.destroy()
+    const pending = { socket, timer: setTimeout(late, Math.min(handshakeMillis, maxTimerMillis)).unref() }
+    this.#byAddress.set(address, (this.#byAddress.get(address) ?? new Map<string, Pending>()).set(name, pending))
+    this.#size++
+    socket.once("close", () => {
+      if (this.#byAddress.get(address)?.get(name) === pending) this.#remove(address, name)
+    })
+  }
+
+  /** Lets a connection stay. `socket` may be the TLS socket on top of the one that was added. */
+  authenticated(socket: Socket): void {
+    this.#remove(socket.remoteAddress ?? "", nameOf(socket))
+  }
+
+  /** Whether this socket was closed here. */
+  hasClosed(socket: Socket): boolean {
+    return this.#closed.has(socket)
+  }
+
+  #closeOne(): void {
+    let most: { readonly address: string; readonly size: number } | undefined
+    for (const [address, { size }] of this.#byAddress) if (size > (most?.size ?? 0)) most = { address, size }
+    if (most === undefined) return
+    const [oldest] = this.#byAddress.get(most.address)!.keys()
+    const message = `it was the oldest of ${this.#size} connections that had not authenticated`
+    this.#close(most.address, oldest!, "maxConnections", message)
+  }
+
+  #close(address: string, name: string, limit: "maxConnections" | "handshakeMillis", message: string): void {
+    const socket = this.#remove(address, name)
+    if (socket !== undefined) this.#closed.add(socket.destroy())
+    this.#options.onClosed(limit, address, message)
+  }
+
+  #remove(address: string, name: string): Socket | undefined {
+    const ofAddress = this.#byAddress.get(address)
+    const pending = ofAddress?.get(name)
+    if (ofAddress === undefined || pending === undefined) return undefined
+    clearTimeout(pending.timer)
+    ofAddress.delete(name)
+    if (ofAddress.size === 0) this.#byAddress.delete(address)
+    this.#size--
+    return pending.socket
+  }
+}

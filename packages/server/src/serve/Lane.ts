@@ -1,0 +1,184 @@
+/**
+ * Runs one kind of calls of one user, as many at once as the store can do in time. The others wait, and their connections
+ * take turns. A call that has waited too long is refused before it has done anything.
+ *
+ * The limit needs no setting. By Little's law, calls take `maxQueueMillis` if as many run at once as end in that time. A
+ * few more may run, so the limit rises until calls take that long. Every lane has the same few, so users who compete
+ * for a store end up with equal shares of it, as the connections of FAST TCP do.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Metric from "effect/Metric"
+import { Backlog, burstFactor } from "@weft/domain/internal"
+
+/** Calls that may run beyond those that have ended in the last `maxQueueMillis`. */
+export const spareCalls = 8
+
+/**
+ * Calls that end without waiting for anything may block the event loop so long, in milliseconds. Then the lane pauses for
+ * one turn, in which the server answers pings and other users.
+ */
+const sliceMillis = 10
+
+const queuedCalls = Metric.gauge("weft_server_queued_calls", { description: "Calls that wait for their turn" })
+
+/** One call in a lane. */
+export interface Turn {
+  /** Calls of the same connection start in order. */
+  readonly connection: object
+  /** How many calls it counts as, such as the commits of a batch. */
+  readonly weight: number
+  /** When it has arrived, and later when it has started, in milliseconds of a monotonic clock. */
+  sinceMillis: number
+  state: "new" | "queued" | "running"
+  /** Set while it is queued. Gets whether the call may run. */
+  resume: ((isStarted: boolean) => void) | undefined
+}
+
+export interface Policy {
+  /** `false` for calls that may take any time. They would keep all others waiting. */
+  readonly limitsRunning: boolean
+  /** `false` for calls that must get through. They may always wait as long as those of a burst. */
+  readonly sheds: boolean
+}
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+export class Lane {
+  readonly backlog: Backlog
+  /** Bytes of the calls that wait or run. The owner of the lane counts them. */
+  bytes = 0
+  readonly #policy: Policy
+  readonly #clock: Clock.Clock
+  /** The queue of each connection, in the order of their turns. None is empty. */
+  readonly #queues = new Map<object, Set<Turn>>()
+  #queued = 0
+  #oldestSince: number | undefined
+  #running = 0
+  #lastStarted: Turn | undefined
+  #busyMillis = 0
+  #isDrainScheduled = false
+  #isWatched = false
+
+  constructor(policy: Policy, maxQueueMillis: number, clock: Clock.Clock) {
+    this.backlog = new Backlog(maxQueueMillis)
+    this.#policy = policy
+    this.#clock = clock
+  }
+
+  /** Returns whether the call may run at once. If not, `wait` for its turn. In both cases, `leave` at its end. */
+  enter(turn: Turn): boolean {
+    this.backlog.arrive(turn.weight)
+    if (this.#queued > 0 || !this.#hasCapacity()) return false
+    this.#start(turn)
+    return true
+  }
+
+  /** Returns `true` when the call may run, or `false` if it has waited too long. */
+  wait(turn: Turn, fiber: AnyFiber): Effect.Effect<boolean> {
+    return Effect.callback((resume) => {
+      turn.state = "queued"
+      turn.sinceMillis = this.#now()
+      turn.resume = (isStarted) => resume(Effect.succeed(isStarted))
+      const queue = this.#queues.get(turn.connection)
+      if (queue === undefined) this.#queues.set(turn.connection, new Set([turn]))
+      else queue.add(turn)
+      this.#queued++
+      this.#oldestSince ??= turn.sinceMillis
+      this.#drainSoon(fiber)
+      this.#watch(fiber)
+    })
+  }
+
+  leave(turn: Turn, fiber: AnyFiber): void {
+    if (turn.state === "queued") return this.#dequeue(turn)
+    if (turn.state === "new") return
+    const now = this.#now()
+    this.#running -= turn.weight
+    this.backlog.end(turn.weight, now, this.#oldestSince)
+    // If no call has started since, this one has probably blocked the event loop all the time. If not, a pause is harmless.
+    if (turn === this.#lastStarted) this.#busyMillis += now - turn.sinceMillis
+    if (this.#queued > 0 || this.#busyMillis >= sliceMillis) this.#drainSoon(fiber)
+  }
+
+  #now(): number {
+    return Number(this.#clock.monotonicTimeNanosUnsafe()) / 1e6
+  }
+
+  #hasCapacity(): boolean {
+    if (this.#busyMillis >= sliceMillis) return false
+    return !this.#policy.limitsRunning || this.#running < spareCalls + this.backlog.recentlyEnded
+  }
+
+  #start(turn: Turn): void {
+    turn.state = "running"
+    turn.sinceMillis = this.#now()
+    this.#running += turn.weight
+    this.#lastStarted = turn
+  }
+
+  #dequeue(turn: Turn): void {
+    const queue = this.#queues.get(turn.connection)!
+    queue.delete(turn)
+    if (queue.size === 0) this.#queues.delete(turn.connection)
+    turn.state = "new"
+    if (--this.#queued === 0) this.#oldestSince = undefined
+  }
+
+  #drainSoon(fiber: AnyFiber): void {
+    if (this.#isDrainScheduled) return
+    this.#isDrainScheduled = true
+    fiber.currentDispatcher.scheduleTask(() => {
+      this.#isDrainScheduled = false
+      this.#busyMillis = 0
+      this.#refuseLate()
+      this.#startNext()
+    }, 0)
+  }
+
+  #refuseLate(): void {
+    const { maxQueueMillis, maxWaitMillis } = this.backlog
+    const latest = this.#now() - (this.#policy.sheds ? maxWaitMillis : maxQueueMillis * burstFactor)
+    this.#oldestSince = undefined
+    for (const queue of this.#queues.values()) {
+      for (const turn of queue) {
+        if (turn.sinceMillis >= latest) {
+          this.#oldestSince = Math.min(this.#oldestSince ?? turn.sinceMillis, turn.sinceMillis)
+          break
+        }
+        this.#dequeue(turn)
+        turn.resume!(false)
+      }
+    }
+  }
+
+  #startNext(): void {
+    // The loop also visits a connection again that it has moved to the end.
+    for (const [connection, queue] of this.#queues) {
+      if (!this.#hasCapacity()) return
+      const turn = queue.values().next().value!
+      this.#dequeue(turn)
+      if (this.#queues.delete(connection)) this.#queues.set(connection, queue)
+      this.#start(turn)
+      turn.resume!(true)
+    }
+  }
+
+  /** Refuses late calls also while none ends, and reports the length of the queue, until it is empty. */
+  #watch({ context }: AnyFiber): void {
+    if (this.#isWatched) return
+    this.#isWatched = true
+    let reported = 0
+    const check = Effect.sync(() => {
+      this.#refuseLate()
+      queuedCalls.modifyUnsafe(this.#queued - reported, context)
+      reported = this.#queued
+      return (this.#isWatched = this.#queued > 0)
+    })
+    const checks = Effect.repeat(Effect.delay(check, this.backlog.maxQueueMillis / 2), {
+      while: (isQueued) => isQueued
+    })
+    Effect.runFork(Effect.provideService(checks, Clock.Clock, this.#clock))
+  }
+}
