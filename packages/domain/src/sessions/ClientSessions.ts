@@ -5,6 +5,7 @@
  * A server keeps nothing of it that another server would miss. It only caches the session until it ends.
  */
 import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
@@ -31,7 +32,7 @@ import * as sessionOps from "./sessionOps.ts"
 import * as Sessions from "./Sessions.ts"
 
 /** The longest lease of a client, in milliseconds. Others wait so long for the locks of a dead client. */
-export const maxLeaseMillis = 600_000
+const maxLeaseMillis = 600_000
 
 /** A session as its client knows it. */
 export interface Opened {
@@ -43,12 +44,13 @@ export interface Opened {
 /** `outdated`: the store has begun a new epoch. The client must end its work and close the session. */
 export type State = "open" | "gone" | "outdated"
 
-/** The `key` of the `Denied` with which a call under an ended session fails. */
-export const endedKey = "weft-session"
-
+/** Clients recognize it by its key. */
 const ended = (): StoreError =>
   storeError(
-    new Denied({ message: "The session of this call has ended. Nothing was done. Open another one", key: endedKey })
+    new Denied({
+      message: "The session of this call has ended. Nothing was done. Open another one",
+      key: "weft-session"
+    })
   )
 
 /** What one server knows of the clients' sessions in one store. */
@@ -142,11 +144,11 @@ export const close = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<void, 
   )
 
 /**
- * Runs `self` so that `Sessions.current` returns a client's session. If that has ended, `Sessions.current` fails with
- * `Denied`, whose key is `endedKey`.
+ * Returns the context in which `Sessions.current` is a client's session. If that has ended, `Sessions.current` fails with
+ * `Denied`, whose key is `weft-session`.
  */
-export const under = <A, E, R>(store: StoreKey<any>, id: string, self: Effect.Effect<A, E, R>) =>
-  Effect.provideService(self, OfClient, { store, session: attach(store, id) })
+export const contextOf = (store: StoreKey<any>, id: string): Context.Context<never> =>
+  Context.make(OfClient, { store, session: attach(store, id) })
 
 const attach = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<Sessions.Session, StoreError, Id> =>
   Effect.flatMap(store, (shape: StoreShape) => {

@@ -4,12 +4,12 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import type { StoreKey } from "@weft/domain/extension"
+import { outsideLocks, type StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import { Denied, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { outsideTransactions } from "@weft/domain/internal"
-import { covers, missingRight, type Need } from "./needs.ts"
+import { covers, missingRight, type Need, type Rights } from "./needs.ts"
 import { rights, User } from "./Rights.ts"
 
 export type { Need } from "./needs.ts"
@@ -31,18 +31,28 @@ export interface Target {
 const needsOf = ({ isWrite, kind = "collection", name }: Target): ReadonlyArray<Need> => [{ kind, name, isWrite }]
 
 /** Rights are in `Store`. Without that service, users may do nothing. */
-const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+export const rightsOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
   Effect.flatMap(Effect.serviceOption(Store), (store) =>
-    Effect.flatMap(
-      Option.isNone(store) ? Effect.succeedNone : Effect.provideService(rights.get(user), Store, store.value),
-      (found) => {
-        const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
-        return missing === undefined
-          ? Effect.void
-          : Effect.fail(storeError(new Denied({ message: missingRight(user, missing) })))
-      }
-    )
+    Option.isNone(store) ? Effect.succeedNone : Effect.provideService(rights.get(user), Store, store.value)
   )
+
+const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
+  Effect.flatMap(rightsOf(user), (found) => {
+    const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
+    return missing === undefined
+      ? Effect.void
+      : Effect.fail(storeError(new Denied({ message: missingRight(user, missing) })))
+  })
+
+/** Fails with `Denied` if `Rights.User` has no right at all. */
+export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(User, (user) => {
+  if (user === undefined) return Effect.void
+  return Effect.flatMap(rightsOf(user), (found) => {
+    if (Option.exists(found, (entry) => Object.values(entry).some(({ length }) => length > 0))) return Effect.void
+    const message = `User ${JSON.stringify(user)} has no rights, and so can't have a session. Ask an administrator for the right`
+    return Effect.fail(storeError(new Denied({ message })))
+  })
+})
 
 /** Waits until the user has lost a right, then fails with `Denied`. */
 const lossOfRight = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<never, StoreError> =>
@@ -50,7 +60,11 @@ const lossOfRight = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<ne
     Option.isNone(store)
       ? Effect.andThen(check(user, needs), Effect.never)
       : outsideTransactions(
-          Effect.provideService(Tx.transact(Effect.andThen(check(user, needs), Tx.retry)), Store, store.value)
+          Effect.provideService(
+            outsideLocks(Tx.transact(Effect.andThen(check(user, needs), Tx.retry))),
+            Store,
+            store.value
+          )
         )
   )
 

@@ -7,7 +7,6 @@
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Base64Url from "effect/encoding/Base64Url"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -21,7 +20,10 @@ import { wholeOption } from "@weft/domain/extension"
 import { NamespaceMismatch } from "@weft/domain/internal"
 import { CommitUnknown, make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { Transaction } from "@weft/domain/Transaction"
-import { make as makeClient, noHeaders } from "./calls.ts"
+import { CallIds } from "./CallIds.ts"
+import { type Client, make as makeClient, noHeaders } from "./calls.ts"
+import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
+import { outsideRemoteLocks, streamHeaders, withSessionHeaders } from "./fences.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import { type CallId, deduplicationMillis, toHeaders } from "../protocol/callId.ts"
 import { defaultMaxCalls, Open } from "../protocol/callLimits.ts"
@@ -48,8 +50,16 @@ export interface RemoteOptions {
 
 /** Sends calls to the server. `tag` is the name of the remote operation. */
 export interface RemoteShape {
-  /** Calls an operation that has one result. `mode` says whether the call may be retried. */
-  readonly call: (tag: string, mode: Mode, payload: unknown) => Effect.Effect<any, StoreError>
+  /**
+   * Calls an operation that has one result. `mode` says whether the call may be retried. Upkeep, such as a release, does
+   * not count towards `maxCalls`, and no lock fences it.
+   */
+  readonly call: (tag: string, mode: Mode, payload: unknown, isUpkeep?: boolean) => Effect.Effect<any, StoreError>
+  /**
+   * Returns the session of this connection in a store, by the key of its service. If there is none, or it was lost, begins
+   * to open one, and does not wait for that.
+   */
+  readonly session: (store?: string) => Effect.Effect<ClientSession>
   /** Calls an operation that reads a list. If that is too long for one message, the stream `chunksTag` sends it. */
   readonly list: (tag: string, chunksTag: string, payload: unknown) => Effect.Effect<any, StoreError>
   /** Calls an operation whose result is a stream. With `resume`, it goes on after a lost connection. */
@@ -72,42 +82,32 @@ export const make = (
     const timeoutMillis = Math.min(given, maxTimeoutMillis)
     const retry = options.retry ?? defaultRetry
     const { ask, listen } = yield* makeClient({ group, waits, retry, timeoutMillis })
-    const ids = new CallIds()
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
 
-    const write = (tag: string, payload: unknown, mode: Mode) => {
-      const id = ids.next()
-      const lost = (loss: string) => unknownOutcome(tag, id, loss)
-      const asked = Effect.onExitPrimitive(ask(tag, payload, toHeaders(id), lost), (exit) => {
-        if (mode !== "write" && (Exit.hasInterrupts(exit) || Option.exists(Exit.findErrorOption(exit), isTooLong)))
-          return requeue(tag, id, lost)
-        ids.release(id)
-        return undefined
-      })
-      return mode === "write" ? Effect.uninterruptible(asked) : asked
-    }
+    const { connection, session } = yield* makeSessions({
+      call: (tag, payload) => ask(tag, payload, noHeaders, (loss) => unavailable(tag, loss)),
+      retry
+    })
 
-    /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
-    const requeue = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
-      const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, noHeaders, lost)
-      return Effect.andThen(
-        Effect.retry(asked, Schedule.upTo(retry, { duration: timeoutMillis })),
-        Effect.sync(() => ids.release(id))
+    const write = writer({ ask, connection, retry, timeoutMillis })
+
+    const start = (tag: string, mode: Mode, payload: unknown) => (fiber: Fiber.Fiber<unknown, unknown>) => {
+      const defect = misplaced(tag, fiber)
+      if (defect !== undefined) return Effect.die(defect)
+      if (mode !== "read" && mode !== "wait") return write(tag, payload, mode, fiber)
+      return withSessionHeaders(fiber, connection, noHeaders, (headers) =>
+        ask(tag, payload, headers, (loss) => unavailable(tag, loss))
       )
     }
 
-    const call: RemoteShape["call"] = (tag, mode, payload) =>
-      open.call(tag, (fiber) => {
-        const defect = misplaced(tag, fiber)
-        if (defect !== undefined) return Effect.die(defect)
-        return mode === "read" || mode === "wait"
-          ? ask(tag, payload, noHeaders, (loss) => unavailable(tag, loss))
-          : write(tag, payload, mode)
-      })
+    const call: RemoteShape["call"] = (tag, mode, payload, isUpkeep = false) =>
+      isUpkeep
+        ? outsideRemoteLocks(Effect.withFiber(start(tag, mode, payload)))
+        : open.call(tag, start(tag, mode, payload))
 
     const leaveServer = yield* LeaveServer
-    const stream: RemoteShape["feed"] = (tag, payload, resume) => {
-      const opened = (next: unknown) => listen(tag, next, (loss) => unavailable(tag, loss))
+    const stream = (tag: string, payload: unknown, resume: Resume<any, any> | undefined, headers = noHeaders) => {
+      const opened = (next: unknown) => listen(tag, next, (loss) => unavailable(tag, loss), headers)
       return resume === undefined
         ? opened(payload)
         : resuming(opened, payload, resume, { leaveServer, retry, timeoutMillis })
@@ -115,6 +115,7 @@ export const make = (
 
     return {
       call,
+      session,
       list: (tag, chunksTag, payload) =>
         Effect.catchIf(call(tag, "read", payload), isTooLong, () =>
           Effect.map(call(chunksTag, "read", payload), (chunks: ReadonlyArray<ReadonlyArray<unknown>>) => chunks.flat())
@@ -125,12 +126,46 @@ export const make = (
           Stream.unwrap(
             Effect.withFiber((fiber) => {
               const defect = misplaced(tag, fiber)
-              return defect === undefined ? Effect.succeed(stream(tag, payload, resume)) : Effect.die(defect)
+              if (defect !== undefined) return Effect.die(defect)
+              return Effect.map(streamHeaders(fiber, connection), (headers) => stream(tag, payload, resume, headers))
             })
           )
         )
     }
   })
+
+interface WriterOptions extends Pick<Client, "ask"> {
+  readonly connection: Connection
+  readonly retry: Schedule.Schedule<unknown>
+  readonly timeoutMillis: number
+}
+
+/** Returns the function that sends calls with an id, so that they take effect once. */
+const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions) => {
+  const ids = new CallIds()
+
+  /** The caller of a take was interrupted. Until the server has answered, it may have taken something. */
+  const requeue = (tag: string, id: CallId, lost: (loss: string) => StoreError) => {
+    const asked = ask(`${tag.slice(0, tag.lastIndexOf("."))}.requeue`, id, noHeaders, lost)
+    return Effect.andThen(
+      Effect.retry(asked, Schedule.upTo(retry, { duration: timeoutMillis })),
+      Effect.sync(() => ids.release(id))
+    )
+  }
+
+  return (tag: string, payload: unknown, mode: Mode, fiber: Fiber.Fiber<unknown, unknown>) => {
+    const id = ids.next()
+    const lost = (loss: string) => unknownOutcome(tag, id, loss)
+    const sent = withSessionHeaders(fiber, connection, toHeaders(id), (headers) => ask(tag, payload, headers, lost))
+    const asked = Effect.onExitPrimitive(sent, (exit) => {
+      if (mode !== "write" && (Exit.hasInterrupts(exit) || Option.exists(Exit.findErrorOption(exit), isTooLong)))
+        return requeue(tag, id, lost)
+      ids.release(id)
+      return undefined
+    })
+    return mode === "write" ? Effect.uninterruptible(asked) : asked
+  }
+}
 
 /** Whether the server has read or taken too much for one response. */
 const isTooLong = (error: unknown): boolean =>
@@ -153,21 +188,3 @@ const unknownOutcome = (tag: string, { sequence, series }: CallId, loss: string)
       sequence
     })
   )
-
-/** 96 random bits in 16 characters. Up to 32 characters, an id is decoded several times as fast. */
-const newSeries = (): string => Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
-
-/** Numbers the calls of one client. As many series are open as calls were ever in flight at once. */
-class CallIds {
-  readonly #ended: Array<CallId> = []
-
-  next(): CallId {
-    const last = this.#ended.pop() ?? { series: newSeries(), sequence: 0 }
-    return { series: last.series, sequence: last.sequence + 1 }
-  }
-
-  /** The call has ended, and the client needs its result no more. */
-  release(id: CallId): void {
-    this.#ended.push(id)
-  }
-}

@@ -12,6 +12,7 @@ import type * as Rpc from "effect/rpc/Rpc"
 import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
+import { hasCallId } from "../protocol/callId.ts"
 import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
 import { denialOf, isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
@@ -33,7 +34,12 @@ export interface Client {
     lost: Lost
   ) => Effect.Effect<unknown, StoreError>
   /** Opens a stream. It fails with what `lost` makes of the message if the connection breaks. */
-  readonly listen: (tag: string, payload: unknown, lost: Lost) => Stream.Stream<unknown, StoreError>
+  readonly listen: (
+    tag: string,
+    payload: unknown,
+    lost: Lost,
+    headers?: Readonly<Record<string, string>>
+  ) => Stream.Stream<unknown, StoreError>
 }
 
 /** Makes the error of a call without a response. */
@@ -100,13 +106,13 @@ export const make = ({
             // The call is too long, and was not sent.
             if (defect instanceof StoreError) return Effect.fail(defect)
             const error = unencodable(tag, payload) ?? protocolError(tag, defect)
-            const mayHaveWritten = headers !== noHeaders && error.reason._tag === "Denied" && !isUnknownCall(defect)
+            const mayHaveWritten = hasCallId(headers) && error.reason._tag === "Denied" && !isUnknownCall(defect)
             return Effect.fail(mayHaveWritten ? lost(error.message) : error)
           })
         })
       },
-      listen: (tag, payload, lost) =>
-        Stream.suspend(() => send(tag, payload, { headers: noHeaders }) as Stream.Stream<unknown, unknown>).pipe(
+      listen: (tag, payload, lost, headers = noHeaders) =>
+        Stream.suspend(() => send(tag, payload, { headers }) as Stream.Stream<unknown, unknown>).pipe(
           Stream.catchCause((cause): Stream.Stream<never, StoreError> => {
             const died = defectOf(cause)
             if (died !== undefined) return Stream.fail(unencodable(tag, payload) ?? protocolError(tag, died.defect))

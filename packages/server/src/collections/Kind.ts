@@ -16,6 +16,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { Resume } from "../client/resume.ts"
+import type { Sessions } from "../locks/sessionHandlers.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import type { RecentCalls } from "../serve/RecentCalls.ts"
@@ -28,6 +29,8 @@ export interface ServerCall {
   readonly permit: Permit
   /** Deduplicates the calls of a member that lives in the server's memory. */
   readonly recentCalls: RecentCalls
+  /** The sessions of the calling user in the store of the member. */
+  readonly sessions: Sessions
   /** Inside a transaction: runs an operation, or returns `None` if it would have to wait. */
   orNone<A, E>(operation: Effect.Effect<A, E, any>): Effect.Effect<Option.Option<A>, E | StoreError, any>
   /** Inside a transaction: waits for a change unless the condition holds. */
@@ -52,9 +55,12 @@ interface Options<ES> {
   /** The errors of the operation besides `StoreError`. */
   readonly error?: ES | undefined
   readonly runs?: Runs | undefined
-  /** The right that a user needs. Default: `write` in the modes that write. */
-  readonly right?: "read" | "write" | undefined
-  /** Whether it keeps a session alive, or releases what the caller holds. Overload does not refuse it. It must not wait. */
+  /** The right that a user needs. Default: `write` in the modes that write. `own`: the operation checks rights itself. */
+  readonly right?: "read" | "write" | "own" | undefined
+  /**
+   * Whether it keeps a session alive, or releases what the caller holds. Overload does not refuse it, and no lock fences
+   * it. It must not wait.
+   */
   readonly isUpkeep?: boolean | undefined
 }
 

@@ -23,11 +23,11 @@ export const callerOf = (tag: string, { name, table }: Member): Caller<any> => (
   name,
   send: (operation, payload: any, options) => {
     const label = `${tag}.${operation}`
-    const { mode } = table[operation]!
+    const { isUpkeep, mode } = table[operation]!
     const twin = inChunks(operation)
     if (twin in table) return Effect.flatMap(Remote, ({ list }) => list(label, `${tag}.${twin}`, payload))
     return options === undefined
-      ? Effect.flatMap(Remote, ({ call }) => call(label, mode, payload))
+      ? Effect.flatMap(Remote, ({ call }) => call(label, mode, payload, isUpkeep))
       : Effect.flatMap(timesInMillis(options), (millis) =>
           Effect.flatMap(Remote, ({ call }) => call(label, mode, { ...payload, ...millis }))
         )

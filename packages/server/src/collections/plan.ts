@@ -4,6 +4,7 @@ import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { JsonCodec } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
+import { sessionMembers } from "../locks/sessionTable.ts"
 import { wire } from "../protocol/Wire.ts"
 import type { Member, Operation } from "./Kind.ts"
 import { kinds } from "./kinds.ts"
@@ -12,6 +13,8 @@ import { withListChunks } from "./listChunks.ts"
 export interface Plan {
   /** By their names in the record. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
+  /** These, and for each store one that has the calls of sessions. */
+  readonly served: Plan["members"]
   readonly group: RpcGroup.RpcGroup<any>
 }
 
@@ -38,10 +41,11 @@ export const planOf = (collections: object): Plan => {
   const known = plans.get(collections)
   if (known !== undefined) return known
   const members = Object.entries(collections).map(([tag, handle]) => [tag, memberOf(tag, handle)] as const)
-  const rpcs = members.flatMap(([tag, { table }]) =>
+  const served = [...members, ...sessionMembers(members)]
+  const rpcs = served.flatMap(([tag, { table }]) =>
     Object.entries(table).map(([name, operation]) => rpcOf(`${tag}.${name}`, operation))
   )
-  const plan = { members, group: RpcGroup.make(...rpcs) }
+  const plan = { members, served, group: RpcGroup.make(...rpcs) }
   plans.set(collections, plan)
   return plan
 }

@@ -24,6 +24,8 @@ export const toHeaders = ({ sequence, series }: CallId): Record<string, string> 
   [header]: `${series}:${sequence}`
 })
 
+export const hasCallId = (headers: Readonly<Record<string, string>>): boolean => header in headers
+
 /** Returns the id of a call. `undefined` for clients that send none. Their calls may take effect twice. */
 export const fromHeaders = (headers: Headers): CallId | undefined | StoreError => {
   const text = headers[header]

@@ -13,6 +13,7 @@ import { User } from "../auth/Rights.ts"
 import type { Call, Member, Operation, ServerCall } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
+import { sessionsIn, type Stores, streamUnderHeaders, underHeaders } from "../locks/sessionHandlers.ts"
 import { type CallId, fromHeaders } from "../protocol/callId.ts"
 import { waits, writes } from "../protocol/Mode.ts"
 import { wire } from "../protocol/Wire.ts"
@@ -42,6 +43,10 @@ class MemberCall implements ServerCall {
     let calls = recentCalls.get(this.#member)
     if (calls === undefined) recentCalls.set(this.#member, (calls = new RecentCalls()))
     return calls
+  }
+
+  get sessions() {
+    return sessionsIn(this.#member.store!)
   }
 
   orNone<A, E>(operation: Effect.Effect<A, E, any>) {
@@ -101,7 +106,13 @@ const wrapperOf = (
   return (_, run) => (transact ? Tx.transactWith(run, { label, store }) : run)
 }
 
-const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Member, operation: Operation) => {
+const handlerOf = (
+  guard: ReturnType<typeof guards>,
+  stores: Stores,
+  label: string,
+  member: Member,
+  operation: Operation
+) => {
   const { isUpkeep, mode, right = writes(mode) ? "write" : "read", runs } = operation
   const store = storeOf(member, operation)
   const target = {
@@ -115,8 +126,8 @@ const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Memb
   if (operation.mode === "feed") {
     const permitPart: Permit = (run) =>
       Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
-    return guard.stream(label, target, (payload, _, permit) =>
-      permit(operation.run(payload, new MemberCall(member, undefined, permitPart)))
+    return guard.stream(label, target, (payload, { headers }, permit) =>
+      streamUnderHeaders(stores, headers, permit(operation.run(payload, new MemberCall(member, undefined, permitPart))))
     )
   }
   const around = wrapperOf(label, store, operation)
@@ -125,7 +136,8 @@ const handlerOf = (guard: ReturnType<typeof guards>, label: string, member: Memb
     if (id instanceof StoreError) return Effect.fail(id)
     // The guard passes the errors of the operation on.
     const run = operation.run(payload, new MemberCall(member, id, permit as Permit))
-    return runs === "unguarded" ? run : around(id, permit(run))
+    if (runs === "unguarded") return underHeaders(stores, headers, run)
+    return underHeaders(stores, headers, around(id, right === "own" ? run : permit(run)))
   })
 }
 
@@ -137,12 +149,13 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
   collections: C & Check<C>,
   limits: ServerOptions = {}
 ): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
-  const { group, members } = planOf(collections)
+  const { group, served } = planOf(collections)
+  const stores = new Map(served.flatMap(([, { store }]) => (store === undefined ? [] : [[store.key, store] as const])))
   const guard = guards(limits)
-  const handlers = members.flatMap(([tag, member]) =>
+  const handlers = served.flatMap(([tag, member]) =>
     Object.entries(member.table).map(([name, operation]) => {
       const label = `${tag}.${name}`
-      return [label, handlerOf(guard, label, member, operation)] as const
+      return [label, handlerOf(guard, stores, label, member, operation)] as const
     })
   )
   // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.

@@ -37,7 +37,10 @@ const schemasOf = (rpc: Rpc.AnyWithProps) => ({
 })
 
 const groupOf = (make: () => unknown) => Collections.rpcs({ it: make() as DRef.DRef<number> })
-const callsOf = (group: RpcGroup.Any) => (group as RpcGroup.RpcGroup<Rpc.AnyWithProps>).requests.values()
+const callsOf = (group: RpcGroup.Any) =>
+  [...(group as RpcGroup.RpcGroup<Rpc.AnyWithProps>).requests.values()].filter(
+    ({ _tag }) => !_tag.startsWith("sessions")
+  )
 
 it("each call of each collection has a binary form", () => {
   for (const { make, name } of CollectionSuite.subjects) {

@@ -6,7 +6,9 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
+import * as Version from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { stampBytes } from "../../core/keys/KeyCodec.ts"
 import { barrierRecordPrefix, modesRecordPrefix } from "../../core/locks/CoordinationCells.ts"
 import * as Cells from "../../core/locks/LockCells.ts"
 import * as Rules from "../../core/locks/LockRules.ts"
@@ -19,6 +21,7 @@ import * as Lock from "../../locks/LockTree.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import type { ClientRequest, RequestId } from "../../sessions/ClientRequests.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
@@ -34,6 +37,10 @@ const recordPrefixes = { lock: Cells.recordPrefix, modes: modesRecordPrefix, bar
 
 /** Returns the key of the record that transactions under a lock read. */
 export const recordKey = (sid: string, kind: RecordKind, stamp: Key): Key => recordPrefixes[kind](sid) + stamp
+
+/** Returns whether the store has begun a new epoch since a request was made. */
+export const isOutdated = (engine: Engine, stamp: Key): boolean =>
+  stamp < stampBytes(Version.make(Math.max(0, engine.epoch), 0), 0)
 
 export interface Grant {
   readonly stamp: Key

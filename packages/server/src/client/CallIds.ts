@@ -1,0 +1,21 @@
+/** Makes the ids by which a server recognizes a retried call or request (`protocol/callId.ts`). */
+import * as Base64Url from "effect/encoding/Base64Url"
+import type { CallId } from "../protocol/callId.ts"
+
+/** 96 random bits in 16 characters. Up to 32 characters, an id is decoded several times as fast. */
+export const randomName = (): string => Base64Url.encode(globalThis.crypto.getRandomValues(new Uint8Array(12)))
+
+/** Numbers the calls of one client. As many series are open as calls were ever in flight at once. */
+export class CallIds {
+  readonly #ended: Array<CallId> = []
+
+  next(): CallId {
+    const last = this.#ended.pop() ?? { series: randomName(), sequence: 0 }
+    return { series: last.series, sequence: last.sequence + 1 }
+  }
+
+  /** The call has ended, and the client needs its result no more. */
+  release(id: CallId): void {
+    this.#ended.push(id)
+  }
+}

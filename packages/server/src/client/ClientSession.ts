@@ -1,0 +1,221 @@
+/**
+ * The session of a client that has no store. It is in the store like any other, and the client renews it by calls to
+ * whichever server it talks to. So it ends with the client, and not with a server or a connection.
+ *
+ * The client counts its lease from the moment at which it sent the last renewal that was answered. Observers count from
+ * a later moment. So the client interrupts its work before anybody else gets its locks.
+ */
+import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Schedule from "effect/Schedule"
+import * as Scope from "effect/Scope"
+import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
+import { inMillis, Lease, SessionEnd, SessionLost } from "@weft/domain/internal/client"
+import { make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
+import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
+import { CallIds, randomName } from "./CallIds.ts"
+import { steadyMillis } from "./callTimeouts.ts"
+
+/** The session whose name the calls of a fiber carry. */
+export const UnderSession = Context.Reference<ClientSession | undefined>("@weft/server/UnderSession", {
+  defaultValue: () => undefined
+})
+
+/** How long a caller waits for a release that is not answered, in milliseconds. It then goes on in the background. */
+const graceMillis = 5_000
+
+const defaultStore = "@weft/Store/default"
+
+/** What sessions need of their connection. */
+export interface Connection {
+  /** Sends a call that no limit holds back. `locks/sessionTable.ts` has the calls of sessions. */
+  readonly call: (tag: string, payload: object) => Effect.Effect<any, StoreError>
+  readonly retry: Schedule.Schedule<unknown>
+  readonly clock: Clock.Clock
+  /** Runs an effect until the connection closes, without the locks and the transaction of the caller. */
+  readonly fork: <A, E>(effect: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
+}
+
+const isRetryable = (error: unknown): boolean => error instanceof StoreError && error.isRetryable
+
+export class ClientSession extends SessionEnd {
+  readonly connection: Connection
+  readonly name: SessionName
+  /** Ids for the requests that wait in the store under this session. */
+  readonly requests = new CallIds()
+  /** In milliseconds. The server tells it when the session opens. */
+  leaseMillis = timeoutsOf().leaseMillis
+  /** Whether a server has confirmed the session. */
+  isOpen = false
+  /** Whether a server has said that the session is gone or outdated. Otherwise no server has answered for a lease. */
+  isEndedByStore = false
+  #isOutdated = false
+  /** When the last renewal was sent that was answered, in milliseconds. */
+  #sentMillis = 0
+  /** Version of the commit that opened it. */
+  #version = 0
+  readonly #opened = Deferred.makeUnsafe<void, StoreError>()
+
+  constructor(connection: Connection, store: string) {
+    super(randomName())
+    this.connection = connection
+    this.name = { store, session: this.id }
+  }
+
+  readonly isOutdated = (): boolean => this.#isOutdated
+
+  /** Waits until a server has confirmed the session. Fails if it can't be opened. */
+  readonly opened: Effect.Effect<void, StoreError> = Deferred.await(this.#opened)
+
+  /**
+   * Runs calls under the session. Interrupts them and fails with `SessionLost` when it ends. Fails with `StoreError` if
+   * it can't be opened.
+   */
+  run<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E | SessionLost | StoreError, R> {
+    const calls = Effect.catchIf(Effect.provideService(self, UnderSession, this), hasNoSession, () => {
+      this.#endByStore()
+      return this.lost
+    })
+    return Effect.raceFirst(
+      Effect.tap(calls, () => this.opened),
+      Effect.andThen(this.opened, this.lost)
+    )
+  }
+
+  /**
+   * Starts idempotent calls that give something up, and repeats them until they are answered. If that takes a lease, or
+   * they fail in a way that `isHarmless` does not accept, the session ends, which releases everything.
+   */
+  settle<A, E>(
+    self: Effect.Effect<A, E>,
+    isHarmless: (error: unknown) => boolean = () => false
+  ): Fiber.Fiber<A, E | SessionLost | StoreError> {
+    const schedule = Schedule.upTo(this.connection.retry, { duration: this.leaseMillis })
+    return this.connection.fork(
+      Effect.tapError(this.run(Effect.retry(self, { schedule, while: isRetryable })), (error) =>
+        Effect.sync(() => {
+          if (!(error instanceof SessionLost || isHarmless(error))) this.end(`a release failed: ${String(error)}`)
+        })
+      )
+    )
+  }
+
+  /** Opens the session, renews it until it ends, and closes it when the work under it has ended. */
+  live(lease: Effect.Effect<number | undefined, StoreError>): Effect.Effect<void> {
+    const renewals = Effect.andThen(Effect.flatMap(lease, this.#open), Effect.forever(this.#renewOnTime))
+    const ended = Effect.catch(Effect.raceFirst(renewals, this.lost), (error) =>
+      Effect.sync(() => this.abandon(error instanceof StoreError ? error : unanswered(error.message)))
+    )
+    const idle = Effect.suspend(() => Effect.timeoutOption(this.idle, this.leaseMillis))
+    return Effect.andThen(Effect.andThen(ended, idle), this.close)
+  }
+
+  /** Ends the session, or its opening. */
+  abandon(error: StoreError): void {
+    Deferred.doneUnsafe(this.#opened, Effect.fail(error))
+    this.end(error.reason.message)
+  }
+
+  /** If no server answers, the session expires like that of a dead client. */
+  readonly close: Effect.Effect<void> = Effect.suspend(() =>
+    this.isOpen ? Effect.ignore(Effect.timeoutOption(this.#call("close", {}), graceMillis)) : Effect.void
+  )
+
+  #call(operation: "open" | "renew" | "close", payload: object): Effect.Effect<any, StoreError> {
+    return this.connection.call(`${sessionsTag(this.name.store)}.${operation}`, { session: this.id, ...payload })
+  }
+
+  #now(): number {
+    return steadyMillis(this.connection.clock)
+  }
+
+  readonly #open = (leaseMillis: number | undefined) =>
+    Effect.gen({ self: this }, function* () {
+      this.#sentMillis = this.#now()
+      const opened: { readonly version: number; readonly leaseMillis: number } = yield* this.#call("open", {
+        leaseMillis
+      })
+      this.#version = opened.version
+      this.leaseMillis = opened.leaseMillis
+      // The call may have waited for a connection, or for its response.
+      if (this.#now() - this.#sentMillis > this.leaseMillis / 2) yield* this.#renew(this.leaseMillis)
+      this.isOpen = true
+      yield* Deferred.succeed(this.#opened, undefined)
+    })
+
+  readonly #renewOnTime: Effect.Effect<void, StoreError | SessionLost> = Effect.suspend(() =>
+    Effect.andThen(
+      Effect.sleep(Math.max(0, this.#sentMillis + this.leaseMillis / 4 - this.#now())),
+      Effect.suspend(() => this.#renew(this.#sentMillis + this.leaseMillis - this.#now()))
+    )
+  )
+
+  /** Fails unless a renewal is answered within `leftMillis`. */
+  #renew(leftMillis: number): Effect.Effect<void, StoreError | SessionLost> {
+    const late = Effect.suspend(() => unanswered(`no server has answered a renewal for ${this.leaseMillis} ms`))
+    if (leftMillis <= 0) return late
+    const renewal = Effect.suspend(() => {
+      const sentMillis = this.#now()
+      return Effect.flatMap(this.#call("renew", { version: this.#version }), (state) => {
+        if (state === "open") return Effect.sync(() => void (this.#sentMillis = sentMillis))
+        this.#isOutdated = state === "outdated"
+        this.#endByStore()
+        return this.lost
+      })
+    })
+    return Effect.timeoutOrElse(Effect.retry(renewal, { schedule: this.connection.retry, while: isRetryable }), {
+      duration: leftMillis,
+      orElse: () => late
+    })
+  }
+
+  #endByStore(): void {
+    this.isEndedByStore ||= !this.isLost() || this.#isOutdated
+    this.end("the store does not have it any more")
+  }
+}
+
+const unanswered = (message: string): StoreError => storeError(new Unavailable({ message }))
+
+/** Waits for what `settle` has started, but not for long. So a program can end while its server does not answer. */
+export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>
+  Effect.asVoid(Effect.timeoutOption(Fiber.await(fiber), graceMillis))
+
+/**
+ * Returns the function that gives a connection's session in a store. It begins to open one if there is none. The
+ * sessions close with the scope.
+ */
+export const makeSessions = Effect.fnUntraced(function* (options: Pick<Connection, "call" | "retry">) {
+  const context = yield* Effect.context()
+  const background = yield* Scope.fork(yield* Effect.scope)
+  const run = Effect.runForkWith(context)
+  const connection: Connection = {
+    ...options,
+    clock: yield* Clock.Clock,
+    fork: (effect) => Fiber.runIn(run(effect), background)
+  }
+  const sessions = new Map<string, ClientSession>()
+  const closed = unanswered("its connection was closed")
+  let isClosed = false
+  yield* Effect.addFinalizer(() => {
+    isClosed = true
+    const open = [...sessions.values()].filter((session) => !session.isLost())
+    for (const session of open) session.abandon(closed)
+    return Effect.forEach(open, ({ close }) => close, { concurrency: "unbounded", discard: true })
+  })
+  const session = (store = defaultStore): Effect.Effect<ClientSession> =>
+    Effect.withFiber((fiber) => {
+      const known = sessions.get(store)
+      if (known?.isLost() === false) return Effect.succeed(known)
+      const next = new ClientSession(connection, store)
+      sessions.set(store, next)
+      const lease = fiber.getRef(Lease) ?? Context.get(context, Lease)
+      if (isClosed) next.abandon(closed)
+      else connection.fork(next.live(lease === undefined ? Effect.undefined : inMillis("A lease", lease)))
+      return Effect.succeed(next)
+    })
+  return { connection, session }
+})

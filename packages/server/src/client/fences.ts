@@ -1,0 +1,92 @@
+/** Sends a call with the session that it runs under and the locks that fence it (`protocol/sessionHeaders.ts`). */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type FenceName, fencesHeader, hasNoSession, lostFenceOf, sessionHeader } from "../protocol/sessionHeaders.ts"
+import { type ClientSession, type Connection, UnderSession } from "./ClientSession.ts"
+
+/** A lock that a client holds, as the calls under it name it. */
+export interface RemoteFence {
+  readonly session: ClientSession
+  readonly name: FenceName
+  readonly isHeld: () => boolean
+  readonly isReleased: () => boolean
+  /** Marks the lock as lost, and interrupts its holder. */
+  readonly markLost: () => void
+}
+
+const none: ReadonlyArray<RemoteFence> = []
+
+/** The remote locks under which the current fiber runs. Fibers that it forks inherit them. */
+export const RemoteFences = Context.Reference<ReadonlyArray<RemoteFence>>("@weft/server/RemoteFences", {
+  defaultValue: () => none
+})
+
+/** Runs calls that must not depend on the caller's locks. */
+export const outsideRemoteLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.provideService(self, RemoteFences, none)
+
+type Headers = Readonly<Record<string, string>>
+
+const sessionOf = (fiber: Fiber.Fiber<unknown, unknown>, connection: Connection): ClientSession | undefined => {
+  const session = fiber.getRef(UnderSession)
+  return session?.connection === connection ? session : undefined
+}
+
+/** Returns the headers of a stream. It begins when its session is open, and no lock fences it. */
+export const streamHeaders = (
+  fiber: Fiber.Fiber<unknown, unknown>,
+  connection: Connection
+): Effect.Effect<Headers | undefined, StoreError> => {
+  const session = sessionOf(fiber, connection)
+  return session === undefined
+    ? Effect.undefined
+    : Effect.as(session.opened, { [sessionHeader]: JSON.stringify(session.name) })
+}
+
+/**
+ * Sends a call with `headers`, and those of the fiber's session and locks. If a lock is lost, the call ends as if
+ * interrupted, like a transaction, and the lock's guard fails with `LockLost`.
+ */
+export const withSessionHeaders = <A>(
+  fiber: Fiber.Fiber<unknown, unknown>,
+  connection: Connection,
+  headers: Headers,
+  send: (headers: Headers) => Effect.Effect<A, StoreError>
+): Effect.Effect<A, StoreError> => {
+  const session = sessionOf(fiber, connection)
+  const all = fiber.getRef(RemoteFences)
+  const fences = all.length === 0 ? all : all.filter((fence) => fence.session.connection === connection)
+  if (session === undefined) return fenced(fences, headers, send)
+  const call = fenced(fences, { ...headers, [sessionHeader]: JSON.stringify(session.name) }, send)
+  // The call may have overtaken the one that opens the session.
+  return session.isOpen ? call : Effect.catchIf(call, hasNoSession, () => Effect.andThen(session.opened, call))
+}
+
+const fenced = <A>(
+  fences: ReadonlyArray<RemoteFence>,
+  headers: Headers,
+  send: (headers: Headers) => Effect.Effect<A, StoreError>
+): Effect.Effect<A, StoreError> => {
+  if (fences.length === 0) return send(headers)
+  const gone = fences.find((fence) => !fence.isHeld())
+  if (gone !== undefined) return lose(gone)
+  const names = JSON.stringify(fences.map(({ name }) => name))
+  return Effect.catch(send({ ...headers, [fencesHeader]: names }), (error) => {
+    const lost = fences[lostFenceOf(error) ?? -1]
+    return lost === undefined ? Effect.fail(error) : lose(lost)
+  })
+}
+
+const lose = (fence: RemoteFence): Effect.Effect<never> => {
+  if (fence.isReleased()) {
+    return Effect.die(
+      new Error(
+        "A call ran under a lock that was already released. Wait for fibers forked under a lock before it is released."
+      )
+    )
+  }
+  fence.markLost()
+  return Effect.interrupt
+}

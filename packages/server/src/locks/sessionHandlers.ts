@@ -1,0 +1,96 @@
+/** The server's side of the sessions of clients, and of the locks that fence their calls. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type { Headers } from "effect/http/Headers"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import type { StoreKey } from "@weft/domain/extension"
+import { ClientLocks, ClientSessions, type Fence, Fences } from "@weft/domain/internal"
+import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { requireAnyRight } from "../auth/permitted.ts"
+import { User } from "../auth/Rights.ts"
+import * as Header from "../protocol/sessionHeaders.ts"
+
+/** The stores that a server's members are in, by the keys of their services. */
+export type Stores = ReadonlyMap<string, StoreKey<any>>
+
+const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreError, any>) =>
+  Effect.flatMap(User, (user) => use(heldFor(user, name)))
+
+/** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
+export const sessionsIn = (store: StoreKey<any>) => ({
+  open: (name: string, leaseMillis: number | undefined) =>
+    withId(name, (id) => ClientSessions.open(store, id, leaseMillis, requireAnyRight)),
+  renew: (name: string, version: number) =>
+    withId(name, (id) => Effect.andThen(requireAnyRight, ClientSessions.renew(store, id, version))),
+  close: (name: string) => withId(name, (id) => ClientSessions.close(store, id))
+})
+
+export type Sessions = ReturnType<typeof sessionsIn>
+
+const decodeSession = Schema.decodeOption(Header.SessionHeader)
+const decodeFences = Schema.decodeOption(Header.FencesHeader)
+
+const malformed = (header: string): Effect.Effect<never, StoreError> =>
+  Effect.fail(
+    storeError(
+      new InvalidInput({
+        message: `The header ${header} is malformed, or names a store that this server does not have. Nothing was done`
+      })
+    )
+  )
+
+/** Returns the context in which `Sessions.current` is the session of a header. */
+const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Context<never>, StoreError> => {
+  const name = Option.getOrUndefined(decodeSession(text))
+  const store = name && stores.get(name.store)
+  if (name === undefined || store === undefined) return malformed(Header.sessionHeader)
+  return Effect.map(User, (user) => ClientSessions.contextOf(store, heldFor(user, name.session)))
+}
+
+/** Lets every transaction of a call read the records of its locks, as under a lock of this process. */
+const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<A, E, R>) =>
+  Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
+    const names = Option.getOrUndefined(decodeFences(text))
+    if (!names?.every(({ store }) => stores.has(store))) return malformed(Header.fencesHeader)
+    let lost: number | undefined
+    const fences = names.map(({ kind, session, stamp, store }, index): Fence => ({
+      engine: Context.getUnsafe(fiber.context, stores.get(store)!).engine,
+      recordKey: ClientLocks.recordKey(heldFor(fiber.getRef(User), session), kind, stamp),
+      isReleased: () => false,
+      markLost: () => void (lost = index)
+    }))
+    const outdated = fences.findIndex(({ engine }, index) => ClientLocks.isOutdated(engine, names[index]!.stamp))
+    if (outdated >= 0) return Effect.fail(Header.fenceLost(outdated))
+    return Effect.catchCause(Effect.provideService(call, Fences, fences), (cause): Effect.Effect<A, E | StoreError> =>
+      lost !== undefined && Cause.hasInterruptsOnly(cause)
+        ? Effect.fail(Header.fenceLost(lost))
+        : Effect.failCause(cause)
+    )
+  })
+
+/** Runs a call under the session and the locks that its headers name. */
+export const underHeaders = <A, E, R>(
+  stores: Stores,
+  headers: Headers,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E | StoreError, R> => {
+  const { [Header.fencesHeader]: fences, [Header.sessionHeader]: session } = headers
+  const fenced = fences === undefined ? call : underFences(stores, fences, call)
+  return session === undefined
+    ? fenced
+    : Effect.flatMap(sessionContext(stores, session), (context) => Effect.provideContext(fenced, context))
+}
+
+/** Runs a stream under the session that its headers name. */
+export const streamUnderHeaders = <A, E, R>(
+  stores: Stores,
+  { [Header.sessionHeader]: session }: Headers,
+  stream: Stream.Stream<A, E, R>
+): Stream.Stream<A, E | StoreError, R> =>
+  session === undefined
+    ? stream
+    : Stream.unwrap(Effect.map(sessionContext(stores, session), (context) => Stream.provideContext(stream, context)))

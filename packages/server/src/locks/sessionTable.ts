@@ -1,0 +1,40 @@
+/** The calls that open, renew and close the session of a client (`client/ClientSession.ts`). Each store has them. */
+import * as Schema from "effect/Schema"
+import { type Member, rpc } from "../collections/Kind.ts"
+import { Name, sessionsTag } from "../protocol/sessionHeaders.ts"
+import { omittable } from "../protocol/Wire.ts"
+
+/** These calls and releases are idempotent, check rights by themselves, and are not refused under overload. */
+export const upkeep = { runs: "standalone", right: "own", isUpkeep: true } as const
+
+const Opened = Schema.Struct({ version: Schema.Int, leaseMillis: Schema.Finite })
+const State = Schema.Literals(["open", "gone", "outdated"])
+
+const sessionTable = () => ({
+  open: rpc(
+    "read",
+    { session: Name, leaseMillis: omittable(Schema.Number) },
+    Opened,
+    (p, { sessions }) => sessions.open(p.session, p.leaseMillis),
+    upkeep
+  ),
+  renew: rpc(
+    "read",
+    { session: Name, version: Schema.Int },
+    State,
+    (p, { sessions }) => sessions.renew(p.session, p.version),
+    upkeep
+  ),
+  close: rpc("read", { session: Name }, Schema.Void, (p, { sessions }) => sessions.close(p.session), upkeep)
+})
+
+/** Returns a member without a handle for each store of some members. */
+export const sessionMembers = (
+  members: ReadonlyArray<readonly [tag: string, member: Member]>
+): ReadonlyArray<readonly [tag: string, member: Member]> => {
+  const stores = new Map(members.flatMap(([, { store }]) => (store === undefined ? [] : [[store.key, store] as const])))
+  return Array.from(stores, ([name, store]) => [
+    sessionsTag(name),
+    { name, store, table: sessionTable(), client: () => undefined }
+  ])
+}

@@ -1,0 +1,52 @@
+/**
+ * How a call names the session that it runs under, and the locks that fence it. A client chooses the name of its session.
+ * The server puts the user before it, so nobody can name the session or a lock of another user.
+ */
+import * as Schema from "effect/Schema"
+import { Denied, make as storeError, StoreError } from "@weft/domain/StoreError"
+
+export const sessionHeader = "weft-session"
+export const fencesHeader = "weft-fences"
+
+/** The name of a session, or of a series of requests. */
+export const Name = Schema.String.check(Schema.isPattern(/^[\w-]{1,64}$/))
+
+/** The position of a request in its queue, as a part of a key: 11 bytes. */
+export const RequestStamp = Schema.String.check(Schema.isPattern(/^[\0-\xff]{11}$/))
+
+/** What a request waits for. */
+export const RecordKind = Schema.Literals(["lock", "modes", "barrier"])
+
+/** `store` is the key of a store's service, such as `@weft/Store/default`. */
+const Session = Schema.Struct({ store: Schema.String, session: Name })
+const Fence = Schema.Struct({ ...Session.fields, kind: RecordKind, stamp: RequestStamp })
+
+export type SessionName = typeof Session.Type
+export type FenceName = typeof Fence.Type
+
+export const SessionHeader = Schema.fromJsonString(Session)
+export const FencesHeader = Schema.fromJsonString(Schema.Array(Fence))
+
+/** The member whose calls open, renew and close the sessions in a store. No record has a member of this name. */
+export const sessionsTag = (store: string): string => `sessions of ${store}`
+
+const keyOf = (error: unknown): string | undefined =>
+  error instanceof StoreError && error.reason._tag === "Denied" ? error.reason.key : undefined
+
+/** Whether a call did nothing, because the store does not have its session. */
+export const hasNoSession = (error: unknown): boolean => keyOf(error) === sessionHeader
+
+/** The error of a call whose lock is gone. `index` is its place in the header. */
+export const fenceLost = (index: number): StoreError =>
+  storeError(
+    new Denied({
+      message: "The lock under which this call ran is lost. Nothing was read or written. Take the lock again",
+      key: `${fencesHeader} ${index}`
+    })
+  )
+
+/** Returns the `index` of `fenceLost`, or `undefined` for other errors. */
+export const lostFenceOf = (error: unknown): number | undefined => {
+  const [header, index] = keyOf(error)?.split(" ") ?? []
+  return header === fencesHeader ? Number(index) : undefined
+}
