@@ -52,6 +52,10 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     title: "jobs in simulated time, with 1 to 16 workers",
     load: async () => (await import("./applications/simulated.ts")).jobWorkloads
   },
+  retries: {
+    title: "three retry schedules and the default, in simulated time",
+    load: () => workloadsOf(import("./applications/retries.ts"))
+  },
   transactions: {
     title: "transactions in memory, beside TxRef",
     load: () => workloadsOf(import("./memory/uncontended.ts"), import("./memory/contended.ts"))

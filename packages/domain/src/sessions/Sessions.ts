@@ -38,6 +38,7 @@ import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import { leaseOf, OfClient, type Session } from "./sessionContext.ts"
 import { Lease, newEpoch, SessionEnd } from "./SessionEnd.ts"
 import * as sessionOps from "./sessionOps.ts"
+import { withDefaultPolicy } from "../transaction/engine/Policy.ts"
 import { inBackground } from "../transaction/engine/timers.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { SessionNames } from "../transaction/engine/SessionNames.ts"
@@ -376,6 +377,6 @@ const openShared = <Id>(
     )
   )
   // The context has the store, and nothing else is required.
-  engine.fork(Effect.provideContext(open, Context.omit(Transaction)(context) as Context.Context<Id>))
+  engine.fork(Effect.provideContext(open, withDefaultPolicy(Context.omit(Transaction)(context)) as Context.Context<Id>))
   return Deferred.await(result)
 }

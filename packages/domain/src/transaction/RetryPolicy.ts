@@ -5,40 +5,25 @@
  * By default, transactions retry without end. After a conflict within the process they queue, without a delay. After a
  * conflict with another process they back off with jitter.
  *
- * Your own schedule limits the number of attempts. Its delays apply only to conflicts with other processes.
+ * Your own schedule decides after every conflict, in this process or with another. If it gives a delay, the next attempt
+ * begins after exactly that time: the transaction holds nothing meanwhile, and neither queues nor gets priority. If it
+ * gives none, the transaction takes its turn as by default, without the backoff. It begins anew after each `Tx.retry`.
  */
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
-import type { Key } from "../core/keys/Key.ts"
-import type { Version } from "../core/commits/Version.ts"
+import { type Conflict, type Policy, ProgramPolicy } from "./engine/Policy.ts"
 
-/** A conflict, as a policy sees it. It does not fail the transaction by itself. */
-export interface Conflict {
-  /**
-   * Keys that have changed since the transaction read them: the version it read, and the current one (`undefined` if
-   * not known).
-   */
-  readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version | undefined }>
-  /** Ranges in which another transaction wrote or deleted something. */
-  readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
-  /** The attempt that failed, counted from 1. */
-  readonly attempt: number
-  /** Milliseconds since the first attempt failed. */
-  readonly elapsedMillis: number
-  /** Whether the other transaction ran in this process. */
-  readonly local: boolean
-}
+export type { Builder, Conflict, Policy } from "./engine/Policy.ts"
 
 /**
- * Builds a schedule that can inspect conflicts:
- * `($) => $(Schedule.recurs(5)).pipe(Schedule.while(({ input }) => ...))`.
+ * Sets the policy of all transactions that have no option `retry`, also of single operations such as `map.update`. Provide
+ * it to a program, to a part of one, or to the Layer of a store. The program's comes first.
+ *
+ * A Layer can't add an error to their types. So when this policy ends, a transaction fails with `StoreError`: the reason
+ * is `Unavailable`, and its `cause` is `RetriesExhausted`. Heartbeats and the store's other background work ignore it.
  */
-export type Builder = (
-  $: <O, E, R>(schedule: Schedule.Schedule<O, Conflict, E, R>) => Schedule.Schedule<O, Conflict, E, R>
-) => Schedule.Schedule<unknown, Conflict>
-
-/** A retry policy. When it ends, the transaction fails with `RetriesExhausted`. */
-export type Policy = Schedule.Schedule<unknown, Conflict> | Builder
+export const layer = (policy: Policy): Layer.Layer<never> => Layer.succeed(ProgramPolicy, policy)
 
 /** Retries at most `retries` times, without a delay of its own. */
 export const times = (retries: number): Policy => Schedule.recurs(retries)

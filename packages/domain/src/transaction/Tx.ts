@@ -36,7 +36,10 @@ export { Transaction } from "./Transaction.ts"
 
 /** How a transaction runs. */
 export interface Options {
-  /** What to do after a conflict. Adds the error `RetriesExhausted`. Default: retry without end (`RetryPolicy`). */
+  /**
+   * What to do after a conflict. Adds the error `RetriesExhausted`. Default: the policy of `RetryPolicy.layer`, or else
+   * retry without end.
+   */
   readonly retry?: Policy
   /**
    * Time limit for all attempts and waits together. Adds the error `TransactionTimeout`. Never interrupts a commit in

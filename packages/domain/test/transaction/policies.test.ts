@@ -75,6 +75,38 @@ describe("retry policies", () => {
     })
   }
 
+  it("a schedule begins anew after a wait", async () => {
+    const inner = MemoryBackend.make()
+    // Loses in every other attempt, and waits in the others.
+    const body = Effect.gen(function* () {
+      const n = yield* raw.get("k")
+      if (n === 6) return n
+      yield* Effect.orDie(foreign(inner, "k", n + 1))
+      if (n % 2 === 1) return yield* Tx.retry
+      return yield* Effect.as(raw.set("k", -1), -1)
+    })
+    const program = Tx.transactWith(body, { retry: RetryPolicy.times(1) })
+    expect(await Effect.runPromise(Effect.provide(program, Store.layer(Layer.succeed(Backend, inner))))).toBe(6)
+  })
+
+  it("the store's background work ignores the policy of a Layer", async () => {
+    const inner = MemoryBackend.make()
+    const losesOnce = Effect.gen(function* () {
+      const n = yield* raw.get("k")
+      if (n === 0) yield* Effect.orDie(foreign(inner, "k", 1))
+      yield* raw.set("k", n + 1)
+    })
+    const program = Effect.flatMap(Store, (store) =>
+      Effect.callback<void, StoreError>((resume) =>
+        store.engine.fork(
+          Effect.map(Effect.exit(Effect.provideService(Tx.transact(losesOnce), Store, store)), (exit) => resume(exit))
+        )
+      )
+    )
+    const layer = Layer.provide(Store.layer(Layer.succeed(Backend, inner)), RetryPolicy.layer(RetryPolicy.times(0)))
+    await expect(Effect.runPromise(Effect.provide(program, layer))).resolves.toBeUndefined()
+  })
+
   it("a timeout never ends a commit in flight, whose outcome counts", async () => {
     const slow = later(MemoryBackend.make())
     // The time is over while the commit is on its way.

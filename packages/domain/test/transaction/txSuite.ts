@@ -11,6 +11,7 @@ import { Store } from "../../src/transaction/Store.ts"
 import { InvalidInput, make as storeError } from "../../src/backend/StoreError.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { isSignal } from "../../src/transaction/engine/signals.ts"
+import { scheduleLaws } from "./scheduleLaws.ts"
 import { type StoreSetup, raw, text } from "./support.ts"
 
 class Boom extends Data.TaggedError("Boom")<{}> {}
@@ -31,6 +32,8 @@ export const txSuite = (setup: StoreSetup): void => {
     Effect.runPromise(Effect.provide(effect, setup.layer()))
 
   describe(`transactions, ${setup.name}`, () => {
+    scheduleLaws(setup)
+
     it("sees its own writes, additions, appends and deletions, alone and in ranges", () =>
       run(
         Effect.gen(function* () {

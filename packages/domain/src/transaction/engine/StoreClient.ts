@@ -14,6 +14,7 @@ import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type ContendedTransactions, contendedOn } from "./ContendedTransactions.ts"
 import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
+import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
 
 /** Options of the engine, given to `Store.layer`. */
 export interface EngineOptions {
@@ -51,6 +52,8 @@ export class StoreClient {
   /** Whether the store was closed. From then on, every operation fails with `closedError`. */
   isClosed = false
   readonly context: Context.Context<never>
+  /** The retry policy with which the store was opened. */
+  readonly retryPolicy: (typeof ProgramPolicy)["Service"]
   /** The clock with which the store was opened. */
   readonly clock: Clock.Clock
   /** Identifies this engine in commit ids. */
@@ -93,7 +96,8 @@ export class StoreClient {
     this.limits = backend.capabilities.limits
     this.options = options
     this.scope = scope
-    this.context = context
+    this.context = withDefaultPolicy(context)
+    this.retryPolicy = Context.get(context, ProgramPolicy)
     this.clock = Context.get(context, Clock.Clock)
     this.clientId = clientId
     this.metrics = new EngineMetrics(this.stats, context)

@@ -12,7 +12,7 @@ import { Footprint } from "../../core/commits/Footprint.ts"
 import type { Durability, Taken } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import type { Policy } from "../RetryPolicy.ts"
+import type { Conflict, Policy } from "../RetryPolicy.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { AttemptState, TransactionState } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
@@ -47,7 +47,7 @@ export interface Conflicts {
   /** The time of the first conflict with another process since the last wait. */
   foreignSinceMillis: number
   /** The state of the caller's retry policy. */
-  policyStep: ((now: number, input: never) => Effect.Effect<unknown, unknown, unknown>) | undefined
+  policyStep: ((now: number, input: Conflict) => Effect.Effect<[unknown, Duration.Duration], unknown>) | undefined
 }
 
 export class RunningTransaction implements PrioritizedTransaction, TransactionState {
@@ -169,6 +169,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     const { conflicts } = this
     if (conflicts === undefined) return
     conflicts.local = conflicts.foreign = 0
+    conflicts.policyStep = undefined
     this.footprint = undefined
   }
 

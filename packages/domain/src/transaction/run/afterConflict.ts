@@ -1,20 +1,23 @@
 /**
- * Decides what a transaction does between a conflict and its next attempt. The retry policy decides whether to go on.
- * After a conflict with another process the transaction backs off. Then it queues for the keys that had conflicts.
- * After several conflicts it gets priority.
+ * Decides what a transaction does between a conflict and its next attempt. By default it backs off after a conflict with
+ * another process. Then it queues for the keys that had conflicts. After several conflicts it gets priority.
+ *
+ * The caller's policy replaces the backoff, and decides whether to go on. A delay that it gives replaces the rest, too.
  */
 import * as Clock from "effect/Clock"
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Random from "effect/Random"
 import * as Schedule from "effect/Schedule"
 import { Footprint } from "../../core/commits/Footprint.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import { toSchedule, type Conflict } from "../RetryPolicy.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { toSchedule, type Conflict, type Policy } from "../RetryPolicy.ts"
+import { make as storeError, type StoreError, Unavailable } from "../../backend/StoreError.ts"
 import { RetriesExhausted } from "../TxError.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
+import { ProgramPolicy } from "../engine/Policy.ts"
 import type { Conflicts, RunningTransaction } from "./RunningTransaction.ts"
 
 /**
@@ -67,12 +70,13 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
       engine.stats.foreignConflicts++
     }
     engine.metrics.conflict(stale.keys, stale.local)
-    const policy = transaction.options.retry
-    const after =
-      policy === undefined ? backOff(transaction, stale, conflicts) : applyPolicy(transaction, conflicts, stale)
+    const policy = transaction.options.retry ?? programPolicyOf(transaction)
+    const delayed = policy === undefined ? undefined : applyPolicy(transaction, policy, conflicts, stale)
     transaction.number++
     transaction.reason = "conflict"
     const next = Effect.suspend(() => prepareNextAttempt(transaction, attempt, conflicts, stale))
+    if (delayed !== undefined) return Effect.flatMap(delayed, (wasDelayed) => (wasDelayed ? Effect.void : next))
+    const after = backOff(transaction, stale, conflicts)
     return after === undefined ? next : Effect.andThen(after, next)
   })
 
@@ -158,25 +162,37 @@ const backOff = (
   return Effect.flatMap(Random.next, (random) => Effect.sleep(millis * (0.5 + random)))
 }
 
-/** Applies the caller's policy. It counts every conflict, but delays only after those with other processes. */
-const applyPolicy = (transaction: RunningTransaction, conflicts: Conflicts, stale: Stale): Effect.Effect<void, any> => {
+const programPolicyOf = ({ context, engine }: RunningTransaction): Policy | undefined => {
+  const policy = Context.get(context, ProgramPolicy) ?? engine.retryPolicy
+  return policy === "default" ? undefined : policy
+}
+
+/** Asks the caller's policy, and waits for its delay. Returns whether there was one. */
+const applyPolicy = (
+  transaction: RunningTransaction,
+  policy: Policy,
+  conflicts: Conflicts,
+  { keys, local, ranges }: Stale
+): Effect.Effect<boolean, any> => {
   const attempt = transaction.number
   return Effect.gen(function* () {
     const now = yield* Clock.currentTimeMillis
-    const conflict: Conflict = {
-      keys: stale.keys,
-      ranges: stale.ranges,
-      attempt,
-      elapsedMillis: now - conflicts.startMillis,
-      local: stale.local
-    }
-    conflicts.policyStep ??= yield* Schedule.toStep(toSchedule(transaction.options.retry!))
-    const next = yield* Effect.result(conflicts.policyStep(now, conflict as never) as Effect.Effect<unknown, unknown>)
+    const conflict: Conflict = { keys, ranges, attempt, elapsedMillis: now - conflicts.startMillis, local }
+    conflicts.policyStep ??= yield* Schedule.toStep(toSchedule(policy))
+    const next = yield* Effect.result(conflicts.policyStep(now, conflict))
     if (next._tag === "Failure") {
-      return yield* new RetriesExhausted({ label: transaction.label, conflict })
+      const cause = new RetriesExhausted({ label: transaction.label, conflict })
+      const isInType = transaction.options.retry !== undefined
+      return yield* Effect.fail(isInType ? cause : storeError(new Unavailable({ message: cause.message, cause })))
     }
-    const [, delay] = next.success as [unknown, Duration.Duration]
-    if (!stale.local && Duration.toMillis(delay) > 0) yield* Effect.sleep(delay)
+    const [, delay] = next.success
+    if (!Duration.isPositive(delay)) return false
+    // Nobody waits for a transaction that sleeps, and afterwards it waits in no queue.
+    transaction.releaseAll()
+    transaction.hasQueued = true
+    for (const { key } of keys) conflicts.keys.add(key)
+    yield* Effect.sleep(delay)
+    return true
   })
 }
 

@@ -1,0 +1,42 @@
+/** What a retry policy is, and how that of `RetryPolicy.layer` reaches the transactions that have none of their own. */
+import * as Context from "effect/Context"
+import type * as Schedule from "effect/Schedule"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Version } from "../../core/commits/Version.ts"
+
+/** A conflict, as a policy sees it. It does not fail the transaction by itself. */
+export interface Conflict {
+  /**
+   * Keys that have changed since the transaction read them: the version it read, and the current one (`undefined` if
+   * not known).
+   */
+  readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version | undefined }>
+  /** Ranges in which another transaction wrote or deleted something. */
+  readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
+  /** The attempt that failed, counted from 1. */
+  readonly attempt: number
+  /** Milliseconds since the first attempt failed. */
+  readonly elapsedMillis: number
+  /** Whether the other transaction ran in this process. */
+  readonly local: boolean
+}
+
+/**
+ * Builds a schedule that can inspect conflicts:
+ * `($) => $(Schedule.recurs(5)).pipe(Schedule.while(({ input }) => ...))`.
+ */
+export type Builder = (
+  $: <O, E, R>(schedule: Schedule.Schedule<O, Conflict, E, R>) => Schedule.Schedule<O, Conflict, E, R>
+) => Schedule.Schedule<unknown, Conflict>
+
+/** A retry policy. When it ends, the transaction fails with `RetriesExhausted`. */
+export type Policy = Schedule.Schedule<unknown, Conflict> | Builder
+
+/** `undefined`: that with which the store was opened applies, if there is one. */
+export const ProgramPolicy = Context.Reference<Policy | "default" | undefined>("@weft/domain/RetryPolicy", {
+  defaultValue: () => undefined
+})
+
+/** For the background work of a store. A heartbeat or a cleanup must neither pause nor give up as a program may. */
+export const withDefaultPolicy = <R>(context: Context.Context<R>): Context.Context<R> =>
+  Context.add(context, ProgramPolicy, "default")
