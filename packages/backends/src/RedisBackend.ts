@@ -31,6 +31,7 @@ import type { Writer } from "./internal/shared/msgpack.ts"
 import { readRecentKeys, readReply, writeRead } from "./internal/redis/readCodec.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { CallFailed, Server } from "./internal/redis/Server.ts"
+import { signalsOf } from "./internal/redis/signals.ts"
 
 export interface Options extends Location {
   /** Longest wait for one response before the call is sent again, in milliseconds. 3,000 by default. */
@@ -119,6 +120,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   )
   const commit = (requests: ReadonlyArray<CommitRequest>) =>
     commitBatch({ server, cache, limits, encodeBatch, storeLabel }, requests)
+  const batchedRead = yield* ReadBatcher.make({ cache, send: (given) => read(server, given), maxCalls: maxReadCalls })
   return Backend.of({
     capabilities: {
       name: "redis",
@@ -130,9 +132,10 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
       rules,
       limits
     },
-    read: yield* ReadBatcher.make({ cache, send: (request) => read(server, request), maxCalls: maxReadCalls }),
+    read: batchedRead,
     commit,
     changes: (request) => changes(changeReader, storeLabel, request),
+    signals: signalsOf(connection.subscribeToSignals, batchedRead, storeLabel),
     outcome: (id) => outcome(commit, id),
     raiseEpoch: (above) =>
       Effect.flatMap(epochAfter(above), () =>

@@ -1,6 +1,6 @@
 /**
- * The Redis store against the contract: on a cluster with small limits, so that it forgets. `WEFT_SCALE=full`: also with the
- * usual limits, there and on one server.
+ * The Redis store against the contract: on one server, and on a cluster with small limits, so that it forgets.
+ * `WEFT_SCALE=full`: also on a cluster with the usual limits.
  */
 import { afterAll, beforeAll } from "@effect/vitest"
 import { Effect, Layer } from "effect"
@@ -20,17 +20,16 @@ const place = (url: string, changeHistory: () => Promise<unknown>, limits?: Redi
   return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(Effect.promise(changeHistory), layer())) }
 }
 
-if (isFull)
-  describeUnless(without, "on one server", () => {
-    let server: RedisServer
-    beforeAll(async () => void (server = await startRedis()))
-    afterAll(async () => {
-      await server?.stop()
-      server?.remove()
-    })
-    const changeHistory = () => server.ask("DEBUG", "CHANGE-REPL-ID")
-    BackendSuite.suite("redis", { methods: ["effect"], layer: () => place(server.url, changeHistory) })
+describeUnless(without, "on one server", () => {
+  let server: RedisServer
+  beforeAll(async () => void (server = await startRedis()))
+  afterAll(async () => {
+    await server?.stop()
+    server?.remove()
   })
+  const changeHistory = () => server.ask("DEBUG", "CHANGE-REPL-ID")
+  BackendSuite.suite("redis", { methods: ["effect"], layer: () => place(server.url, changeHistory) })
+})
 
 describeUnless(without, "the contract on a Redis Cluster", () => {
   let cluster: RedisCluster

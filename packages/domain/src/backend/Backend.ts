@@ -113,6 +113,13 @@ export interface ReadCache {
   readonly range: (range: Range) => ReadonlyArray<Entry> | undefined
 }
 
+/** An element of `Backend.signals`. */
+export interface Signal {
+  readonly version: Version
+  /** The channel's keys that this commit has changed. `unknown`: any of them may have changed up to `version`. */
+  readonly keys: ReadonlyArray<Key> | "unknown"
+}
+
 /** A store of versioned cells. It validates reads and applies writes atomically. */
 export class Backend extends Context.Service<
   Backend,
@@ -134,6 +141,11 @@ export class Backend extends Context.Service<
      * interruption.
      */
     readonly changes: (request: ChangesRequest) => Stream.Stream<Change, StoreError>
+    /**
+     * Streams the changes after `from` of the keys on one channel (`core/keys/Signals.ts`), in order. Optional. It spares
+     * an idle job worker the commits of all others. Ends only by failure or interruption.
+     */
+    readonly signals?: ((channel: string, from: Version) => Stream.Stream<Signal, StoreError>) | undefined
     /**
      * Returns the outcome of a commit. If the store has never seen the id, it rejects the id from then on. So every
      * result is final.

@@ -3,7 +3,7 @@
  *
  * The store keeps its commits in a Redis stream. The server pushes each new entry, so following it costs no call. After
  * a missed push this reads the stream, and where there are no pushes, one blocking call follows it. The latest commits
- * stay in memory. When it has forgotten commits that nobody asked for, it stops following until the next subscriber.
+ * stay in memory. It stops following until the next subscriber when the last one has left, or has fallen behind these.
  * A subscriber that starts at an older version reads the stream by itself until it has caught up.
  */
 import type { Change, ChangesRequest, CommitRecord, KeyChange } from "@weft/domain/core/commits/Commit"
@@ -35,7 +35,7 @@ const retryMillis = 100
  * While the stream is quiet, the store's version is read this often, in milliseconds. A stream that was restarted would
  * otherwise go unnoticed.
  */
-const statusMillis = 3000
+export const statusMillis = 3000
 
 /** The commits of one write. `history` is a random name that changes when acknowledged commits may have been lost. */
 interface Batch {
@@ -54,6 +54,8 @@ export class ChangeReader {
   /** Calls of `next` that have not ended, and the version when the last one ended. */
   private calls = 0
   private askedVersion: Version.Version = -1
+  /** Whether the last call was aborted. Its subscriber is gone then, not busy with the changes. */
+  private wasAborted = false
   private statusReadMillis = 0
   /** Whether the stream may have entries whose pushes were missed. */
   private isBehind = false
@@ -106,12 +108,13 @@ export class ChangeReader {
     } finally {
       this.calls--
       this.askedVersion = this.version
+      this.wasAborted = signal.aborted
     }
   }
 
   /** Whether following is only a cost. Otherwise a process that has waited once would decode all commits for ever. */
   private get isUnused(): boolean {
-    return this.calls === 0 && !this.remembers(this.askedVersion)
+    return this.calls === 0 && (this.wasAborted || !this.remembers(this.askedVersion))
   }
 
   remembers(since: Version.Version): boolean {

@@ -1,6 +1,7 @@
 /** The few commands that a store sends to its primary in Redis. */
 import { createHash } from "node:crypto"
-import type { Args, Client } from "./Link.ts"
+import { mayUseChannels } from "./commands.ts"
+import type { Args, Client, Subscribe } from "./Link.ts"
 import { ClosedError, textOf } from "./redisError.ts"
 import { discover, type Options } from "./topology.ts"
 
@@ -39,8 +40,10 @@ export interface Connection {
    * `onLost`, `awaitEntries` can't be used.
    */
   readonly listen: (listener: (value: Buffer) => void, onLost: () => void) => Promise<boolean>
-  /** Ends the pushes, with their connection. */
+  /** Ends the pushes. */
   readonly stopListening: () => void
+  /** Subscribes to a channel of signals. Absent in a cluster, and for a user without these channels. */
+  readonly subscribeToSignals?: Subscribe | undefined
   /** Sends a command to the primary that has the keys of the store. */
   readonly askPrimary: (command: ReadonlyArray<string>) => Promise<string>
   /** Connects again. The address may lead to another server now. */
@@ -66,8 +69,13 @@ export const connect = async (options: Options): Promise<Connection> => {
   const blockMillis = String(Math.min(maxBlockMillis, Math.ceil(options.replyMillis / 2)))
   const keyArguments: Args = [String(keys.length), ...keys]
   const channel: Args = changeReader.subscribe === undefined ? [] : [changes]
+  const subscribeToSignals: Subscribe = (name, ...listeners) =>
+    changeReader.subscribe!(`${changes}:${name}`, ...listeners)
+  const hasSignals = changeReader.subscribe !== undefined && (await mayUseChannels(main, [changes, `${changes}:0`]))
+  let unsubscribe: (() => void) | undefined
   return {
     failoverMillis,
+    subscribeToSignals: hasSignals ? subscribeToSignals : undefined,
     run: async ({ sha }, argument) =>
       (await send(["EVALSHA", sha, ...keyArguments, argument, ...channel], true)) as Buffer,
     load: async ({ text }, argument) =>
@@ -84,14 +92,15 @@ export const connect = async (options: Options): Promise<Connection> => {
       try {
         // If this user may not publish, the other processes probably may not either.
         await send(["PUBLISH", changes, ""], false)
-        await changeReader.subscribe(changes, listener, onLost)
+        unsubscribe = await changeReader.subscribe(changes, listener, onLost)
         return true
       } catch (error) {
         if (/^(NOPERM|ERR)\b/.test(textOf(error))) return false
         throw error
       }
     },
-    stopListening: () => changeReader.reconnect(),
+    // A user without signals may lack the right to unsubscribe.
+    stopListening: () => (hasSignals ? unsubscribe?.() : changeReader.reconnect()),
     askPrimary: async (command) => String(await main.ask(command)),
     reconnect: () => {
       main.reconnect()

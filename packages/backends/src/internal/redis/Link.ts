@@ -10,9 +10,16 @@ export interface NodeClient {
   connect(): Promise<unknown>
   sendCommand(args: Array<string>, options?: object): Promise<unknown>
   subscribe(channels: string | Array<string>, listener: (value: Buffer) => void, isRaw: true): Promise<void>
+  unsubscribe(channel: string, listener: (value: Buffer) => void, isRaw: true): Promise<void>
   once(event: "terminated" | "end", listener: () => void): unknown
   destroy(): void
 }
+
+/**
+ * Subscribes to a channel, and returns the function that unsubscribes. `onLost` is called when the subscription ends with
+ * its connection.
+ */
+export type Subscribe = (channel: string, listener: (value: Buffer) => void, onLost: () => void) => Promise<() => void>
 
 /** Sends commands to the primary that has the keys of a store. */
 export interface Client {
@@ -20,8 +27,8 @@ export interface Client {
   readonly send: (args: Args, raw: boolean) => Promise<unknown>
   /** Sends a command that names no key. */
   readonly ask: (args: Args) => Promise<unknown>
-  /** Absent in a cluster. `onLost` is called when the subscription ends with its connection. */
-  readonly subscribe?: (channel: string, listener: (value: Buffer) => void, onLost: () => void) => Promise<void>
+  /** Absent in a cluster. */
+  readonly subscribe?: Subscribe
   readonly reconnect: () => void
   readonly destroy: () => void
 }
@@ -47,6 +54,18 @@ export const withTimeLimit = async <A>(work: Promise<A>, millis: number): Promis
 
 const destroy = (client: NodeClient | undefined): void => {
   if (client?.isOpen === true) client.destroy()
+}
+
+const subscribers = new WeakMap<NodeClient, Set<() => void>>()
+
+/** What to call when the connection of a client ends. */
+const subscribersOf = (client: NodeClient): Set<() => void> => {
+  const known = subscribers.get(client)
+  if (known !== undefined) return known
+  const all = new Set<() => void>()
+  subscribers.set(client, all)
+  for (const event of ["terminated", "end"] as const) client.once(event, () => all.forEach((onLost) => onLost()))
+  return all
 }
 
 const lost = () => new NotSent("the connection was lost")
@@ -76,12 +95,19 @@ export class Link implements Client {
     return this.send(args, false)
   }
 
-  async subscribe(channel: string, listener: (value: Buffer) => void, onLost: () => void): Promise<void> {
+  async subscribe(channel: string, listener: (value: Buffer) => void, onLost: () => void): Promise<() => void> {
     const client = this.client?.isReady === true ? this.client : await this.connect()
     if (!client.isReady) throw lost()
-    client.once("terminated", onLost)
-    client.once("end", onLost)
-    await withTimeLimit(client.subscribe(channel, listener, true), this.replyMillis)
+    const all = subscribersOf(client).add(onLost)
+    const unsubscribe = () => {
+      all.delete(onLost)
+      if (client.isReady) client.unsubscribe(channel, listener, true).catch(ignore)
+    }
+    await withTimeLimit(client.subscribe(channel, listener, true), this.replyMillis).catch((error: unknown) => {
+      unsubscribe()
+      throw error
+    })
+    return unsubscribe
   }
 
   /** Ends the connection after the calls that were sent on it. */

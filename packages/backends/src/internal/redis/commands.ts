@@ -63,3 +63,18 @@ export const checkCommands = async (client: Client, keys: ReadonlyArray<string>,
   const pattern = `${keys[0]!.slice(0, keys[0]!.lastIndexOf("}") + 1)}*`
   throw new Refusal("denied", `NOPERM: the user needs ${denied.join(" ")} on the keys ~${pattern}`)
 }
+
+const channelScript = `
+for _, channel in ipairs(ARGV) do
+  for _, call in ipairs({ { 'PUBLISH', channel, '' }, { 'SUBSCRIBE', channel }, { 'UNSUBSCRIBE', channel } }) do
+    if not redis.acl_check_cmd(unpack(call)) then return 0 end
+  end
+end
+return 1`
+
+/** Whether the user may publish on channels, and subscribe to them. `false` if the server does not tell. */
+export const mayUseChannels = (client: Client, channels: ReadonlyArray<string>): Promise<boolean> =>
+  client.ask(["EVAL", channelScript, "0", ...channels]).then(
+    (allowed) => allowed === 1,
+    () => false
+  )

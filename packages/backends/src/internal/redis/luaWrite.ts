@@ -2,11 +2,15 @@
  * The last part of the Lua script that commits a batch in Redis. It writes the changes, after the parts before it have
  * checked the whole batch.
  */
+import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
 import { missedLua } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
 
 /** Largest batch that the server pushes to change readers, in bytes. They read a larger one from the stream. */
 const maxPushedBytes = 64 * 1024
+
+/** Bytes as escapes in a string of Lua. */
+const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
 
 export const writeLua = String.raw`
 -- An entry of a stream has at most 1 GiB. An error after the first write would leave half a commit.
@@ -80,6 +84,22 @@ end
 -- ARGV[2] is the channel of change readers. If this user may not publish, they find the commit in the stream.
 if ARGV[2] and (isNewHistory or version > versionBefore) then
   redis.pcall('PUBLISH', ARGV[2], #entry <= ${maxPushedBytes} and entry or '')
+  -- Each channel of signals gets the version of a commit and its keys on that channel.
+  for _, touched in ipairs(commits) do
+    local byChannel
+    for j = 2, #touched do
+      local k = touched[j]
+      if sub(k, -${signalBytes}, -${signalBytes - signalMarker.length + 1}) == '${luaBytes(signalMarker)}' then
+        local channel = sub(k, -${signalBytes - signalMarker.length}, -2)
+        byChannel = byChannel or {}
+        byChannel[channel] = byChannel[channel] or { touched[1] }
+        table.insert(byChannel[channel], k)
+      end
+    end
+    if byChannel then
+      for channel, message in pairs(byChannel) do redis.pcall('PUBLISH', ARGV[2] .. ':' .. channel, mpack(message)) end
+    end
+  end
 end
 if uses > 0 then
   for name, client in pairs(clients) do

@@ -55,6 +55,8 @@ interface Round<A, B> {
   /** How many jobs to take. */
   readonly count: number
   readonly joinsIdle: boolean
+  /** How many handlers were running when it began. */
+  readonly running: number
   /** The cell among the idle workers that it removes. */
   readonly leaves: Key | undefined
   /** When its jobs start. Set by its first attempt, so that they can be found if the commit's outcome is unknown. */
@@ -91,6 +93,8 @@ export class Dispatcher<A, B> {
   #idleKey: Key | undefined
   /** The session under which it has last taken, and that session's cell. */
   #known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
+  /** When it first joined the idle workers. */
+  #beganMillis: number | undefined
   #isStopping = false
   /** The fiber that waits for a wake-up. */
   #waiter: Fiber.Fiber<unknown, unknown> | undefined
@@ -118,6 +122,7 @@ export class Dispatcher<A, B> {
         succeeded: this.#succeeded.splice(0, maxTakenJobs),
         count: free,
         joinsIdle: free > 0 && (this.#state === "unknown" || (this.#state === "woken" && free > 1)),
+        running: this.#running.size,
         leaves: this.#state === "idle" ? undefined : this.#idleKey,
         started: undefined,
         isHandedOver: false
@@ -163,13 +168,18 @@ export class Dispatcher<A, B> {
       if (!isKnown) Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#queue.base.name })
       // The first take of the commit.
       cells.take(tx, count, session.id, started)
-      if (round.joinsIdle) cells.idleWorkers.join(tx, started, session.id)
+      if (round.joinsIdle) cells.idleWorkers.join(tx, this.#idleKeyOf(round))
     }
     if (round.leaves !== undefined) {
       cells.idleWorkers.leave(tx, round.leaves)
       if (exists === undefined || this.#state === "busy") cells.idleWorkers.wakeOne(tx)
     }
     return { exists, lost: succeeded.filter(({ job, result }) => !complete(tx, job, result) && !job.isCompleted) }
+  }
+
+  /** The cell by which a round joins the idle workers. Its first attempt must have begun. */
+  #idleKeyOf({ running, session, started }: Round<A, B>): Key {
+    return this.#queue.cells.idleWorkers.keyOf(running, (this.#beganMillis ??= started!), started!, session.id)
   }
 
   /** Starts the handlers of the jobs that a round has taken. `taken` is missing if the store's first reply was lost. */
@@ -181,7 +191,7 @@ export class Dispatcher<A, B> {
     const { base, cells, handlers, open } = this.#queue
     const { count, joinsIdle, session, started } = round
     this.#known = { session, exists }
-    if (joinsIdle) this.#idleKey = cells.idleWorkers.keyOf(started!, session.id)
+    if (joinsIdle) this.#idleKey = this.#idleKeyOf(round)
     let found = 0
     const opened =
       taken?.length === 0
@@ -253,11 +263,12 @@ export class Dispatcher<A, B> {
 
   /** After a round that failed or was interrupted: requeues what it may have taken, and ends its runs one by one. */
   #undo(
-    { count, isHandedOver, session, started }: Round<A, B>,
+    round: Round<A, B>,
     open: ReadonlyArray<Succeeded<A, B>>,
     exit: Exit.Exit<unknown, unknown>
   ): Effect.Effect<void, never, any> {
     const { base, cells } = this.#queue
+    const { count, isHandedOver, session, started } = round
     for (const { job, result } of open) {
       // The round may have completed it, so it is not lost if it is gone.
       job.isCompleted = true
@@ -265,7 +276,7 @@ export class Dispatcher<A, B> {
     }
     if (count === 0 || started === undefined || isHandedOver) return Effect.void
     // Its cell among the idle workers, from this round or an earlier one, is removed below.
-    const keys = [cells.idleWorkers.keyOf(started, session.id), this.#idleKey ?? []].flat()
+    const keys = [this.#idleKeyOf(round), this.#idleKey ?? []].flat()
     this.#idleKey = undefined
     this.#state = "unknown"
     const requeue = base.operation("worker.cancel", (tx) => {

@@ -7,27 +7,38 @@
  */
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { signalPart } from "../../core/keys/Signals.ts"
 import { fromCounter } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 
 const marker = fromCounter(0)
 
 export class IdleWorkers {
-  /** `(name, null, "idle", since, session)`: the worker that has waited longest comes first. */
+  /**
+   * `(name, null, "idle", running, began, since, session, signal)`. The worker with the fewest running jobs comes first,
+   * and of those the oldest. So few jobs keep one process busy, whose code and caches are warm, and the others sleep.
+   * The scheduler is the newest, so it can step in if that process dies.
+   */
   readonly list: Key
 
   constructor(name: string) {
     this.list = encode([name, null, "idle"])
   }
 
-  /** Adds a worker to the list. `since` must be unique within the session. */
-  join(tx: TxView, since: number, session: string): void {
-    tx.set(this.keyOf(since, session), marker)
+  /** Adds a worker to the list. */
+  join(tx: TxView, key: Key): void {
+    tx.set(key, marker)
   }
 
-  /** The key that a worker watches. */
-  keyOf(since: number, session: string): Key {
-    return this.list + encodePart(since) + encodePart(session)
+  /**
+   * The key that a worker watches. `began` is when it first looked for jobs. `since` must be unique within the session.
+   */
+  keyOf(running: number, began: number, since: number, session: string): Key {
+    return this.list + encode([running, began, since]) + this.#endOf(session)
+  }
+
+  #endOf(session: string): Key {
+    return encodePart(session) + signalPart(this.list + session)
   }
 
   /** Removes the cell of a worker, whether it was woken or not. */
@@ -41,7 +52,7 @@ export class IdleWorkers {
 
   /** Removes the workers of a session that has ended. One of them may have got a wake-up, so this passes one on. */
   removeSession(tx: TxView, session: string): void {
-    const suffix = encodePart(session)
+    const suffix = this.#endOf(session)
     for (const { key } of tx.peek({ start: this.list, end: prefixEnd(this.list) })) {
       if (key.endsWith(suffix)) this.leave(tx, key)
     }

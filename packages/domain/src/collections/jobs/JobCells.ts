@@ -14,6 +14,7 @@ import * as Hash from "effect/Hash"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { signalPart } from "../../core/keys/Signals.ts"
 import { jsonOf } from "../../core/values/JsonValue.ts"
 import { Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
@@ -135,7 +136,7 @@ export class JobCells {
   readonly lists: Readonly<Record<JobRecord["state"], Key>>
   /** `(name, null, "next")`: jobs that were added while the job with their id ran. */
   readonly next: Key
-  /** `(name, null, "scheduler")`: which worker watches the clock for all (`Maintenance.ts`). */
+  /** `(name, null, "scheduler", signal)`: which worker watches the clock for all (`Maintenance.ts`). */
   readonly scheduler: Key
   readonly idleWorkers: IdleWorkers
   readonly #counters: Key
@@ -144,7 +145,7 @@ export class JobCells {
     this.jobs = encode([name, true])
     this.lists = Object.fromEntries(states.map((state) => [state, encode([name, false, state])])) as typeof this.lists
     this.next = encode([name, null, "next"])
-    this.scheduler = encode([name, null, "scheduler"])
+    this.scheduler = encode([name, null, "scheduler"]) + signalPart(name)
     this.idleWorkers = new IdleWorkers(name)
     this.#counters = encode([name, null])
   }

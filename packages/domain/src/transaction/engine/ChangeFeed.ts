@@ -1,8 +1,8 @@
 /**
- * Wakes waiting transactions when the store reports a change of what they read. An engine has at most one stream of
- * changes. It starts with the first waiter and ends when nobody has waited for a while, because some stores keep the
- * process alive for it. After a gap in the stream, every waiter compares what it read with the store, so no wake-up is
- * lost.
+ * Wakes waiting transactions when the store reports a change of what they read. An engine has at most one feed of all
+ * changes, and one for each channel of signals. A feed starts with its first waiter and ends when nobody has waited for a
+ * while, because some stores keep the process alive for it. After a gap in the stream, every waiter compares what it read
+ * with the store, so no wake-up is lost.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -10,8 +10,10 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
+import type { Signal } from "../../backend/Backend.ts"
 import type { Change } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { channelOf } from "../../core/keys/Signals.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { wholeNumber } from "../run/numbers.ts"
 import type { AsyncReader } from "./AsyncReader.ts"
@@ -41,6 +43,8 @@ const gapRetryMillis = 50
 /** A transaction that waits for a change. */
 export interface AttemptWaiter extends Waiter {
   readonly attempt: AttemptState
+  /** The feed that reports its changes. `undefined` on a store in memory. */
+  readonly feed: ChangeFeed | undefined
   version: number
   /** Ends the wait with an error of the store. */
   readonly fail: (error: StoreError) => void
@@ -58,18 +62,54 @@ export class ChangeFeed {
   /** Number of keys in `recent`. */
   private recentKeys = 0
   private backoffMillis = firstRestartMillis
+  /** Number of its waiters, and whether one has come since the last look. */
+  private waiting = 0
+  private wasAwaited = false
+  /** `undefined` for the feed of all changes. */
+  private readonly channel: string | undefined
+  /** The running feeds of channels. All feeds of an engine share this. */
+  private readonly channels: Map<string, ChangeFeed>
 
-  constructor(engine: StoreClient, waiters: Waiters, reader: AsyncReader) {
+  constructor(
+    engine: StoreClient,
+    waiters: Waiters,
+    reader: AsyncReader,
+    channel?: string,
+    channels = new Map<string, ChangeFeed>()
+  ) {
+    this.channel = channel
+    this.channels = channels
     this.engine = engine
     this.waiters = waiters
     this.reader = reader
   }
 
+  /** Returns the feed for a read set: that of a channel if all its keys are signals there, else this one. */
+  feedFor({ entries, ranges }: AttemptState["journal"]): ChangeFeed {
+    if (this.engine.backend.signals === undefined || ranges !== undefined) return this
+    const [channel, ...others] = entries.flatMap(({ key, read }) => (read ? [channelOf(key)] : []))
+    if (channel === undefined || others.some((other) => other !== channel)) return this
+    const feed =
+      this.channels.get(channel) ?? new ChangeFeed(this.engine, this.waiters, this.reader, channel, this.channels)
+    this.channels.set(channel, feed)
+    return feed
+  }
+
+  /** Keeps the feed running for a waiter, until the returned function is called. */
+  retain(): () => void {
+    this.waiting++
+    this.wasAwaited = true
+    let isRetained = true
+    return () => {
+      if (isRetained) this.waiting--
+      isRetained = false
+    }
+  }
+
   /** Starts the feed after `version`, unless it already runs. */
   start(version: Version): void {
     if (this.position >= 0) return
-    this.position = version
-    this.forgetRecent(version)
+    this.skipTo(version)
     this.engine.fork(this.whileAwaited)
   }
 
@@ -79,8 +119,9 @@ export class ChangeFeed {
       Effect.andThen(
         inBackground(this.untilIdle),
         Effect.flatMap(Fiber.interrupt(running), () => {
-          if (this.waiters.size > 0) return this.whileAwaited
+          if (this.waiting > 0) return this.whileAwaited
           this.position = -1
+          if (this.channel !== undefined) this.channels.delete(this.channel)
           return Effect.void
         })
       )
@@ -88,11 +129,9 @@ export class ChangeFeed {
   )
 
   private readonly untilIdle: Effect.Effect<void> = Effect.suspend(() => {
-    const { waiters } = this
-    const { stats } = this.engine
-    const before = stats.waits
+    this.wasAwaited = false
     return Effect.flatMap(Effect.sleep(idleMillis), () =>
-      waiters.size === 0 && stats.waits === before ? Effect.void : this.untilIdle
+      this.waiting === 0 && !this.wasAwaited ? Effect.void : this.untilIdle
     )
   })
 
@@ -106,7 +145,8 @@ export class ChangeFeed {
     }
   }
 
-  private forgetRecent(version: Version): void {
+  private skipTo(version: Version): void {
+    this.position = version
     this.recent.length = 0
     this.recentKeys = 0
     this.recentFrom = version
@@ -129,10 +169,12 @@ export class ChangeFeed {
     Effect.forever(
       Effect.flatMap(
         Effect.exit(
-          Stream.runForEachArray(
-            Stream.suspend(() => this.engine.backend.changes({ from: this.position, values: false })),
-            (changes) => this.notifyWaiters(changes)
-          )
+          Effect.suspend(() => {
+            const { channel, engine, position: from } = this
+            return channel === undefined
+              ? Stream.runForEachArray(engine.backend.changes({ from, values: false }), (all) => this.onChanges(all))
+              : Stream.runForEach(engine.backend.signals!(channel, from), (signal) => this.onSignal(signal))
+          })
         ),
         (exit) => {
           const backoff = this.backoffMillis
@@ -146,23 +188,37 @@ export class ChangeFeed {
     )
   )
 
-  private notifyWaiters(changes: ReadonlyArray<Change>): Effect.Effect<void> {
+  private onSignal({ keys, version }: Signal): Effect.Effect<void> {
+    this.backoffMillis = firstRestartMillis
+    if (keys === "unknown") this.skipTo(version)
+    else this.notifyWaiters(version, keys)
+    return this.afterChanges(keys === "unknown")
+  }
+
+  private onChanges(changes: ReadonlyArray<Change>): Effect.Effect<void> {
     this.backoffMillis = firstRestartMillis
     let hasGap = false
     for (const change of changes) {
       if (change._tag === "Commit") {
-        if (change.version <= this.position) continue
-        this.position = change.version
         const keys = change.changes.map(({ key }) => key)
-        this.remember(change.version, keys)
-        for (const key of keys) this.waiters.notify(change.version, key)
+        this.notifyWaiters(change.version, keys)
       } else if (change._tag === "Progress") this.position = Math.max(this.position, change.version)
       else {
-        this.position = change.to
-        this.forgetRecent(change.to)
+        this.skipTo(change.to)
         hasGap = true
       }
     }
+    return this.afterChanges(hasGap)
+  }
+
+  private notifyWaiters(version: Version, keys: ReadonlyArray<Key>): void {
+    if (version <= this.position) return
+    this.position = version
+    this.remember(version, keys)
+    for (const key of keys) this.waiters.notify(version, key)
+  }
+
+  private afterChanges(hasGap: boolean): Effect.Effect<void> {
     this.engine.changedVersion = Math.max(this.engine.changedVersion, this.position)
     return hasGap ? this.recheckWaiters() : Effect.void
   }
@@ -173,11 +229,11 @@ export class ChangeFeed {
    */
   private recheckWaiters(): Effect.Effect<void> {
     const { reader, waiters } = this
+    // Only `waitForChange.ts` creates waiters.
+    const own = () => (waiters.snapshot() as ReadonlyArray<AttemptWaiter>).filter(({ feed }) => feed === this)
     return Effect.forEach(
-      waiters.snapshot(),
-      (waiter) => {
-        // Only `waitForChange.ts` creates waiters.
-        const blocked = waiter as AttemptWaiter
+      own(),
+      (blocked) => {
         const checked = Effect.retry(reader.fetcher.check(blocked.attempt), {
           schedule: Schedule.spaced(gapRetryMillis),
           while: (error) => !error.endsWaits
@@ -193,7 +249,7 @@ export class ChangeFeed {
         })
       },
       { discard: true, concurrency: 16 }
-    ).pipe(Effect.catchCause(() => Effect.sync(() => waiters.wakeAll())))
+    ).pipe(Effect.catchCause(() => Effect.sync(() => own().forEach((waiter) => waiters.wakeNow(waiter)))))
   }
 }
 

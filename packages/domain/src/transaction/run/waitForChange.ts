@@ -7,7 +7,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { AsyncReader } from "../engine/AsyncReader.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Engine } from "../engine/Engine.ts"
-import type { AttemptWaiter } from "../engine/ChangeFeed.ts"
+import type { AttemptWaiter, ChangeFeed } from "../engine/ChangeFeed.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
 import { sleepUntil } from "../engine/timers.ts"
 
@@ -34,11 +34,13 @@ const waitForCommit = (engine: Engine, attempt: Attempt): Effect.Effect<void, St
 
 const waiterOf = (
   attempt: Attempt,
+  feed: ChangeFeed | undefined,
   version: number,
   wake: () => void,
   fail: (error: StoreError) => void
 ): AttemptWaiter => ({
   attempt,
+  feed,
   keys: attempt.journal.entries.filter((entry) => entry.read).map((entry) => entry.key),
   ranges: attempt.journal.ranges ?? [],
   version,
@@ -57,6 +59,7 @@ const waitForCommitInMemory = (engine: Engine, attempt: Attempt): Effect.Effect<
     engine.watchChanges()
     const waiter = waiterOf(
       attempt,
+      undefined,
       engine.sync!.version,
       () => resume(Effect.void),
       (error) => resume(Effect.fail(error))
@@ -83,7 +86,7 @@ const waitForReportedCommit = (
 /** Waits until the feed shows a change. Returns `false` if it doesn't remember all commits since the snapshot. */
 const untilTouched = (engine: Engine, attempt: Attempt): Effect.Effect<boolean, StoreError> =>
   Effect.callback<boolean, StoreError>((resume) => {
-    const changeFeed = engine.changeFeed!
+    const changeFeed = engine.changeFeed!.feedFor(attempt.journal)
     // The check and the registration are one step, so no change is missed between them.
     changeFeed.start(attempt.version)
     const isTouched = engine.isClosed || changeFeed.hasTouched(attempt, attempt.version)
@@ -92,14 +95,21 @@ const untilTouched = (engine: Engine, attempt: Attempt): Effect.Effect<boolean, 
       return undefined
     }
     const version = Math.max(attempt.version, changeFeed.position)
+    const release = changeFeed.retain()
+    const end = (result: Effect.Effect<boolean, StoreError>) => {
+      release()
+      resume(result)
+    }
     const waiter = waiterOf(
       attempt,
+      changeFeed,
       version,
-      () => resume(Effect.succeed(true)),
-      (error) => resume(Effect.fail(error))
+      () => end(Effect.succeed(true)),
+      (error) => end(Effect.fail(error))
     )
     engine.waiters.add(waiter)
     return Effect.sync(() => {
+      release()
       engine.waiters.remove(waiter)
     })
   })

@@ -1,0 +1,55 @@
+/** Idle job workers on Redis wait for signals, not for all commits. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer, Queue, Schema } from "effect"
+import { DJobs, Store } from "@weft/domain"
+import * as RedisBackend from "../../src/RedisBackend.ts"
+import { ask, serverOf } from "./support.ts"
+
+const jobs = DJobs.make("mails", { value: Schema.Int })
+
+const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetchannels") {
+  const server = yield* serverOf()
+  yield* ask(server, "ACL", "SETUSER", "default", channels)
+  const url = `redis://127.0.0.1:${server.port}`
+  const open = Effect.suspend(() => Layer.build(Store.layer(RedisBackend.layer({ url }))))
+  const done = yield* Queue.unbounded<number>()
+  for (let i = 0; i < 4; i++) {
+    const work = jobs.worker((n) => Queue.offer(done, n), { concurrency: 2 })
+    yield* Effect.forkScoped(Effect.provideContext(work, yield* open))
+  }
+  const producer = yield* open
+  const run = (n: number) =>
+    Effect.map(Effect.andThen(Effect.provideContext(jobs.add(n), producer), Queue.take(done)), (ran) =>
+      assert.strictEqual(ran, n)
+    )
+  return { server, run }
+})
+
+it.live(
+  "of four idle workers only one follows all commits, and jobs run also after their connections were cut",
+  () =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const { run, server } = yield* scenario("allchannels")
+        // Each worker has a channel of its own. One follows all commits, and the other three watch its role.
+        const untilSettled = Effect.repeat(Effect.delay(ask(server, "CLIENT", "LIST"), 50), {
+          until: (clients) => clients.match(/ sub=[^0]/g)?.join("") === " sub=2".repeat(4)
+        })
+        yield* untilSettled
+        for (let n = 0; n < 10; n++) yield* run(n)
+        yield* ask(server, "CLIENT", "KILL", "TYPE", "pubsub")
+        for (let n = 0; n < 10; n++) yield* run(n)
+        yield* untilSettled
+      })
+    ),
+  120_000
+)
+
+it.live(
+  "workers of a user without channels run jobs, too",
+  () =>
+    Effect.scoped(
+      Effect.flatMap(scenario("resetchannels"), ({ run }) => Effect.forEach([1, 2, 3], run, { discard: true }))
+    ),
+  120_000
+)
