@@ -6,24 +6,20 @@
  * const store = Store.layer(RemoteStore.layer({ url: "weft://desk.example:7411", token }))
  * ```
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
-import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
-import * as RpcClient from "effect/rpc/RpcClient"
-import * as Socket from "effect/socket/Socket"
+import type * as RpcClient from "effect/rpc/RpcClient"
 import type { Plugin } from "@weft/backends/BackendRegistry"
 import * as Settings from "@weft/backends/Settings"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
-import { type Certificates, checkCertificates, type Server } from "./client/dial.ts"
-import { connectToAny, protocolOptions } from "./client/failover.ts"
-import { LeaveServer, ServerFailoverMillis } from "./client/leaveServer.ts"
+import { layerProtocol } from "./client/failover.ts"
+import { type Certificates, checkCertificates, nodeWebSocketTransport, tcpTransport } from "./client/nodeTransports.ts"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
+import { invalidAddress, parseAddress } from "./protocol/address.ts"
 import { checkFailover } from "./protocol/pings.ts"
-import { defaultPort, layerSerialization } from "./protocol/StoreRpcs.ts"
 
 export interface Options extends RemoteBackend.Options {
   /**
@@ -45,11 +41,16 @@ export interface Options extends RemoteBackend.Options {
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.unwrap(Effect.map(withAddress(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
 
-type ConnectionOptions = Pick<Options, "url" | "token" | "tls" | "failoverMillis">
+interface ConnectionOptions extends Pick<Options, "token" | "tls" | "failoverMillis"> {
+  /** Settings may follow only a single address. */
+  readonly url: string | ReadonlyArray<string>
+}
 
 /** The connection alone, for other calls to the server. Fails with a `StoreError` if the address is wrong. */
 export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
-  Layer.unwrap(Effect.map(withAddress(options), connect))
+  typeof options.url === "string"
+    ? Layer.unwrap(Effect.map(withAddress({ ...options, url: options.url }), connect))
+    : connect(options)
 
 /** The settings that may follow the address of a server. `timeout` is in milliseconds. */
 export const AddressSettings = Settings.group({
@@ -86,65 +87,29 @@ const withAddress = (given: Options): Effect.Effect<Options, StoreError.StoreErr
   )
 }
 
-const connect = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
+const connect = ({
+  failoverMillis,
+  tls,
+  token: given,
+  url
+}: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
   Layer.unwrap(
-    Effect.map(
-      Effect.andThen(Effect.andThen(checkFailover(options.failoverMillis), checkTls(options)), parse(options.url)),
-      ({ isSecure, servers, token: inUrl }) => {
-        const token = options.token ?? inUrl
-        const certificates = isSecure ? (options.tls ?? {}) : undefined
-        const socket = Layer.effectContext(
-          Effect.map(connectToAny(servers, { token, certificates }, options.failoverMillis), (connection) =>
-            Context.make(Socket.Socket, connection.socket).pipe(
-              Context.add(LeaveServer, servers.length > 1 ? connection.leave : undefined),
-              Context.add(ServerFailoverMillis, connection.serverFailoverMillis)
-            )
-          )
-        )
-        return RpcClient.layerProtocolSocket(protocolOptions).pipe(
-          Layer.provideMerge(socket),
-          Layer.provide(layerSerialization)
-        )
+    Effect.gen(function* () {
+      yield* checkFailover(failoverMillis)
+      const { isSecure, isWebSocket, servers, token: inUrl } = yield* parseAddress(url)
+      // Whoever gives `tls` expects encryption.
+      if (!isSecure && tls !== undefined) {
+        const scheme = isWebSocket ? "ws" : "weft"
+        return yield* invalidAddress(`The option tls was given, but ${scheme}:// does not encrypt`, `Use ${scheme}s://`)
       }
-    )
+      yield* checkCertificates(tls)
+      const token = given ?? inUrl
+      const certificates = isSecure ? (tls ?? {}) : undefined
+      return isWebSocket
+        ? layerProtocol(servers, nodeWebSocketTransport({ token, certificates }), failoverMillis)
+        : layerProtocol(servers, tcpTransport({ token, certificates }), failoverMillis)
+    })
   )
-
-/** Whoever gives `tls` expects encryption. */
-const checkTls = ({ tls, url }: ConnectionOptions): Effect.Effect<void, StoreError.StoreError> => {
-  if (tls === undefined || !/^weft:/i.test(url)) return checkCertificates(tls)
-  const message = "The option tls was given, but weft:// does not encrypt. Nothing was opened. Use wefts://"
-  return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
-}
-
-interface Addresses {
-  readonly servers: ReadonlyArray<Server>
-  readonly isSecure: boolean
-  readonly token: Redacted.Redacted | undefined
-}
-
-const parse = (text: string): Effect.Effect<Addresses, StoreError.StoreError> => {
-  const [, scheme, token, list = ""] = /^(wefts?):\/\/(?:([^@/]+)@)?([^/?#@]+)\/?$/i.exec(text) ?? []
-  const servers = list.split(",").map((server): Server | undefined => {
-    const [, host, port] = /^(\[[0-9a-f:.]+\]|[^:[\]]+)(?::(\d{1,5}))?$/i.exec(server) ?? []
-    return host === undefined || Number(port ?? 0) > 65_535
-      ? undefined
-      : { host: host.replace(/^\[|\]$/g, ""), port: port === undefined ? defaultPort : Number(port) }
-  })
-  const decoded = token === undefined ? undefined : Result.try(() => decodeURIComponent(token))
-  if (!servers.every((server) => server !== undefined) || (decoded !== undefined && Result.isFailure(decoded)))
-    return Effect.fail(
-      StoreError.make(
-        new StoreError.InvalidInput({
-          message: `This is not the address of a Weft server. Nothing was opened. Use weft://host:${defaultPort}`
-        })
-      )
-    )
-  return Effect.succeed({
-    servers,
-    isSecure: scheme?.toLowerCase() === "wefts",
-    token: decoded === undefined ? undefined : Redacted.make(decoded.success)
-  })
-}
 
 const plugin = (name: "weft" | "wefts", summary: string): Plugin<{ readonly url: string }> => ({
   name,

@@ -12,12 +12,13 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as ScopedCache from "effect/ScopedCache"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Store } from "@weft/domain/Store"
-import type { StoreError } from "@weft/domain/StoreError"
+import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import type { Identity } from "./auth/Authenticator.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions } from "./serve/listen.ts"
@@ -31,12 +32,18 @@ import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRights } from "./auth/withRights.ts"
 import { IsAdministrator, layerMemberHandlers } from "./admin/members.ts"
 import { layerCatalogHandlers } from "./admin/catalog.ts"
-import { User } from "./auth/Rights.ts"
 import { withRefusals } from "./auth/withRefusals.ts"
 import { refusals } from "./serve/refusals.ts"
 import { CatalogRpcs } from "./protocol/CatalogRpcs.ts"
 import { MemberRpcs } from "./protocol/MemberRpcs.ts"
-import { defaultPort, layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
+import { defaultPort } from "./protocol/address.ts"
+import { layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
+import { User } from "./auth/Rights.ts"
+import type { Check, Services } from "./collections/kinds.ts"
+import { planOf } from "./collections/plan.ts"
+import * as collectionHandlers from "./serve/collectionHandlers.ts"
+import { serveGroup } from "./serve/serveGroup.ts"
+import type { WebSocketOptions } from "./serve/webSockets.ts"
 import { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"
 
 export type { Credentials } from "./serve/credentials.ts"
@@ -58,20 +65,73 @@ export interface Options extends ListenOptions, WorkLimits {
   readonly traces?: boolean | undefined
 }
 
+const raw = StoreRpcs.merge(MemberRpcs, CatalogRpcs)
+const layerRawHandlers = Layer.mergeAll(layerHandlers, layerMemberHandlers, layerCatalogHandlers)
+
 /**
  * Runs the server until the scope ends. Fails with `Denied` if the options would open the store to a network, and with
  * `Unavailable` if the port is taken.
  */
 export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketServer, StoreError, Backend> =>
-  RpcServer.layer(StoreRpcs.merge(MemberRpcs, CatalogRpcs), { disableTracing: options.traces !== true }).pipe(
-    Layer.provide([layerHandlers, layerMemberHandlers, layerCatalogHandlers]),
+  RpcServer.layer(raw, { disableTracing: options.traces !== true }).pipe(
+    Layer.provide(layerRawHandlers),
     Layer.provide(RpcServer.layerProtocolSocketServer),
     Layer.provide(layerSerialization),
     Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept(options)))
   )
 
+/** Options of a server that also offers collections. */
+export interface OptionsWithCollections extends Options, WebSocketOptions {}
+
+/**
+ * As `layer`, and also offers a record of collections, locks, tuple spaces and functions to `Client` and `BrowserClient`.
+ * The one port takes TCP and WebSockets, with the same tokens, certificates and limits. `Store` is that of `Backend`.
+ */
+export const layerWith = <const C extends Readonly<Record<string, unknown>>>(
+  collections: C & Check<C>,
+  options: OptionsWithCollections = {}
+): Layer.Layer<SocketServer.SocketServer, StoreError, Backend | Exclude<Services<C>, Store>> =>
+  Layer.effect(
+    SocketServer.SocketServer,
+    Effect.gen(function* () {
+      const { group } = planOf(collections)
+      const taken = [...raw.requests.keys()].find((tag) => group.requests.has(tag))
+      if (taken !== undefined) {
+        const message = `The server itself has the call ${taken}. It was not started. Rename that member of the record`
+        return yield* storeError(new InvalidInput({ message }))
+      }
+      const storeOf = yield* transactionStoresOf(options)
+      const typed = collectionHandlers.layerHandlers<C>(collections, options)
+      const handlers = yield* Layer.build(
+        Layer.provide(Layer.merge(layerRawHandlers, typed), Layer.effect(Store, storeOf(undefined)))
+      )
+      const server = yield* accept(options, options)
+      const serving = serveGroup(raw.merge(group), server, {
+        disableTracing: options.traces !== true,
+        around: (connection) => Effect.provideServiceEffect(connection, Store, Effect.flatMap(User, storeOf))
+      })
+      // The handlers are those of the two groups.
+      return yield* Effect.as(Effect.provideContext(serving, handlers as Context.Context<unknown>), server)
+    })
+  )
+
+/** Returns the `Store` on which the server runs the calls of each client. For the audit log, each user has its own. */
+const transactionStoresOf = Effect.fnUntraced(function* ({ audit }: Options) {
+  const backend = yield* Backend
+  const open = (served: Backend["Service"]) =>
+    Effect.map(Layer.build(Store.layer(Layer.succeed(Backend, served))), Context.get(Store))
+  const shared = yield* open(backend)
+  if (audit !== true) return (_: Identity) => Effect.succeed(shared)
+  const schemaNumber = yield* Effect.provideService(openAudit, Store, shared)
+  const stores = yield* ScopedCache.make({
+    capacity: Number.POSITIVE_INFINITY,
+    lookup: (identity: Identity) => open(withAuditLog(backend, identity, schemaNumber))
+  })
+  return (identity: Identity) => ScopedCache.get(stores, identity)
+})
+
 /** Listens, and gives each client the store as it may use it. */
-const accept = Effect.fnUntraced(function* (options: Options) {
+const accept = Effect.fnUntraced(function* (options: Options, webSockets?: WebSocketOptions) {
   const { maxSubscriptions = 1024, port = defaultPort } = options
   yield* checkSafety(options)
   yield* checkFailover(options.failoverMillis)
@@ -86,7 +146,7 @@ const accept = Effect.fnUntraced(function* (options: Options) {
       ConnectionStore,
       withLimits(refusing(storeOf(identity)), { workload, user: identity, maxSubscriptions })
     ).pipe(Context.add(IsAdministrator, identity === undefined), Context.add(User, identity))
-  return yield* listen({ ...options, port }, contextOf, () => ({
+  return yield* listen({ ...options, port, webSockets }, contextOf, () => ({
     isLate: isLate(),
     ...(failoverMillis !== undefined && { failoverMillis })
   }))

@@ -14,13 +14,12 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Redacted from "effect/Redacted"
-import * as RpcClient from "effect/rpc/RpcClient"
+import type * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcServer from "effect/rpc/RpcServer"
-import * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Certificates } from "./client/dial.ts"
-import { connectToAny, protocolOptions } from "./client/failover.ts"
+import { layerProtocol } from "./client/failover.ts"
+import { type Certificates, tcpTransport } from "./client/nodeTransports.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions } from "./serve/listen.ts"
 import { User } from "./auth/Rights.ts"
@@ -61,12 +60,4 @@ export interface ClientOptions {
 
 /** Connects to `layerServer`, and again when the connection breaks. */
 export const layerClient = ({ host = "127.0.0.1", port, tls, token }: ClientOptions): Layer.Layer<RpcClient.Protocol> =>
-  RpcClient.layerProtocolSocket(protocolOptions).pipe(
-    Layer.provide([
-      Layer.effect(
-        Socket.Socket,
-        Effect.map(connectToAny([{ host, port }], { token, certificates: tls }), ({ socket }) => socket)
-      ),
-      layerSerialization
-    ])
-  )
+  layerProtocol([{ host, port }], tcpTransport({ token, certificates: tls }))

@@ -29,6 +29,7 @@ import * as Page from "../Page.ts"
 import { readCredentials } from "../serve/credentialFiles.ts"
 import * as StoreServer from "../StoreServer.ts"
 import { announceWait, fileOf, json, showStoreError, token } from "./common.ts"
+import { loadModule } from "./userModule.ts"
 
 /** A whole number from 1 on. The server has the default. */
 const setting = (name: string, description: string) =>
@@ -63,6 +64,19 @@ const options = {
   port: Flag.Int("port").pipe(
     Flag.withDescription("Port to listen on. 0: any free one"),
     Flag.withDefault(StoreServer.defaultPort)
+  ),
+  module: Flag.String("module").pipe(
+    Flag.withDescription(
+      "A module that exports collections, locks, tuple spaces and functions. The port offers them, also over WebSockets"
+    ),
+    Flag.optional
+  ),
+  origins: Flag.String("origin").pipe(
+    Flag.withDescription(
+      "A web site that may open WebSockets, such as https://shop.example. Default: all if there are tokens, else this machine"
+    ),
+    Flag.atLeast(0),
+    Flag.map((origins) => (origins.length === 0 ? undefined : origins))
   ),
   token,
   adminTokens: followed("admin-tokens", "More tokens of administrators, as `weft token create --file` writes them"),
@@ -111,7 +125,8 @@ const options = {
     Flag.withDefault(false)
   ),
   json
-} satisfies Record<Exclude<keyof StoreServer.Options, "tls" | "updates">, unknown> & Record<string, unknown>
+} satisfies Record<Exclude<keyof StoreServer.OptionsWithCollections, "tls" | "updates">, unknown> &
+  Record<string, unknown>
 
 type ServeOptions = Command.Command.Config.Infer<typeof options>
 
@@ -147,7 +162,10 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const paths = { adminTokens: given.adminTokens, users: given.users, cert: given.cert, key: given.key, ca: given.ca }
   const { tls, token, updates, users } = yield* readCredentials(paths, fixed)
   const admin = Option.getOrUndefined(given.admin)
-  const server = StoreServer.layer({ ...given, token, admin, users, tls, updates })
+  const settings = { ...given, token, admin, users, tls, updates }
+  const members = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
+  // `loadModule` has checked the members.
+  const server = members === undefined ? StoreServer.layer(settings) : StoreServer.layerWith(members as {}, settings)
   if (Option.isSome(httpPort)) yield* StoreServer.checkSafety({ host: httpHost, token, allowAnyone })
   // Whoever can use the page can do everything. So it needs the token, unless that is true of the server, too.
   const hasPage = token !== undefined || (users === undefined && admin === undefined && tls?.ca === undefined)
@@ -179,6 +197,8 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
         ? JSON.stringify({ url, httpUrl, store: shownStore })
         : `Serving ${shownStore}${isNew ? " (new)" : ""} on ${url}${httpUrl === undefined ? "" : `, and ${hasPage ? "a web page" : "metrics"} on ${httpUrl}`}. Ctrl-C stops the server.`
     )
+    if (members !== undefined && !json)
+      yield* Console.log(`Offering ${Object.keys(members).join(", ")} there, and on ${url.replace("weft", "ws")}`)
     return yield* untilStopped
   })
   const telemetry = Layer.provideMerge(given.traces ? Monitoring.layerTraces : Layer.empty, collector)

@@ -1,53 +1,47 @@
 /** Opens a connection to the first of several servers that answers and reaches its store. */
-import * as net from "node:net"
-import * as tls from "node:tls"
 import * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
-import * as Redacted from "effect/Redacted"
+import type * as Layer from "effect/Layer"
+import type { RpcSerialization } from "effect/rpc/RpcSerialization"
+import type * as Scope from "effect/Scope"
+import type * as Socket from "effect/socket/Socket"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
-import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
-import { introduce, type ServerState } from "../protocol/handshake.ts"
+import { Denied } from "@weft/domain/StoreError"
+import type { Server } from "../protocol/address.ts"
+import type { ServerState } from "../protocol/introduction.ts"
 
-export interface Server {
-  readonly host: string
-  readonly port: number
+/** An open connection. These are the members of Node's `Socket` that a client needs. */
+export interface Link {
+  readonly destroyed: boolean
+  readonly bytesRead: number
+  /** Above 0 while the client has not read all that has arrived. */
+  readonly readableLength: number
+  readonly writable: boolean
+  readonly writableLength: number
+  write(message: Uint8Array | string): unknown
+  destroy(error?: Error): unknown
+  /** Sends what is queued, and then closes. */
+  destroySoon(): void
 }
 
-/** PEM strings for TLS. */
-export interface Certificates {
-  readonly ca?: string | undefined
-  readonly cert?: string | undefined
-  readonly key?: Redacted.Redacted | undefined
-}
-
-/** Fails with `InvalidInput` if Node would ignore a part of the certificates, or can't read them. */
-export const checkCertificates = (certificates: Certificates | undefined): Effect.Effect<void, StoreError> =>
-  Effect.try({
-    try: () => {
-      if (certificates === undefined) return
-      const { ca, cert, key } = tlsOptions("", 0, certificates)
-      // Without an authority, Node trusts all public ones.
-      if (certificates.ca?.includes("CERTIFICATE-----") === false) throw new Error("`ca` has no certificate")
-      if (cert === "" || key === "" || (cert === undefined) !== (key === undefined))
-        throw new Error("`cert` and `key` go together")
-      tls.createSecureContext({ ca, cert, key })
-    },
-    catch: (cause) =>
-      storeError(new InvalidInput({ message: `The option tls can't be used: ${String(cause)}. Nothing was opened` }))
-  })
-
-export interface Credentials {
-  readonly token?: Redacted.Redacted | undefined
-  /** If left out, the connection is not encrypted. */
-  readonly certificates?: Certificates | undefined
+/** How a client reaches its servers: by TCP or by WebSockets. */
+export interface Transport<L extends Link> {
+  /** Opens a link, and does the handshake. Adds the link to `opened` at once, for the caller to close. */
+  readonly connect: (server: Server, opened: Set<L>) => Effect.Effect<Connection<L>, Error>
+  /** Returns a socket that runs `open` each time it is opened. */
+  readonly socketOf: (
+    open: Effect.Effect<L, Socket.SocketError, Scope.Scope>,
+    current: () => L | undefined
+  ) => Effect.Effect<Socket.Socket>
+  readonly serialization: Layer.Layer<RpcSerialization>
 }
 
 /** A connection after its handshake. */
-export interface Connection extends ServerState {
+export interface Connection<L extends Link> extends ServerState {
   readonly server: Server
-  readonly socket: net.Socket
+  readonly socket: L
 }
 
 /**
@@ -55,20 +49,20 @@ export interface Connection extends ServerState {
  * A server whose store is late is returned only if all others have failed, or after `settleMillis`. Fails if all have
  * failed. The caller must close the connection.
  */
-export const dial = (
+export const dial = <L extends Link>(
   servers: ReadonlyArray<Server>,
-  credentials: Credentials,
+  { connect }: Transport<L>,
   { checkMillis, connectMillis }: Timeouts,
   settleMillis: number
-): Effect.Effect<Connection, Error> =>
+): Effect.Effect<Connection<L>, Error> =>
   Effect.suspend(() => {
-    const sockets = new Set<net.Socket>()
-    const outcomes = new Map<Server, Connection | Error>()
-    const result = Deferred.makeUnsafe<Connection, Error>()
+    const sockets = new Set<L>()
+    const outcomes = new Map<Server, Connection<L> | Error>()
+    const result = Deferred.makeUnsafe<Connection<L>, Error>()
     let isSettling = false
     const decide = (): void => {
       const all = servers.flatMap((server) => outcomes.get(server) ?? [])
-      const open = all.filter((outcome): outcome is Connection => !(outcome instanceof Error))
+      const open = all.filter((outcome): outcome is Connection<L> => !(outcome instanceof Error))
       const errors = all.filter((outcome) => outcome instanceof Error)
       const isComplete = all.length === servers.length
       const best = open.find(({ isLate }) => isLate !== true) ?? (isComplete || isSettling ? open[0] : undefined)
@@ -77,7 +71,7 @@ export const dial = (
         Deferred.doneUnsafe(result, Effect.fail(errors.find((error) => error instanceof Denied) ?? errors[0]!))
     }
     const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
-      connect(server, credentials, sockets).pipe(
+      connect(server, sockets).pipe(
         Effect.timeoutOrElse({
           duration: connectMillis,
           orElse: () =>
@@ -113,31 +107,3 @@ export const dial = (
       })
     )
   })
-
-/** Adds its socket to `sockets`, for the caller to close. */
-const connect = (
-  server: Server,
-  { certificates, token }: Credentials,
-  sockets: Set<net.Socket>
-): Effect.Effect<Connection, Error> =>
-  Effect.callback<net.Socket, Error>((resume) => {
-    const { host, port } = server
-    const socket =
-      certificates === undefined
-        ? net.connect({ host, port, noDelay: true })
-        : tls.connect(tlsOptions(host, port, certificates))
-    sockets.add(socket)
-    // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
-    socket.on("error", (cause) => resume(Effect.fail(cause)))
-    socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
-  }).pipe(Effect.flatMap((socket) => Effect.map(introduce(socket, token), (state) => ({ ...state, server, socket }))))
-
-const tlsOptions = (host: string, port: number, { ca, cert, key }: Certificates): tls.ConnectionOptions => ({
-  host,
-  port,
-  // A name is needed to choose the certificate. An IP address is checked without it.
-  ...(net.isIP(host) === 0 ? { servername: host } : {}),
-  ...(ca === undefined ? {} : { ca }),
-  ...(cert === undefined ? {} : { cert }),
-  ...(key === undefined ? {} : { key: Redacted.value(key) })
-})

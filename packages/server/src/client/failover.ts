@@ -4,22 +4,26 @@
  * A silent server may only be busy. So the client keeps its connection until it has a better one, and stays if the server
  * answers before that.
  */
-import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
+import * as Layer from "effect/Layer"
+import * as RpcClient from "effect/rpc/RpcClient"
+import { constPing } from "effect/rpc/RpcMessage"
 import * as Schedule from "effect/Schedule"
 import * as Socket from "effect/socket/Socket"
 import { checksPerSilence, type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import { batchWrites } from "../protocol/batchWrites.ts"
-import { pingFrames } from "../protocol/pings.ts"
-import { type Connection, type Credentials, dial, type Server } from "./dial.ts"
+import type { Server } from "../protocol/address.ts"
+import { frameOf } from "../protocol/pings.ts"
+import { type Connection, dial, type Link, type Transport } from "./dial.ts"
+import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
 
 /**
  * For `RpcClient.layerProtocolSocket`. Its own time limit for pings counts only whole messages, so it would break a
  * connection whenever one message takes long. `Failover` sends the pings, and has the backoff.
  */
-export const protocolOptions = {
+const protocolOptions = {
   pingInterval: Duration.infinity,
   pingTimeout: Duration.infinity,
   retryPolicy: Schedule.forever
@@ -33,22 +37,22 @@ const maxDoublings = 4
 
 const firstBackoffMillis = 20
 
-class Failover {
-  current: Connection | undefined
+class Failover<L extends Link> {
+  current: Connection<L> | undefined
   readonly #servers: ReadonlyArray<Server>
-  readonly #credentials: Credentials
+  readonly #transport: Transport<L>
   readonly #failoverMillis: number | undefined
   /** The connection that replaces the present one. */
-  #better: Connection | undefined
+  #better: Connection<L> | undefined
   /** Attempts to connect since a connection has lasted. */
   #attempts = 0
   /** Servers that were left in quick succession. A call that blocks each server for long must get through in the end. */
   #departures = 0
   readonly #shouldLeave = Latch.makeUnsafe()
 
-  constructor(servers: ReadonlyArray<Server>, credentials: Credentials, failoverMillis: number | undefined) {
+  constructor(servers: ReadonlyArray<Server>, transport: Transport<L>, failoverMillis: number | undefined) {
     this.#servers = servers
-    this.#credentials = credentials
+    this.#transport = transport
     this.#failoverMillis = failoverMillis
   }
 
@@ -64,7 +68,7 @@ class Failover {
   }
 
   /** Returns the next connection. It is watched until the scope ends. */
-  open(ping: Uint8Array) {
+  open(ping: Uint8Array | string) {
     return Effect.gen({ self: this }, function* () {
       const better = this.#better
       this.#better = undefined
@@ -78,18 +82,18 @@ class Failover {
     })
   }
 
-  #reconnect(): Effect.Effect<Connection, Socket.SocketError> {
+  #reconnect(): Effect.Effect<Connection<L>, Socket.SocketError> {
     const timeouts = this.#timeouts
     const longest = Math.min(timeouts.backoffMillis, firstBackoffMillis * 2 ** this.#attempts)
     const dialed = Effect.mapError(
-      dial(this.#order, this.#credentials, timeouts, timeouts.silenceMillis),
+      dial(this.#order, this.#transport, timeouts, timeouts.silenceMillis),
       (cause) => new Socket.SocketError({ reason: new Socket.SocketOpenError({ kind: "Unknown", cause }) })
     )
     return this.#attempts++ === 0 ? dialed : Effect.delay(dialed, longest * (0.5 + Math.random() / 2))
   }
 
   /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
-  #watch({ isLate, socket }: Connection, ping: Uint8Array): Effect.Effect<void> {
+  #watch({ isLate, socket }: Connection<L>, ping: Uint8Array | string): Effect.Effect<void> {
     const timeouts = this.#timeouts
     const checkMillis = timeouts.checkMillis * (this.#servers.length > 1 ? 1 : patienceWhenAlone)
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
@@ -111,7 +115,7 @@ class Failover {
       yield* this.#shouldLeave.await
       const wasSilent = isSilent()
       const order = wasSilent || this.#servers.length === 1 ? this.#order : this.#order.slice(0, -1)
-      const found = yield* Effect.option(dial(order, this.#credentials, timeouts, timeouts.connectMillis))
+      const found = yield* Effect.option(dial(order, this.#transport, timeouts, timeouts.connectMillis))
       this.#shouldLeave.closeUnsafe()
       if (found._tag === "None") return
       if (found.value.isLate === true || (wasSilent && !isSilent())) return void found.value.socket.destroy()
@@ -135,18 +139,31 @@ class Failover {
 }
 
 /** Returns a socket that connects to the next server each time it is opened. */
-export const connectToAny = Effect.fnUntraced(function* (
+export const connectToAny = Effect.fnUntraced(function* <L extends Link>(
   servers: ReadonlyArray<Server>,
-  credentials: Credentials,
+  transport: Transport<L>,
   failoverMillis?: number
 ) {
-  const failover = new Failover(servers, credentials, failoverMillis)
+  const failover = new Failover(servers, transport, failoverMillis)
   yield* Effect.addFinalizer(() => Effect.sync(() => failover.close()))
-  const socket = yield* NodeSocket.fromDuplex(failover.open((yield* pingFrames).ping))
-  return {
-    socket: batchWrites(socket, () => failover.current?.socket),
-    leave: failover.leave,
-    /** The failover time that the present server has, if it was set. */
-    serverFailoverMillis: () => failover.current?.failoverMillis
-  }
+  const ping = yield* frameOf(constPing, transport.serialization)
+  return { socket: yield* transport.socketOf(failover.open(ping), () => failover.current?.socket), failover }
 })
+
+/** The protocol of a client that goes on at the next server if its own fails. */
+export const layerProtocol = <L extends Link>(
+  servers: ReadonlyArray<Server>,
+  transport: Transport<L>,
+  failoverMillis?: number
+): Layer.Layer<RpcClient.Protocol> => {
+  const connection = Effect.map(connectToAny(servers, transport, failoverMillis), ({ failover, socket }) =>
+    Context.make(Socket.Socket, socket).pipe(
+      Context.add(LeaveServer, servers.length > 1 ? failover.leave : undefined),
+      Context.add(ServerFailoverMillis, () => failover.current?.failoverMillis)
+    )
+  )
+  return RpcClient.layerProtocolSocket(protocolOptions).pipe(
+    Layer.provideMerge(Layer.effectContext(connection)),
+    Layer.provide(transport.serialization)
+  )
+}

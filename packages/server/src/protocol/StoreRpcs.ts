@@ -23,9 +23,6 @@ import type { OnWire } from "./wireValues.ts"
 /** Number of the protocol of this group. It rises when an older client or server would misunderstand a message. */
 export const protocol = 1
 
-/** The port of `weft serve`. */
-export const defaultPort = 7411
-
 /**
  * With this header, a client names the store that it has opened, if that ends with its server. After a restart, the
  * server refuses the call. Otherwise the client would mix what it knows of the old store with the new one.

@@ -9,15 +9,25 @@
  * 4. The server accepts or refuses. After that, both sides send the messages of `effect/rpc`.
  */
 import { randomBytes } from "node:crypto"
-import type { Socket } from "node:net"
+import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
 import type * as Redacted from "effect/Redacted"
-import * as Schema from "effect/Schema"
 import * as StoreError from "@weft/domain/StoreError"
-import { proofOf, proven, type TokenCheck } from "./tokenProof.ts"
+import {
+  FromServer,
+  Hello,
+  introduceOver,
+  type Lines,
+  noWeft,
+  Proof,
+  receive,
+  send,
+  type ServerState,
+  version
+} from "./introduction.ts"
+import { proven, type TokenCheck } from "./tokenProof.ts"
 
-/** Number of the protocol of these lines. */
-const version = 1
+export type { ServerState } from "./introduction.ts"
 
 /** Longest line in bytes, and so all that the server reads before it knows the client. */
 const maxLineBytes = 2048
@@ -25,77 +35,44 @@ const maxLineBytes = 2048
 /** Every line begins with it. Other programs, such as a client with TLS, are noticed at their first byte. */
 const brace = "{".charCodeAt(0)
 
-const Hello = Schema.fromJsonString(Schema.Struct({ weft: Schema.Number }))
-const Proof = Schema.fromJsonString(Schema.Struct({ proof: Schema.optionalKey(Schema.String) }))
-const ServerState = Schema.Struct({
-  /** The store of the server does not answer at the moment. The client should prefer another server. */
-  isLate: Schema.optional(Schema.Boolean),
-  /** Only if it was set. */
-  failoverMillis: Schema.optional(Schema.Finite)
-})
-/** What a server tells a client that it accepts. */
-export type ServerState = typeof ServerState.Type
-const FromServer = Schema.fromJsonString(
-  Schema.Struct({
-    ...ServerState.fields,
-    challenge: Schema.optionalKey(Schema.String),
-    refused: Schema.optionalKey(Schema.toCodecJson(StoreError.Reason))
-  })
-)
-
 /**
  * The server's side of the handshake. `identify` can ask which tokens the client knows. It gets `undefined` if the
  * client has none. If this fails, call `refuse`.
  */
 export const greet = <A>(
-  socket: Socket,
+  socket: Duplex,
   identify: (knowsToken: TokenCheck | undefined) => Effect.Effect<A, StoreError.Reason>,
   state: () => ServerState = () => ({})
 ): Effect.Effect<A, StoreError.Reason> =>
   Effect.gen(function* () {
-    const { weft } = yield* receive(socket, Hello)
+    const { weft } = yield* receive(linesOf(socket), Hello)
     if (weft !== version) return yield* Effect.fail(otherProtocol(weft))
     const challenge = randomBytes(32).toString("hex")
-    send(socket, FromServer, { challenge })
-    const { proof } = yield* receive(socket, Proof)
+    send(linesOf(socket), FromServer, { challenge })
+    const { proof } = yield* receive(linesOf(socket), Proof)
     const client = yield* identify(proof === undefined ? undefined : proven(proof, challenge))
-    send(socket, FromServer, state())
+    send(linesOf(socket), FromServer, state())
     return client
   })
 
 /** Tells a client why it can't connect, and closes the connection. */
-export const refuse = (socket: Socket, refused: StoreError.Reason): void => {
-  send(socket, FromServer, { refused })
-  socket.destroySoon()
+export const refuse = (socket: Duplex, refused: StoreError.Reason): void => {
+  send(linesOf(socket), FromServer, { refused })
+  socket.end(() => socket.destroy())
 }
 
 /** The client's side of the handshake. Fails with the reason if the server refuses. */
 export const introduce = (
-  socket: Socket,
+  socket: Duplex,
   token: Redacted.Redacted | undefined
-): Effect.Effect<ServerState, StoreError.Reason> =>
-  Effect.gen(function* () {
-    send(socket, Hello, { weft: version })
-    const { challenge, refused } = yield* receive(socket, FromServer)
-    if (refused !== undefined) return yield* Effect.fail(refused)
-    if (challenge === undefined) return yield* Effect.fail(noWeft("no challenge"))
-    send(socket, Proof, token === undefined ? {} : { proof: proofOf(token, challenge) })
-    const verdict = yield* receive(socket, FromServer)
-    if (verdict.refused !== undefined) return yield* Effect.fail(verdict.refused)
-    return verdict
-  })
+): Effect.Effect<ServerState, StoreError.Reason> => introduceOver(linesOf(socket), token)
 
-const send = <A>(socket: Socket, line: Schema.Codec<A, string>, value: A): void => {
-  if (socket.writable) socket.write(`${Schema.encodeSync(line)(value)}\n`)
-}
+const linesOf = (socket: Duplex): Lines => ({
+  write: (text) => void (socket.writable && socket.write(text)),
+  read: readLine(socket)
+})
 
-const receive = <A>(socket: Socket, line: Schema.Codec<A, string>): Effect.Effect<A, StoreError.Reason> =>
-  Effect.flatMap(readLine(socket), (text) =>
-    Effect.mapError(Schema.decodeEffect(line)(text), () => noWeft("it sent something else"))
-  )
-
-/** Reads one line. The other side sends nothing more before it has a response. */
-const readLine = (socket: Socket): Effect.Effect<string, StoreError.Reason> =>
+const readLine = (socket: Duplex): Effect.Effect<string, StoreError.Reason> =>
   Effect.callback((resume) => {
     let line = Buffer.alloc(0)
     const end = (result: Effect.Effect<string, StoreError.Reason>): void => {
@@ -118,11 +95,6 @@ const readLine = (socket: Socket): Effect.Effect<string, StoreError.Reason> =>
     socket.on("readable", read).on("end", closed).on("close", closed).on("error", failed)
     if (socket.destroyed) closed()
     return Effect.sync(stop)
-  })
-
-const noWeft = (why: string): StoreError.Reason =>
-  new StoreError.Unavailable({
-    message: `The other side does not speak Weft's protocol: ${why}. Nothing was read or written. Check the address, and whether both sides use TLS`
   })
 
 const otherProtocol = (theirs: number): StoreError.Reason =>

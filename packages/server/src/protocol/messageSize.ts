@@ -111,8 +111,11 @@ export const limitMessages = (serialization: RpcSerialization["Service"]): RpcSe
           return [...interrupts, ...messages]
         },
         encode: (message) => {
-          const bytes = overheadBytes + contentBytes(message)
-          if (bytes <= maxFrameBytes) return parser.encode(message)
+          const content = overheadBytes + contentBytes(message)
+          const encoded = content <= maxFrameBytes ? parser.encode(message) : undefined
+          // The length of JSON shows only now.
+          const bytes = typeof encoded === "string" ? encoded.length : content
+          if (bytes <= maxFrameBytes) return encoded
           if (!hasProperty(message, "requestId")) throw tooLong(bytes)
           const { requestId } = message
           const isStream = hasProperty(message, "values")

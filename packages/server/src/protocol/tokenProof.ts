@@ -3,7 +3,8 @@
  *
  * The token gives a key, and the key gives the hash. The client sends the key, masked by the HMAC of the server's
  * challenge under the hash. The server removes the mask and hashes the key. So neither the hash alone nor a recorded
- * proof alone opens a connection. There is no salt and no stretching, because tokens are long and random.
+ * proof alone opens a connection. There is no salt and no stretching, because tokens are long and random. The
+ * client's side is in `introduction.ts`.
  */
 import { createHash, createHmac, timingSafeEqual } from "node:crypto"
 import * as Redacted from "effect/Redacted"
@@ -17,10 +18,6 @@ const xor = (a: Buffer, b: Buffer): Uint8Array => a.map((byte, i) => byte ^ b[i]
 const keyOf = (token: Redacted.Redacted): Buffer => hmac(Redacted.value(token), "Client Key")
 
 export const hashOf = (token: Redacted.Redacted): Buffer => sha256(keyOf(token))
-
-/** The client's response to a challenge, in hex. */
-export const proofOf = (token: Redacted.Redacted, challenge: string): string =>
-  Buffer.from(xor(keyOf(token), hmac(hashOf(token), challenge))).toString("hex")
 
 /** Checks a response to a challenge. */
 export const proven = (proof: string, challenge: string): TokenCheck => {

@@ -2,6 +2,7 @@
  * Accepts the clients of a store server: limits their number, and reads no message before a client has said who it is.
  */
 import type * as net from "node:net"
+import type { Duplex } from "node:stream"
 import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
@@ -18,6 +19,7 @@ import type { TokenCheck } from "../protocol/tokenProof.ts"
 import { ConnectionSlots } from "./ConnectionSlots.ts"
 import type { Refused } from "./refusals.ts"
 import { readingAfter, UntilRead, untilReadOf } from "./backpressure.ts"
+import { WebSocketStream } from "./webSockets.ts"
 
 export interface Options {
   /** Clients that may be connected at once. */
@@ -39,7 +41,7 @@ export interface Options {
   readonly refused: Refused
   readonly state: () => ServerState
   /** See `signsOfLife`. */
-  readonly withSignsOfLife: (connection: Socket.Socket, socket: net.Socket) => Socket.Socket
+  readonly withSignsOfLife: (connection: Socket.Socket, socket: net.Socket, stream: Duplex) => Socket.Socket
 }
 
 const connections = Metric.gauge("weft_server_connections", { description: "Connections that are open" })
@@ -71,9 +73,9 @@ export const admitClients = (
 ): SocketServer.SocketServer["Service"] => {
   const { contextOf, handshakeMillis, identify, refused, state, unauthenticated, withSignsOfLife } = options
   const enter = entrance(options)
-  const admit = (socket: net.Socket, context: Context.Context<never>) =>
+  const admit = (socket: net.Socket, stream: Duplex, context: Context.Context<never>) =>
     greet(
-      socket,
+      stream,
       (knowsToken) =>
         Effect.flatMap(identify(socket, knowsToken), (user) =>
           Effect.map(enter(socket, user, context), () => contextOf(user))
@@ -87,14 +89,15 @@ export const admitClients = (
         Effect.contextWith((context: Context.Context<never>) => {
           const socket = Context.getUnsafe(context, NodeSocket.NetSocket)
           if (socket.destroyed) return Effect.void
+          const stream = Context.get(context, WebSocketStream) ?? socket
           return Effect.matchEffect(
-            Effect.onInterrupt(admit(socket, context), () => Effect.sync(() => socket.destroy())),
+            Effect.onInterrupt(admit(socket, stream, context), () => Effect.sync(() => socket.destroy())),
             {
               onFailure: (reason) => {
                 // `unauthenticated` has closed it, and has reported why.
                 if (unauthenticated.hasClosed(socket)) return Effect.void
                 const who = socket.remoteAddress ?? "a client that has left"
-                refuse(socket, reason)
+                refuse(stream, reason)
                 return refused({
                   what: "client",
                   reason: "limit" in reason ? reason.limit : reason._tag,
@@ -104,12 +107,13 @@ export const admitClients = (
               },
               // Clients may leave at any time, or be killed.
               onSuccess: (services) => {
-                const untilRead = untilReadOf(socket)
+                const untilRead = untilReadOf(stream)
                 return handler(
                   readingAfter(
                     withSignsOfLife(
-                      batchWrites(connection, () => socket),
-                      socket
+                      batchWrites(connection, () => stream),
+                      socket,
+                      stream
                     ),
                     untilRead
                   )

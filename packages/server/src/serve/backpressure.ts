@@ -2,7 +2,7 @@
  * Bounds the memory for responses that a client does not read, because it is slow, paused or hostile. Beyond
  * `maxUnreadBytes`, the server takes no more calls from the connection, and finished reads wait before they are encoded.
  */
-import type { Socket as NetSocket } from "node:net"
+import type { Duplex } from "node:stream"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -17,7 +17,7 @@ export const UntilRead = Context.Reference<Effect.Effect<void>>("@weft/server/Un
   defaultValue: () => Effect.void
 })
 
-export const untilReadOf = (socket: NetSocket): Effect.Effect<void> => {
+export const untilReadOf = (socket: Duplex): Effect.Effect<void> => {
   const changed = Latch.makeUnsafe()
   const report = () => void changed.openUnsafe()
   // Each response that waits has listeners of its own.

@@ -18,6 +18,7 @@ import { signsOfLife } from "./signsOfLife.ts"
 import type { Identity } from "../auth/Authenticator.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
 import { refusals } from "./refusals.ts"
+import { acceptWebSockets, type WebSocketOptions } from "./webSockets.ts"
 
 export interface ListenOptions extends CredentialOptions, ConnectionLimits {
   /** Listens beyond this machine although anyone may connect. */
@@ -29,7 +30,7 @@ export interface ListenOptions extends CredentialOptions, ConnectionLimits {
  * is taken, and with `InvalidInput` if there is no such port. `state` tells clients how the server is.
  */
 export const listen = Effect.fnUntraced(function* (
-  options: ListenOptions & { readonly port: number },
+  options: ListenOptions & { readonly port: number; readonly webSockets?: WebSocketOptions | undefined },
   contextOf: (identity: Identity) => Context.Context<never>,
   state: () => ServerState = () => ({})
 ): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError.StoreError, Scope.Scope> {
@@ -65,7 +66,9 @@ export const listen = Effect.fnUntraced(function* (
         })
       )
   })
-  return admitClients(terminator?.secure(bounded, refused) ?? bounded, {
+  const secured = terminator?.secure(bounded, refused) ?? bounded
+  const webSockets = options.webSockets && { ...options.webSockets, needsToken: authenticator.needsToken, refused }
+  return admitClients(webSockets === undefined ? secured : acceptWebSockets(secured, webSockets), {
     refused,
     state,
     withSignsOfLife: yield* signsOfLife(state),

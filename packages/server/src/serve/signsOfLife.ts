@@ -1,32 +1,39 @@
 /** Tells clients whether their server is worth waiting for. They look for another one if it is silent. */
 import type * as net from "node:net"
+import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
+import { constPong } from "effect/rpc/RpcMessage"
 import * as Socket from "effect/socket/Socket"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import type { ServerState } from "../protocol/handshake.ts"
-import { pingFrames } from "../protocol/pings.ts"
+import { frameOf } from "../protocol/pings.ts"
+import { layerSerialization } from "../protocol/StoreRpcs.ts"
+import { layerJsonLines } from "../protocol/webSocketFrames.ts"
 
 /**
  * Returns a function for each connection. While the store is late, the connection answers no pings. Otherwise it answers
- * all bytes that arrive, because a ping may wait behind a long message for minutes.
+ * all bytes that arrive, because a ping may wait behind a long message for minutes. `stream` is the socket, or the
+ * WebSocket on it.
  */
 export const signsOfLife = Effect.fnUntraced(function* (state: () => ServerState) {
-  const { pong } = yield* pingFrames
-  const counted = new Map<net.Socket, { read: number; written: number }>()
+  const pong = Buffer.from(yield* frameOf(constPong, layerSerialization))
+  const jsonPong = yield* frameOf(constPong, layerJsonLines)
+  const counted = new Map<net.Socket, { read: number; written: number; readonly stream: Duplex }>()
   const acknowledge = Effect.sync(() => {
     if (state().isLate === true) return
     for (const [socket, before] of counted) {
-      if (socket.bytesRead > before.read && socket.bytesWritten === before.written && socket.writable)
-        socket.write(pong)
+      if (socket.bytesRead > before.read && socket.bytesWritten === before.written && before.stream.writable)
+        before.stream.write(before.stream === socket ? pong : jsonPong)
       before.read = socket.bytesRead
       before.written = socket.bytesWritten
     }
   })
   yield* Effect.forkScoped(Effect.forever(Effect.delay(acknowledge, timeoutsOf(state().failoverMillis).checkMillis)))
   const isWithheld = (chunk: unknown) =>
-    chunk instanceof Uint8Array && chunk.length === pong.length && state().isLate === true && pong.equals(chunk)
-  return (connection: Socket.Socket, socket: net.Socket): Socket.Socket => {
-    if (!socket.closed) counted.set(socket, { read: socket.bytesRead, written: socket.bytesWritten })
+    (chunk === jsonPong || (chunk instanceof Uint8Array && chunk.length === pong.length && pong.equals(chunk))) &&
+    state().isLate === true
+  return (connection: Socket.Socket, socket: net.Socket, stream: Duplex): Socket.Socket => {
+    if (!socket.closed) counted.set(socket, { read: socket.bytesRead, written: socket.bytesWritten, stream })
     socket.once("close", () => counted.delete(socket))
     return Socket.make({
       reader: connection.reader,

@@ -12,6 +12,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { expect, it } from "vitest"
 import { connectToAny } from "../../src/client/failover.ts"
+import { tcpTransport } from "../../src/client/nodeTransports.ts"
 import { greet } from "../../src/protocol/handshake.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -39,7 +40,7 @@ it("a connection that breaks after its client has left does not end the client's
         (made) => Effect.sync(() => made.close())
       )
       const { port } = server.address() as net.AddressInfo
-      const { socket } = yield* connectToAny([{ host: "127.0.0.1", port }], {})
+      const { socket } = yield* connectToAny([{ host: "127.0.0.1", port }], tcpTransport({}))
       const connection = yield* Scope.make()
       yield* Scope.provide(socket.reader, connection)
       const { write } = yield* socket.writer

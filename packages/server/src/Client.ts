@@ -1,0 +1,27 @@
+/**
+ * Connects remote handles (`Collections.remote`) to servers, in Node. `BrowserClient` does the same in a browser.
+ *
+ * ```ts
+ * const client = Client.layer(shop, "weft://a:7411,b:7411", { token })
+ * ```
+ */
+import * as Layer from "effect/Layer"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Remote, RemoteOptions } from "./client/Remote.ts"
+import { layerRemote } from "./Collections.ts"
+import type { Check } from "./collections/kinds.ts"
+import * as RemoteStore from "./RemoteStore.ts"
+
+export interface Options extends RemoteOptions, Pick<RemoteStore.Options, "failoverMillis" | "tls" | "token"> {}
+
+/**
+ * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `weft://` or `ws://`, or
+ * with `wefts://` or `wss://` for TLS. Separate servers by commas, or give a list of addresses. Fails with `InvalidInput`
+ * if an address is wrong. It does not wait for the connection: a server's refusal is the error of the first call.
+ */
+export const layer = <const C extends Readonly<Record<string, unknown>>>(
+  collections: C & Check<C>,
+  url: string | ReadonlyArray<string>,
+  options: Options = {}
+): Layer.Layer<Remote, StoreError> =>
+  Layer.provide(layerRemote<C>(collections, options), RemoteStore.layerConnection({ ...options, url }))

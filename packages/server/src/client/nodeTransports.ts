@@ -1,0 +1,84 @@
+/** Reaches servers from Node: by TCP or by WebSockets, with or without TLS. */
+import * as net from "node:net"
+import * as tls from "node:tls"
+import * as NodeSocket from "@effect/platform-node/NodeSocket"
+import { WebSocket } from "@effect/platform-node/NodeWS"
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import type { Server } from "../protocol/address.ts"
+import { batchWrites } from "../protocol/batchWrites.ts"
+import { introduce } from "../protocol/handshake.ts"
+import { layerSerialization } from "../protocol/StoreRpcs.ts"
+import type { Connection, Transport } from "./dial.ts"
+import { webSocketTransport } from "./webSocketTransport.ts"
+
+/** PEM strings for TLS. */
+export interface Certificates {
+  readonly ca?: string | undefined
+  readonly cert?: string | undefined
+  readonly key?: Redacted.Redacted | undefined
+}
+
+/** Fails with `InvalidInput` if Node would ignore a part of the certificates, or can't read them. */
+export const checkCertificates = (certificates: Certificates | undefined): Effect.Effect<void, StoreError> =>
+  Effect.try({
+    try: () => {
+      if (certificates === undefined) return
+      const { ca, cert, key } = tlsOptions("", 0, certificates)
+      // Without an authority, Node trusts all public ones.
+      if (certificates.ca?.includes("CERTIFICATE-----") === false) throw new Error("`ca` has no certificate")
+      if (cert === "" || key === "" || (cert === undefined) !== (key === undefined))
+        throw new Error("`cert` and `key` go together")
+      tls.createSecureContext({ ca, cert, key })
+    },
+    catch: (cause) =>
+      storeError(new InvalidInput({ message: `The option tls can't be used: ${String(cause)}. Nothing was opened` }))
+  })
+
+interface Credentials {
+  readonly token?: Redacted.Redacted | undefined
+  /** If left out, the connection is not encrypted. */
+  readonly certificates?: Certificates | undefined
+}
+
+export const tcpTransport = (credentials: Credentials): Transport<net.Socket> => ({
+  connect: (server, opened) => connect(server, credentials, opened),
+  socketOf: (open, current) => Effect.map(NodeSocket.fromDuplex(open), (socket) => batchWrites(socket, current)),
+  serialization: layerSerialization
+})
+
+/** Node's own `WebSocket` takes no certificates. */
+export const nodeWebSocketTransport = ({ certificates, token }: Credentials) =>
+  webSocketTransport({
+    isSecure: certificates !== undefined,
+    token,
+    open: (url, { host, port }) => new WebSocket(url, certificates && tlsOptions(host, port, certificates))
+  })
+
+const connect = (
+  server: Server,
+  { certificates, token }: Credentials,
+  sockets: Set<net.Socket>
+): Effect.Effect<Connection<net.Socket>, Error> =>
+  Effect.callback<net.Socket, Error>((resume) => {
+    const { host, port } = server
+    const socket =
+      certificates === undefined
+        ? net.connect({ host, port, noDelay: true })
+        : tls.connect(tlsOptions(host, port, certificates))
+    sockets.add(socket)
+    // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
+    socket.on("error", (cause) => resume(Effect.fail(cause)))
+    socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
+  }).pipe(Effect.flatMap((socket) => Effect.map(introduce(socket, token), (state) => ({ ...state, server, socket }))))
+
+const tlsOptions = (host: string, port: number, { ca, cert, key }: Certificates) => ({
+  host,
+  port,
+  // A name is needed to choose the certificate. An IP address is checked without it.
+  ...(net.isIP(host) === 0 ? { servername: host } : {}),
+  ...(ca === undefined ? {} : { ca }),
+  ...(cert === undefined ? {} : { cert }),
+  ...(key === undefined ? {} : { key: Redacted.value(key) })
+})

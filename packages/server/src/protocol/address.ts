@@ -1,0 +1,62 @@
+/** Reads the address of one or several servers, such as `weft://a:7411,b:7411` or `wss://shop.example/weft`. */
+import * as Effect from "effect/Effect"
+import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
+import * as StoreError from "@weft/domain/StoreError"
+
+/** The port of a server, unless it is given. */
+export const defaultPort = 7411
+
+export interface Server {
+  readonly host: string
+  readonly port: number
+  /** Only for WebSockets. It begins with `/`. */
+  readonly path?: string | undefined
+}
+
+export interface Addresses {
+  readonly servers: ReadonlyArray<Server>
+  readonly isSecure: boolean
+  readonly isWebSocket: boolean
+  readonly token: Redacted.Redacted | undefined
+}
+
+const defaultPorts = { weft: defaultPort, wefts: defaultPort, ws: 80, wss: 443 }
+
+const parseOne = (text: string): Addresses | undefined => {
+  const [, given = "", token, list = "", path = "/"] =
+    /^(wefts?|wss?):\/\/(?:([^@/]+)@)?([^/?#@]+)(\/[^?#]*)?$/i.exec(text) ?? []
+  // Another scheme has no list, so no server is valid.
+  const scheme = given.toLowerCase() as keyof typeof defaultPorts
+  const isWebSocket = scheme === "ws" || scheme === "wss"
+  const servers = list.split(",").map((server): Server | undefined => {
+    const [, host, port] = /^(\[[0-9a-f:.]+\]|[^:[\]]+)(?::(\d{1,5}))?$/i.exec(server) ?? []
+    return host === undefined || Number(port ?? 0) > 65_535 || (path !== "/" && !isWebSocket)
+      ? undefined
+      : { host: host.replace(/^\[|\]$/g, ""), port: Number(port ?? defaultPorts[scheme]), path }
+  })
+  const decoded = token === undefined ? undefined : Result.try(() => decodeURIComponent(token))
+  if (!servers.every((server) => server !== undefined) || (decoded !== undefined && Result.isFailure(decoded)))
+    return undefined
+  return {
+    servers,
+    isSecure: scheme === "wefts" || scheme === "wss",
+    isWebSocket,
+    token: decoded === undefined ? undefined : Redacted.make(decoded.success)
+  }
+}
+
+export const invalidAddress = (why: string, advice: string): Effect.Effect<never, StoreError.StoreError> =>
+  Effect.fail(StoreError.make(new StoreError.InvalidInput({ message: `${why}. Nothing was opened. ${advice}` })))
+
+/** Fails with `InvalidInput`, which never repeats the address, because that may have a token. */
+export const parseAddress = (url: string | ReadonlyArray<string>): Effect.Effect<Addresses, StoreError.StoreError> => {
+  const all = [url].flat().map(parseOne)
+  const [first] = all
+  if (first === undefined || !all.every((each) => each !== undefined))
+    return invalidAddress("This is not the address of a Weft server", `Use weft://host:${defaultPort}`)
+  if (all.some(({ isSecure, isWebSocket }) => isSecure !== first.isSecure || isWebSocket !== first.isWebSocket))
+    return invalidAddress("The addresses have different schemes", "Use the same one for all servers")
+  const token = all.find((each) => each.token !== undefined)?.token
+  return Effect.succeed({ ...first, token, servers: all.flatMap(({ servers }) => servers) })
+}

@@ -1,0 +1,85 @@
+/** The lines of the handshake (`handshake.ts`), and the client's side of it. Browsers run this, too. */
+import * as Effect from "effect/Effect"
+import * as Hex from "effect/encoding/Hex"
+import * as Redacted from "effect/Redacted"
+import * as Schema from "effect/Schema"
+import * as StoreError from "@weft/domain/StoreError"
+
+/** Number of the protocol of these lines. */
+export const version = 1
+
+export const Hello = Schema.fromJsonString(Schema.Struct({ weft: Schema.Number }))
+export const Proof = Schema.fromJsonString(Schema.Struct({ proof: Schema.optionalKey(Schema.String) }))
+const ServerState = Schema.Struct({
+  /** The store of the server does not answer at the moment. The client should prefer another server. */
+  isLate: Schema.optional(Schema.Boolean),
+  /** Only if it was set. */
+  failoverMillis: Schema.optional(Schema.Finite)
+})
+/** What a server tells a client that it accepts. */
+export type ServerState = typeof ServerState.Type
+export const FromServer = Schema.fromJsonString(
+  Schema.Struct({
+    ...ServerState.fields,
+    challenge: Schema.optionalKey(Schema.String),
+    refused: Schema.optionalKey(Schema.toCodecJson(StoreError.Reason))
+  })
+)
+
+/** A connection during its handshake. */
+export interface Lines {
+  readonly write: (text: string) => void
+  /** Reads one line. The other side sends nothing more before it has a response. */
+  readonly read: Effect.Effect<string, StoreError.Reason>
+}
+
+export const send = <A>(lines: Lines, line: Schema.Codec<A, string>, value: A): void =>
+  lines.write(`${Schema.encodeSync(line)(value)}\n`)
+
+export const receive = <A>(lines: Lines, line: Schema.Codec<A, string>): Effect.Effect<A, StoreError.Reason> =>
+  Effect.flatMap(lines.read, (text) =>
+    Effect.mapError(Schema.decodeEffect(line)(text), () => noWeft("it sent something else"))
+  )
+
+/** The client's side of the handshake. Fails with the reason if the server refuses. */
+export const introduceOver = (
+  lines: Lines,
+  token: Redacted.Redacted | undefined
+): Effect.Effect<ServerState, StoreError.Reason> =>
+  Effect.gen(function* () {
+    send(lines, Hello, { weft: version })
+    const { challenge, refused } = yield* receive(lines, FromServer)
+    if (refused !== undefined) return yield* Effect.fail(refused)
+    if (challenge === undefined) return yield* Effect.fail(noWeft("no challenge"))
+    send(lines, Proof, token === undefined ? {} : { proof: yield* proofOf(token, challenge) })
+    const verdict = yield* receive(lines, FromServer)
+    if (verdict.refused !== undefined) return yield* Effect.fail(verdict.refused)
+    return verdict
+  })
+
+const bytesOf = (text: string) => new TextEncoder().encode(text)
+
+const hmac = async (secret: Uint8Array<ArrayBuffer>, text: string) => {
+  const key = await crypto.subtle.importKey("raw", secret, { name: "HMAC", hash: "SHA-256" }, false, ["sign"])
+  return new Uint8Array(await crypto.subtle.sign("HMAC", key, bytesOf(text)))
+}
+
+/** The response to a challenge, in hex. `tokenProof.ts` explains it. */
+const proofOf = (token: Redacted.Redacted, challenge: string): Effect.Effect<string, StoreError.Reason> =>
+  Effect.tryPromise({
+    try: async () => {
+      // Web Crypto refuses an empty key. HMAC pads keys with zeros.
+      const key = await hmac(bytesOf(Redacted.value(token) || "\0"), "Client Key")
+      const mask = await hmac(new Uint8Array(await crypto.subtle.digest("SHA-256", key)), challenge)
+      return Hex.encode(key.map((byte, i) => byte ^ mask[i]!))
+    },
+    catch: () =>
+      new StoreError.Denied({
+        message: "A token needs Web Crypto, which this page lacks. Nothing was sent. Serve the page by HTTPS"
+      })
+  })
+
+export const noWeft = (why: string): StoreError.Reason =>
+  new StoreError.Unavailable({
+    message: `The other side does not speak Weft's protocol: ${why}. Nothing was read or written. Check the address, and whether both sides use TLS`
+  })
