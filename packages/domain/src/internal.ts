@@ -5,6 +5,8 @@ export { toJsonBy } from "./collections/json/toJson.ts"
 export { DocNode } from "./collections/doc/DocNode.ts"
 export { cronOf, storedCron, StoredCron } from "./collections/jobs/StoredCron.ts"
 export { buildingValue, entryValue, requeueTuple, readyValue } from "./sessions/tupleCleanup.ts"
+export { endWith as endSessionWith } from "./sessions/afterSession.ts"
+export { checkAction } from "./sessions/cleanup.ts"
 export { recoverAbandoned } from "./sessions/recovery.ts"
 export * as sessionOps from "./sessions/sessionOps.ts"
 export {
@@ -13,6 +15,7 @@ export {
   maxContended,
   maxContendedKeys
 } from "./transaction/engine/ContendedTransactions.ts"
+export { inBackground } from "./transaction/engine/timers.ts"
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
 export { liveQuery, readOnly } from "./transaction/run/liveQuery.ts"
 export { attemptOf } from "./transaction/run/runTransaction.ts"

@@ -28,6 +28,7 @@ import { watchStore } from "./serve/storeWatch.ts"
 import { checkFailover } from "./protocol/pings.ts"
 import { withAuditLog, openAudit } from "./auth/withAuditLog.ts"
 import { withMetrics } from "./monitoring/withMetrics.ts"
+import { superviseUsers } from "./auth/superviseUsers.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withRights } from "./auth/withRights.ts"
 import { IsAdministrator, layerMemberHandlers } from "./admin/members.ts"
@@ -158,6 +159,7 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, users }: Options) 
   const served = withMetrics(backend)
   if (admin === undefined && users === undefined && audit !== true) return () => served
   const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend))), Store)
+  if (admin !== undefined || users !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined
   const refused = refusals()
   return (identity: Identity) => {

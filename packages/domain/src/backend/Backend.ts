@@ -63,6 +63,11 @@ export interface Capabilities {
    * for their turn fail with `Overloaded`.
    */
   readonly maxQueueMillis?: number | undefined
+  /**
+   * The user to whose rights a server restricts this store. The process then reaches only the sessions and priority marks
+   * of that user. `undefined`: it may do everything.
+   */
+  readonly user?: string | undefined
 }
 
 export type { ChangesRequest, Limits, ReadReply, ReadRequest }

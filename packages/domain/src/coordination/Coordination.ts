@@ -9,6 +9,7 @@
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Coordination, NamedStatus } from "./CoordinationTypes.ts"
+import { mutexTree } from "../core/locks/CoordinationCells.ts"
 import { makeSemaphore } from "./internal/semaphore.ts"
 import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
 import { type Tool, withLockDescription } from "../locks/internal/LockDescription.ts"
@@ -35,7 +36,7 @@ export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> =>
   // Without a store among the options, Id is Store.
   const store = options.store ?? (Store as StoreKey<any>)
   const maxWaiters = options.maxWaiters ?? defaultMaxWaiters
-  const tree = StoreLock.make("coordination", { store, maxWaiters })
+  const tree = StoreLock.make(mutexTree, { store, maxWaiters })
   const elections = StoreLock.make("elections", { store, maxWaiters })
   const described = <A extends object>(handle: A, tool?: Tool): A =>
     withLockDescription(handle, { kind: "coordination", options, tool })

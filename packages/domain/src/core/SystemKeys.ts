@@ -1,7 +1,6 @@
 /**
  * Lists the prefixes of all keys that belong to Weft itself. They begin with `null`, and the keys of collections begin
- * with a string. A server derives the rights of its users from these lists, so users can't reach a prefix that is missing
- * here.
+ * with a string. Users of a server reach only what `Access.ts` of the server opens to them.
  */
 import type { Key } from "./keys/Key.ts"
 import { encode } from "./keys/KeyCodec.ts"
@@ -13,7 +12,7 @@ export const perCollection = {
   schemas: prefix("schema")
 } as const
 
-/** These keys belong to no collection. Every user who has any right may read and write them. */
+/** These keys belong to no collection. A user reaches only its own, and those of the locks that it has a right to. */
 export const shared = {
   sessions: prefix("session"),
   locks: prefix("lock"),

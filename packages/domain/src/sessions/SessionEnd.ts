@@ -34,7 +34,7 @@ export const Owner = Context.Reference<string | undefined>("@weft/domain/Session
 
 /** Names a caller that gives no name itself, for people who look at locks. */
 export const ownerOf = ({ id }: { readonly id: string }, fiber: Fiber.Fiber<unknown, unknown>): string =>
-  `${Context.get(fiber.context, Owner) ?? id.slice(0, 6)} fiber ${fiber.id}`
+  `${Context.get(fiber.context, Owner) ?? id.slice(0, id.search(/[/:]/) + 7)} fiber ${fiber.id}`
 
 /** Why a session of an earlier epoch has ended. */
 export const newEpoch = "the store began a new epoch, so it may have lost commits"

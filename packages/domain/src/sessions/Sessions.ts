@@ -23,9 +23,9 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
 import { refuseDuringRestore } from "../backup/restoreMarker.ts"
-import type { Range } from "../core/commits/Commit.ts"
+import type { Entry } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
-import { type Key, prefixEnd } from "../core/keys/Key.ts"
+import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { tokenAt, type TokenOrigin } from "../core/locks/TokenRules.ts"
 import { HeartbeatObserver } from "../core/sessions/HeartbeatObserver.ts"
@@ -37,6 +37,7 @@ import * as Operation from "../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import { leaseOf, OfClient, type Session } from "./sessionContext.ts"
 import { Lease, newEpoch, SessionEnd } from "./SessionEnd.ts"
+import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
 import * as sessionOps from "./sessionOps.ts"
 import { withDefaultPolicy } from "../transaction/engine/Policy.ts"
 import { inBackground } from "../transaction/engine/timers.ts"
@@ -49,8 +50,7 @@ import { Transaction } from "../transaction/Transaction.ts"
 export type { Session } from "./sessionContext.ts"
 export { Lease, Owner, SessionLost } from "./SessionEnd.ts"
 
-/** Cleanup actions to run in one transaction. */
-const maxActions = 64
+export { remove, runCleanup } from "./afterSession.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, session: Session): boolean => Cells.isOpen(tx, session)
@@ -140,12 +140,12 @@ const openSession = <Id>(
   Effect.gen(function* () {
     const { engine }: StoreShape = yield* store
     const leaseMillis = yield* leaseOf(lease ?? (yield* Lease), engine.backend.capabilities.failoverMillis)
-    const id = givenId ?? (yield* yield* SessionNames)
+    const id = givenId ?? Cells.ownPrefix(engine.user) + (yield* yield* SessionNames)
     const clock = yield* Clock.Clock
     const sentMillis = yield* monotonicMillis
     const origin = yield* Operation.make(store, "session.open", (tx) => {
-      const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
       refuseDuringRestore(tx)
+      const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
       sessionOps.open(tx, id, leaseMillis)
       return origin
     })
@@ -208,7 +208,8 @@ const sendHeartbeats = <Id>(
 
 /**
  * Reads all heartbeats every quarter of a lease, and removes the sessions that have expired. Retries after failures.
- * Ends if the session was lost and this process has another one, which observes the others, too.
+ * Ends if the session was lost and this process has another one, which observes the others, too. The process of a
+ * server's user sees only the sessions of that user. The server observes all.
  */
 const observeOthers = <Id>(
   store: StoreKey<Id>,
@@ -219,7 +220,10 @@ const observeOthers = <Id>(
     const { leaseMillis } = session
     const isReplaced = () => session.isLost() && shared.get(engine)?.session?.isLost() === false
     const observer = new HeartbeatObserver(leaseMillis)
-    const ranges = [Cells.prefixes.heartbeat, Cells.prefixes.exists].map((start) => ({ start, end: prefixEnd(start) }))
+    const { cleanup, exists: existing, heartbeat: beating } = Cells.prefixes
+    const ranges = [beating, existing].map((prefix) => Cells.rangeOf(prefix, engine.user))
+    const actions = Cells.rangeOf(cleanup, engine.user)
+    const [removeFor, cleanUpFor] = [oneFiberPerUser<Id>(), oneFiberPerUser<Id>()]
     for (let round = 0; !isReplaced(); round++) {
       yield* Effect.sleep(leaseMillis / 4)
       const reply = yield* Effect.result(engine.backend.read({ keys: [], ranges }))
@@ -229,22 +233,43 @@ const observeOthers = <Id>(
       }
       engine.noticeEpoch(reply.success.version)
       const [heartbeatEntries, sessions] = reply.success.ranges
-      const leases = new Map(
-        sessions!.map(({ cell, key }) => [Cells.sidOf(key, Cells.prefixes.exists), Cells.leaseOf(cell.value)])
+      const leases = new Map(withSids(sessions!, existing).map(({ sid, value }) => [sid, Cells.leaseOf(value)]))
+      const heartbeats = withSids(heartbeatEntries!, beating).map(
+        ({ sid, value }) => [sid, Cells.heartbeatOf(value), leases.get(sid)] as const
       )
-      const heartbeats = heartbeatEntries!.map(({ cell, key }) => {
-        const sid = Cells.sidOf(key, Cells.prefixes.heartbeat)
-        return [sid, Cells.heartbeatOf(cell.value), leases.get(sid)] as const
-      })
       const expired = observer.observe(yield* monotonicMillis, reply.success.version, heartbeats)
-      for (const [sid, heartbeat] of expired) yield* Effect.ignore(remove(store, sid, heartbeat))
+      for (const [user, ofUser] of Map.groupBy(expired, ([sid]) => Cells.userOf(sid))) {
+        const removeAll = Effect.forEach(ofUser, ([sid, heartbeat]) => Effect.ignore(remove(store, sid, heartbeat)))
+        yield* user === undefined ? removeAll : removeFor(user, removeAll)
+      }
       // An observer may have died after removing a session and before running its cleanup.
       if (round % 16 !== 0) continue
-      const found = yield* Effect.result(engine.backend.read({ keys: [], ranges: orphanRanges([...leases.keys()]) }))
+      const between = orphanRanges(actions, [...leases.keys()])
+      const found = yield* Effect.result(engine.backend.read({ keys: [], ranges: between }))
       if (found._tag === "Success" && found.success.ranges.some(({ length }) => length > 0))
-        yield* Effect.ignore(cleanUpOrphans(store))
+        yield* Effect.ignore(cleanUpOrphans(store, actions, cleanUpFor))
     }
   })
+
+const withSids = (entries: ReadonlyArray<Entry>, prefix: Key) =>
+  entries.flatMap(({ cell: { value }, key }) => {
+    const sid = Cells.trySidOf(key, prefix)
+    return sid === undefined ? [] : [{ sid, value }]
+  })
+
+/**
+ * Runs the work for each user in a child fiber, so that one who leaves very much behind delays nobody else. Drops it if
+ * that user's fiber is busy. A later round finds it again.
+ */
+const oneFiberPerUser = <Id>(): ForUser<Id> => {
+  const busy = new Set<string>()
+  return (user, work) =>
+    Effect.suspend(() => {
+      if (busy.has(user)) return Effect.void
+      busy.add(user)
+      return Effect.forkChild(Effect.onExit(Effect.ignore(work), () => Effect.sync(() => busy.delete(user))))
+    })
+}
 
 /** Observes other processes from one without a session, until it has one. */
 export const observe = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
@@ -254,62 +279,6 @@ export const observe = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id>
       (leaseMillis) => observeOthers(store, { isLost: () => true, leaseMillis })
     )
   )
-
-/** Removes a session and runs its cleanup. Returns false if it has sent a heartbeat since, or has ended already. */
-export const remove = <Id>(
-  store: StoreKey<Id>,
-  sid: string,
-  heartbeat: number
-): Effect.Effect<boolean, StoreError, Id> =>
-  Effect.flatMap(
-    Operation.make(store, "session.remove", (tx) => sessionOps.remove(tx, sid, heartbeat)),
-    (removed) => (removed ? Effect.as(runCleanup(store, sid), true) : Effect.succeed(false))
-  )
-
-/** Runs the cleanup of an ended session, in bounded batches. Safe to run by several processes, any number of times. */
-export const runCleanup = <Id>(
-  store: StoreKey<Id>,
-  sid: string,
-  max = maxActions
-): Effect.Effect<void, StoreError, Id> =>
-  Effect.matchEffect(
-    Operation.make(store, "session.cleanup", (tx) => sessionOps.runCleanup(tx, sid, max)),
-    {
-      onSuccess: (count) => (count < max ? Effect.void : runCleanup(store, sid, max)),
-      // The items that go back to their queues may be too large for one commit.
-      onFailure: (error) =>
-        error.reason._tag === "LimitExceeded" && max > 1
-          ? runCleanup(store, sid, Math.floor(max / 2))
-          : Effect.fail(error)
-    }
-  )
-
-/** Where cleanup actions of ended sessions would be: between those of the given ones, which are in order. */
-const orphanRanges = (sids: ReadonlyArray<string>): ReadonlyArray<Range> => {
-  const { cleanup } = Cells.prefixes
-  const prefixes = sids.map(Cells.cleanupPrefix)
-  const starts = [cleanup, ...prefixes.map(prefixEnd)]
-  return starts.map((start, i) => ({ start, end: prefixes[i] ?? prefixEnd(cleanup), limit: 1 }))
-}
-
-/** Runs the cleanup of all ended sessions. One that fails does not stop the others, and is run again in a later round. */
-const cleanUpOrphans = <Id>(
-  store: StoreKey<Id>,
-  from: Key = Cells.prefixes.cleanup
-): Effect.Effect<void, StoreError, Id> => {
-  const { cleanup } = Cells.prefixes
-  const next = Operation.make(store, "session.orphans", (tx) => {
-    const item = tx.range({ start: from, end: prefixEnd(cleanup), limit: 1 })[0]
-    if (item === undefined) return undefined
-    const sid = Cells.sidOf(item.key, cleanup)
-    return { sid, isOrphan: !sessionOps.exists(tx, sid) }
-  })
-  return Effect.flatMap(next, (found) => {
-    if (found === undefined) return Effect.void
-    const rest = Effect.suspend(() => cleanUpOrphans(store, prefixEnd(Cells.cleanupPrefix(found.sid))))
-    return found.isOrphan ? Effect.andThen(Effect.ignore(runCleanup(store, found.sid)), rest) : rest
-  })
-}
 
 /** Marks a shared session as ended, so the next use opens another one. */
 export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<void, never, Id> =>

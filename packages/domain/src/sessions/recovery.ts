@@ -7,7 +7,6 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Scope from "effect/Scope"
-import { prefixEnd } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { afterSighting, type Sighting } from "../core/sessions/Sightings.ts"
@@ -21,7 +20,7 @@ import * as Sessions from "./Sessions.ts"
 
 const { failoverMillis, leaseMillis: defaultLeaseMillis } = timeoutsOf()
 
-const heartbeats = { start: Cells.prefixes.heartbeat, end: prefixEnd(Cells.prefixes.heartbeat) }
+const heartbeatsOf = ({ user }: Engine) => Cells.rangeOf(Cells.prefixes.heartbeat, user)
 
 /** Stores that look at the sessions now, and those that will when they close. */
 const observing = new WeakSet<object>()
@@ -40,7 +39,7 @@ export const recoverAbandoned = <Id>(tx: TxView, store: StoreKey<Id>): void => {
   const observe = Effect.gen(function* () {
     // A process that ends at once looks when it closes its store. This also limits how often an idle one looks.
     yield* Effect.sleep(defaultLeaseMillis / 16)
-    const { ranges } = yield* engine.backend.read({ keys: [], ranges: [{ ...heartbeats, limit: 1 }] })
+    const { ranges } = yield* engine.backend.read({ keys: [], ranges: [{ ...heartbeatsOf(engine), limit: 1 }] })
     if (ranges[0]!.length > 0) yield* Sessions.observe(store)
   })
   const ended = Effect.sync(() => void observing.delete(engine))
@@ -68,13 +67,14 @@ export const lookOnce = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>) {
   const monotonic = () => Number(clock.monotonicTimeNanosUnsafe()) / 1e6
   // The time is taken before the read, to count only time in which the heartbeat is known not to have changed.
   const beforeMillis = monotonic()
-  const { ranges } = yield* engine.backend.read({ keys: [], ranges: [heartbeats] })
+  const { ranges } = yield* engine.backend.read({ keys: [], ranges: [heartbeatsOf(engine)] })
   const monotonicMillis = monotonic()
   const originMillis = clock.currentTimeMillisUnsafe() - monotonicMillis
   yield* Effect.forEach(
     ranges[0]!,
     ({ cell, key }) => {
-      const sid = Cells.sidOf(key, Cells.prefixes.heartbeat)
+      const sid = Cells.trySidOf(key, Cells.prefixes.heartbeat)
+      if (sid === undefined) return Effect.void
       const now = { heartbeat: Cells.heartbeatOf(cell.value), monotonicMillis, originMillis }
       return Effect.flatMap(
         Operation.make(store, "session.sight", (tx) => sight(tx, sid, now, monotonicMillis - beforeMillis)),

@@ -3,16 +3,13 @@
  * records what to release when it dies. Each function is synchronous and is one step of a transaction.
  */
 import { epochOf } from "../core/commits/Version.ts"
-import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
-import * as LockCells from "../core/locks/LockCells.ts"
+import { prefixEnd, successor } from "../core/keys/Key.ts"
 import * as TokenRules from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
-import { settleTake } from "../core/sessions/TupleRules.ts"
-import { fractionOf, JobCells } from "../collections/jobs/JobCells.ts"
-import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
-import { requeueTuple } from "./tupleCleanup.ts"
+import { runAction } from "./cleanup.ts"
+import { restrictedTo } from "../transaction/run/refusals.ts"
 import type { Attempt } from "../transaction/run/Attempt.ts"
-import type { TxView } from "../transaction/run/TxView.ts"
+import { retry, type TxView } from "../transaction/run/TxView.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
@@ -25,16 +22,19 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number): void => {
 /**
  * Returns the origin of the fencing tokens for a session that is about to open. Moves it to the wall time in a new epoch.
  * Does so, too, if no session uses it, because the store may be an older copy that nobody has told.
+ * A user of a server can't move it, and waits until the server's own session has.
  */
 export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrigin => {
-  const anySession = { start: Cells.prefixes.exists, end: prefixEnd(Cells.prefixes.exists), limit: 1 }
+  const user = restrictedTo(tx)
+  const anySession = { ...Cells.rangeOf(Cells.prefixes.exists, user), limit: 1 }
   tx.prefetch([TokenRules.originKey], [anySession])
   const value = tx.get(TokenRules.originKey)
   const before = value && TokenRules.originOf(value)
   // The view of a transaction is always an `Attempt`.
   const { version } = (tx as Attempt).root
-  if (before !== undefined && epochOf(before.version) === epochOf(version) && tx.range(anySession).length > 0)
-    return before
+  const isOfEpoch = before !== undefined && epochOf(before.version) === epochOf(version)
+  if (isOfEpoch && (user !== undefined || tx.range(anySession).length > 0)) return before
+  if (user !== undefined) throw retry
   const origin = TokenRules.nextOrigin(before, version, nowMicros)
   tx.set(TokenRules.originKey, TokenRules.originValue(origin))
   return origin
@@ -71,50 +71,12 @@ export const runCleanup = (tx: TxView, sid: string, max: number): number => {
     const items = tx.range({ start, end, limit: max })
     let unknown = 0
     for (const { key, value } of items) {
-      const cleanup = Cells.cleanupOf(value)
-      if (!Object.hasOwn(knownKinds, cleanup.kind)) {
-        unknown++
-        continue
-      }
-      if (cleanup.kind !== "jobs") runAction(tx, key, cleanup)
-      else if (new JobCells(cleanup.name).endAbandoned(tx, sid, max) === max) return max
-      tx.delete(key)
+      const result = runAction(tx, key, value, max)
+      if (result === "more") return max
+      if (result === "unknown") unknown++
     }
     if (unknown < items.length) return items.length
     if (items.length < max) return 0
     start = successor(items.at(-1)!.key)
   }
-}
-
-const knownKinds: Readonly<Record<Cells.CleanupAction["kind"], true>> = {
-  giveBack: true,
-  jobs: true,
-  moveBack: true,
-  remove: true,
-  restore: true,
-  ticket: true,
-  unlock: true
-}
-
-const sessionEnded = "the process that handled it ended, or sent no heartbeat for its lease"
-
-/**
- * Makes the backoff of an item random, at most twice as long. Items that lost their process together then go on at
- * different times. Otherwise one that kills its processes would make all of them dead letters.
- */
-const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.RequeueItem => {
-  const { backoff } = cleanup
-  return backoff === undefined
-    ? cleanup
-    : { ...cleanup, backoff: { ...backoff, millis: 2 * backoff.millis * fractionOf(seed) } }
-}
-
-const runAction = (tx: TxView, cleanupKey: Key, cleanup: Exclude<Cells.CleanupAction, Cells.Jobs>): void => {
-  if (cleanup.kind === "giveBack") requeue(tx, withRandomBackoff(cleanup, cleanupKey), sessionEnded)
-  else if (cleanup.kind === "moveBack") moveBack(tx, cleanup)
-  else if (cleanup.kind === "remove") for (const key of cleanup.keys) tx.delete(key)
-  else if (cleanup.kind === "ticket") tx.delete(cleanup.prefix + LockCells.stampOf(cleanupKey))
-  else if (cleanup.kind === "restore") requeueTuple(tx, cleanup, settleTake(cleanup.kind, "died") === "return")
-  else
-    for (const key of LockCells.ticketKeys(cleanup.tree, cleanup.nodes, LockCells.stampOf(cleanupKey))) tx.delete(key)
 }

@@ -9,7 +9,7 @@ import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as StoreError from "../../src/backend/StoreError.ts"
-import { priorityPrefix, priorityPrefixEnd } from "../../src/core/commits/Footprint.ts"
+import { priorityPrefix } from "../../src/core/commits/Footprint.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import { later, raw } from "./support.ts"
 import { Sim } from "../../testing/Sim.ts"
@@ -146,7 +146,7 @@ it("a transaction that is interrupted while it asks for priority does not delay 
   new Sim().run(
     Effect.gen(function* () {
       const { answer, inner, sent, slow } = yield* answeringLate
-      const request = { keys: [], ranges: [{ start: priorityPrefix, end: priorityPrefixEnd }] }
+      const request = { keys: [], ranges: [{ start: priorityPrefix, end: `${priorityPrefix}\xff` }] }
       const countCells = Effect.map(inner.read(request), ({ ranges }) => ranges[0]!.length)
       const program = Effect.gen(function* () {
         const caller = yield* Effect.forkChild(Store.runLocked(raw.set("a", 1)))

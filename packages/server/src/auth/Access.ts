@@ -1,72 +1,105 @@
 /**
- * Decides which keys of a store a user of a server may read and write, by the names of collections. Pure.
+ * Decides which cells of the raw store a user of a server may read and write. Pure.
  *
- * Locks, queues and sessions also use keys that belong to no collection. All users with any right may read and write
- * these, so they can disturb each other's locks.
+ * | cells | reads | writes |
+ * |---|---|---|
+ * | collections and their schemas | by the right | anything, by the right |
+ * | priority marks, quotas of waiters | its own | its own, if it may write or lock anything |
+ * | sessions | its own | the same, if they are well-formed (`ownCells.ts`) |
+ * | cleanup actions | its own | the same, if it may do itself what the action does |
+ * | tickets of locks and semaphores | those that can block it | its own, where it may lock (`ownCells.ts`) |
+ * | latches | by the right | counts down and resets, by the right |
+ * | barriers, elections | none | none: their parties write each other's cells |
  *
- * Cleanup actions are an exception. When a session ends, another process runs them, perhaps with more rights. So users
- * may store a cleanup action only if they may write all keys that it names. No action may name the cell of another
- * action: it could move a value there that the server has never checked.
+ * When a session ends, another process may run its cleanup. So no action of a user may change a cell that others trust,
+ * such as another action: it could move a value there that the server has never checked.
  */
 import type { CommitRequest, ReadRequest, Write } from "@weft/domain/core/commits/Commit"
+import { priorityPrefixOf } from "@weft/domain/core/commits/Footprint"
 import { rangesOfTake } from "@weft/domain/core/commits/Writes"
-import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
-import { encodePart } from "@weft/domain/core/keys/KeyCodec"
-import type { Value } from "@weft/domain/core/values/Value"
-import { type CleanupAction, cleanupOf, prefixes } from "@weft/domain/core/sessions/SessionCells"
+import { type Key, type Part, successor } from "@weft/domain/core/keys/Key"
+import { encode, stampBytes, stampLength } from "@weft/domain/core/keys/KeyCodec"
+import { decode } from "@weft/domain/core/keys/KeyDecode"
+import { modesRecordPrefix } from "@weft/domain/core/locks/CoordinationCells"
+import * as LockCells from "@weft/domain/core/locks/LockCells"
+import { originKey } from "@weft/domain/core/locks/TokenRules"
+import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
-import { reserved, type Rights } from "./needs.ts"
+import { toCounter, type Value } from "@weft/domain/core/values/Value"
+import { checkAction } from "@weft/domain/internal"
+import { collectionRanges, isCovered, type KeyRange, keysBelow, latchRanges, ticketRanges } from "./keyRanges.ts"
+import type { Rights } from "./needs.ts"
 
-interface KeyRange {
-  readonly start: Key
-  readonly end: Key
+const { cleanup, exists, heartbeat } = Cells.prefixes
+const { locks, modeLocks, waiterQuotas } = SystemKeys.shared
+
+const only = (key: Key): KeyRange => ({ start: key, end: successor(key) })
+
+/** Returns the parts of a key, or `undefined` unless it is exactly how Weft would encode them. */
+const partsOf = (key: Key): ReadonlyArray<Part> | undefined => {
+  try {
+    const parts = decode(key)
+    return encode(parts) === key ? parts : undefined
+  } catch {
+    return undefined
+  }
 }
 
-const keysBelow = (prefix: Key): KeyRange => ({ start: prefix, end: prefixEnd(prefix) })
-
-/** No user has a right to this range. It stands for a write whose effect the server can't tell. */
-const allKeys = keysBelow("")
-
-/** The prefix of all strings that begin with `text`. */
-const beginningWith = (text: string): Key => encodePart(text).slice(0, -1)
-
-const sharedRanges = Object.values(SystemKeys.shared).map(keysBelow)
-
-/** What comes before the name of a collection in its keys. */
-const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
-
-const restoreMarker = { start: SystemKeys.restoreMarker, end: successor(SystemKeys.restoreMarker) }
-
-const reservedPrefix = beginningWith(reserved)
-
-/** The keys that begin with `root` and `prefix`, without the reserved names. */
-const allowed = (root: Key, prefix: Key): ReadonlyArray<KeyRange> => {
-  const { end, start } = keysBelow(root + prefix)
-  const own = keysBelow(root + reservedPrefix)
-  const before = { start, end: end < own.start ? end : own.start }
-  const after = { start: start > own.end ? start : own.end, end }
-  return [before, after].filter((range) => range.start < range.end)
+/** Whether a key is `null` and `count` strings. */
+const isNames = (key: Key, count: number): boolean => {
+  const parts = partsOf(key)?.slice(1)
+  return parts?.length === count && parts.every((part) => typeof part === "string")
 }
 
-/** The cells of some collections and of their schemas. */
-const rangesOf = (names: ReadonlyArray<string>): ReadonlyArray<KeyRange> =>
-  names.flatMap((name) => {
-    const prefix = name.endsWith("*") ? beginningWith(name.slice(0, -1)) : encodePart(name)
-    return collectionRoots.flatMap((root) => allowed(root, prefix))
-  })
+/** Returns the session of a cell with one of the `prefixes` of sessions. Its id has up to 1,000 printable characters. */
+const sessionOf = (key: Key, prefix: Key): string | undefined => {
+  const sid = key.startsWith(prefix) ? Cells.trySidOf(key, prefix) : undefined
+  return sid !== undefined && /^[ -~]{1,1000}$/.test(sid) ? sid : undefined
+}
 
-const isCovered = (ranges: ReadonlyArray<KeyRange>, start: Key, end: Key): boolean =>
-  ranges.some((range) => range.start <= start && end <= range.end)
+/** Whether a cell is a ticket: the position of a request in the queue of a lock or a semaphore. */
+export const isTicket = (key: Key): boolean => key.startsWith(locks) || key.startsWith(modeLocks)
+
+/** If a key is among the records of requests that have tickets, returns their session, prefix and kind of action. */
+export const recordAt = (key: Key) => {
+  const sid = sessionOf(key, cleanup)
+  if (sid === undefined) return undefined
+  const slots = [
+    { sid, prefix: LockCells.recordPrefix(sid), kind: "unlock" },
+    { sid, prefix: modesRecordPrefix(sid), kind: "ticket" }
+  ] as const
+  return slots.find(({ prefix }) => key.startsWith(prefix))
+}
 
 export class Access {
   /** What the user may read. */
   readonly readable: ReadonlyArray<KeyRange>
-  private readonly writable: ReadonlyArray<KeyRange>
+  /** Cells that nobody else trusts, so the user may write anything to them. */
+  readonly #writable: ReadonlyArray<KeyRange>
+  readonly #sessions: ReadonlyArray<KeyRange>
+  readonly #tickets: ReadonlyArray<KeyRange>
+  readonly #latches: ReadonlyArray<KeyRange>
+  readonly #mayOpenSessions: boolean
 
-  constructor({ read, write }: Rights) {
-    const hasRight = read.length + write.length > 0
-    this.writable = [...rangesOf(write), ...(hasRight ? sharedRanges : [])]
-    this.readable = [...this.writable, ...rangesOf(read), restoreMarker]
+  constructor(user: string, rights: Rights) {
+    const collections = collectionRanges(rights.write)
+    const tickets = ticketRanges(rights)
+    const own = [keysBelow(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
+    this.#mayOpenSessions = collections.length + tickets.writable.length > 0
+    this.#writable = [...collections, ...(this.#mayOpenSessions ? own : [])]
+    this.#sessions = [exists, heartbeat, cleanup].map((prefix) => Cells.rangeOf(prefix, user))
+    this.#tickets = tickets.writable
+    this.#latches = latchRanges(rights)
+    this.readable = [
+      ...collections,
+      ...collectionRanges(rights.read),
+      ...own,
+      ...this.#sessions,
+      ...tickets.readable,
+      ...this.#latches,
+      only(SystemKeys.restoreMarker),
+      only(originKey)
+    ]
   }
 
   mayRead(key: Key): boolean {
@@ -75,89 +108,89 @@ export class Access {
 
   /** The first key of a request that the user may not read, or `undefined`. */
   unreadableKey({ keys, ranges }: Pick<ReadRequest, "keys" | "ranges">): Key | undefined {
-    return (
-      keys.find((key) => !this.mayRead(key)) ??
-      ranges.find(({ end, start }) => !isCovered(this.readable, start, end))?.start
-    )
+    return keys.find((key) => !this.mayRead(key)) ?? ranges.find((range) => !isCovered(this.readable, range))?.start
   }
 
-  /** The first key that a commit needs and the user may not use, or `undefined`. */
+  /**
+   * The first key that a commit needs and the user may not use, or `undefined`. It looks at each write alone, so
+   * `ownCells.ts` must check the commit, too.
+   */
   forbiddenKey({ ranges, reads, writes }: Pick<CommitRequest, "reads" | "ranges" | "writes">): Key | undefined {
     const unreadable = this.unreadableKey({ keys: reads.map(({ key }) => key), ranges })
     if (unreadable !== undefined) return unreadable
     for (const write of writes) {
-      const key = rangesOfWrite(write).find(({ end, start }) => !isCovered(this.writable, start, end))
-      if (key !== undefined) return key.start
+      const beyond = rangesOfWrite(write).find((range) => !isCovered(this.#writable, range))
+      if (beyond !== undefined && !this.#mayWriteSystemCell(write)) return beyond.start
     }
     return undefined
   }
+
+  #mayWriteSystemCell(write: Write): boolean {
+    switch (write._tag) {
+      case "Set":
+        return this.#maySet(write.key, write.value)
+      case "Append":
+        // The stamp is not known yet, so it must not decide what kind of cell this is.
+        return (
+          write.suffix === "" &&
+          partsOf(write.prefix) !== undefined &&
+          this.#maySet(write.prefix + stampBytes(0, 0), write.value)
+        )
+      case "Add":
+        return isCovered(this.#latches, only(write.key)) && isNames(write.key, 2)
+      case "Delete":
+        // A user may give up what it holds, even without the right to take it again.
+        return isTicket(write.key) || isCovered([...this.#sessions, ...this.#latches], only(write.key))
+      default:
+        return false
+    }
+  }
+
+  #maySet(key: Key, value: Value): boolean {
+    if (isTicket(key)) return isCovered(this.#tickets, only(key))
+    if (!this.#mayOpenSessions || !isCovered(this.#sessions, only(key))) return false
+    if (key.startsWith(cleanup)) return this.mayLeave(key, value)
+    const sid = sessionOf(key, exists) ?? sessionOf(key, heartbeat)
+    const isOfSession = sid !== undefined && (key === Cells.existsKey(sid) || key === Cells.heartbeatKey(sid))
+    return isOfSession && Number.isSafeInteger(toCounter(value))
+  }
+
+  /** Whether the user may leave this cleanup action to others, because it may do the same itself. */
+  mayLeave(key: Key, value: Value): boolean {
+    const checked = checkAction(value)
+    if (checked === undefined || sessionOf(key, cleanup) === undefined) return false
+    const { action, prefixes } = checked
+    const record = recordAt(key)
+    const areIn = (ranges: ReadonlyArray<KeyRange>) => prefixes.every((each) => isCovered(ranges, keysBelow(each)))
+    if (record === undefined) return action.kind !== "unlock" && areIn(this.#writable)
+    if (action.kind !== record.kind || key.length !== record.prefix.length + stampLength) return false
+    if (action.kind === "ticket")
+      return action.prefix.startsWith(modeLocks) && isNames(action.prefix, 3) && areIn(this.#tickets)
+    return (
+      action.tree.startsWith(locks) &&
+      isNames(action.tree, 2) &&
+      action.nodes.length > 0 &&
+      action.nodes.every(({ node }) => partsOf(node) !== undefined) &&
+      areIn(this.#tickets)
+    )
+  }
 }
 
-/** The keys that a write changes, or makes other processes change. */
+/** The keys that a write changes. All keys, if the server does not know its kind. */
 const rangesOfWrite = (write: Write): ReadonlyArray<KeyRange> => {
   switch (write._tag) {
     case "Set":
-      return [keysBelow(write.key), ...changedByCleanup(write.key, write.value)]
-    case "Append":
-      return [keysBelow(write.prefix), ...changedByCleanup(write.prefix, write.value)]
     case "Delete":
-      return [keysBelow(write.key)]
     case "Add":
     case "Count":
-      // A counter is no action. It would stop the cleanup of its session.
-      return [write.key.startsWith(prefixes.cleanup) ? allKeys : keysBelow(write.key)]
+      return [keysBelow(write.key)]
+    case "Append":
+      return [keysBelow(write.prefix)]
     case "DeleteRange":
       return [write]
     case "Take":
-      // The server doesn't see the values. One that is moved among the cleanup actions would run unchecked.
-      return write.to !== undefined && mayReachCleanup(write.to) ? [allKeys] : rangesOfTake(write)
+      return rangesOfTake(write)
     default:
-      return [allKeys]
+      return [keysBelow("")]
   }
 }
-
-/** The keys that will change when the cleanup action in a cell runs. */
-const changedByCleanup = (key: Key, value: Value): ReadonlyArray<KeyRange> => {
-  if (!key.startsWith(prefixes.cleanup)) return []
-  try {
-    const action = cleanupOf(value)
-    return [...keysOf(action), ...keysOfOtherKinds(action)].map((named) =>
-      typeof named === "string" && !mayReachCleanup(named) ? keysBelow(named) : allKeys
-    )
-  } catch {
-    return [allKeys]
-  }
-}
-
-/** Actions use some keys as prefixes. */
-const mayReachCleanup = (key: Key): boolean => key.startsWith(prefixes.cleanup) || prefixes.cleanup.startsWith(key)
-
-/** A user wrote the action, so its fields may have any type. */
-const keysOf = (action: CleanupAction): ReadonlyArray<unknown> => {
-  switch (action.kind) {
-    case "giveBack": {
-      const { dead, inFlight, backoff, ready, taken } = action
-      return [inFlight, ready, dead, taken, ...(backoff === undefined ? [] : [backoff.delayed])]
-    }
-    case "moveBack":
-      return [action.from, action.to]
-    case "remove":
-      return [...action.keys]
-    case "unlock":
-      return [action.tree]
-    case "ticket":
-      return [action.prefix]
-    case "restore":
-      return [action.inFlight, action.ready, action.dead, action.registry, ...action.index]
-    case "jobs":
-      return [typeof action.name === "string" ? encodePart(action.name) : undefined]
-    default:
-      return [undefined]
-  }
-}
-
-/** A process that releases its own lock uses these fields of the stored action, whatever kind it claims to be. */
-const keysOfOtherKinds = (action: CleanupAction): ReadonlyArray<unknown> => [
-  ...("tree" in action ? [action.tree] : []),
-  ...("prefix" in action ? [action.prefix] : [])
-]

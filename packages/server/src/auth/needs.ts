@@ -36,12 +36,14 @@ export type Need =
   | { readonly kind: "coordination"; readonly name: string }
   | { readonly kind: "function"; readonly name: string }
 
-const defaultTree = "default"
+export const noRights: Rights = { read: [], write: [] }
+
+export const defaultTree = "default"
 
 const matches = (right: string, name: string): boolean =>
   right.endsWith("*") ? name.startsWith(right.slice(0, -1)) : name === right
 
-const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
+export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
 
 /** Whether the rights cover what a call needs. */
 export const covers = ({ coordination = [], functions = [], locks = [], read, write }: Rights, need: Need): boolean => {

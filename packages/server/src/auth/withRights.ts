@@ -17,9 +17,12 @@ import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import type { Version } from "@weft/domain/core/commits/Version"
+import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
 import { Access } from "./Access.ts"
+import { noRights } from "./needs.ts"
+import { checkOwnCells, maxSessions, sessionsOf, type Stored, type Verdict } from "./ownCells.ts"
 import { rights } from "./Rights.ts"
 
 /** The rights of a user at a version. 0: they have never been set. */
@@ -30,20 +33,22 @@ interface KnownRights {
   sameUpTo: Version
 }
 
-const noAccess = new Access({ read: [], write: [] })
-
-const unknownRights = (): KnownRights => ({ version: -1, access: noAccess, sameUpTo: -1 })
+const unknownRights = (user: string): KnownRights => ({ version: -1, access: new Access(user, noRights), sameUpTo: -1 })
 
 /** Returns the store as `user` may use it. `store` is the same one, and contains the collection of rights. */
 export const withRights = (backend: Backend["Service"], store: Store.Shape, user: string): Backend["Service"] => {
   /** The key of the user's rights in the store. */
   const rightsKey = encode([rights.name, true, user])
-  let known = unknownRights()
+  let known = unknownRights(user)
 
   const latest = Effect.map(rights.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
-      known = { version, access: Option.isSome(found) ? new Access(found.value.value) : noAccess, sameUpTo: version }
+      known = {
+        version,
+        access: new Access(user, Option.isSome(found) ? found.value.value : noRights),
+        sameUpTo: version
+      }
     }
     return known
   }).pipe(Effect.provideService(Store, store))
@@ -73,30 +78,32 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       const isAllowed =
         known.version >= 0 && requests.every((request) => known.access.forbiddenKey(request) === undefined)
       const { access, version } = isAllowed ? known : yield* latest
-      const refused = requests.map((request) => access.forbiddenKey(request))
-      const checked = requests.map((request, i) => {
-        if (refused[i] !== undefined) return withoutEffect(request)
+      const verdicts = yield* verdictsOn(backend, user, requests, isAllowed ? undefined : access)
+      const checked = verdicts.map((verdict, i) => {
+        if (verdict._tag !== "Allowed") return withoutEffect(requests[i]!)
+        const { request } = verdict
         return request.seal ? request : { ...request, reads: [...request.reads, { key: rightsKey, version }] }
       })
       const replies = yield* backend.commit(checked)
-      return replies.map((reply, i) => answer(requests[i]!, reply, refused[i]))
+      return replies.map((reply, i) => answer(requests[i]!, reply, verdicts[i]!))
     })
 
-  const answer = ({ id }: CommitRequest, reply: Reply, refused: Key | undefined): Reply => {
-    if (refused !== undefined) {
+  const answer = ({ id }: CommitRequest, reply: Reply, verdict: Verdict): Reply => {
+    if (verdict._tag !== "Allowed") {
       // Without a conflict, this may be a copy of a commit that took effect when the user still had the right.
       if (reply._tag !== "Conflict" && id !== undefined) return reply
-      const isReadable = known.access.mayRead(refused)
-      return { _tag: "Refused", reason: "Denied", key: refused, message: deniedWrite(user, refused, isReadable) }
+      if (verdict._tag === "TooManySessions") return tooManySessions(user)
+      const { key } = verdict
+      return { _tag: "Refused", reason: "Denied", key, message: deniedWrite(user, key, known.access.mayRead(key)) }
     }
     if (reply._tag !== "Conflict") return reply
     const keys = reply.keys.filter(({ key }) => key !== rightsKey)
-    if (keys.length < reply.keys.length) known = unknownRights()
+    if (keys.length < reply.keys.length) known = unknownRights(user)
     return { ...reply, keys }
   }
 
   return {
-    capabilities: backend.capabilities,
+    capabilities: { ...backend.capabilities, user },
     read,
     commit,
     changes: readableChanges(backend, user, rightsKey, latest),
@@ -104,6 +111,39 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
     outcome: (id) => backend.outcome(id)
   }
 }
+
+/** Decides on each commit of a batch. `access` is `undefined` if it allows them all. Reads at most once. */
+const verdictsOn = (
+  backend: Backend["Service"],
+  user: string,
+  requests: ReadonlyArray<CommitRequest>,
+  access: Access | undefined
+): Effect.Effect<ReadonlyArray<Verdict>, StoreError.StoreError> => {
+  const forbidden = requests.map((request) => access?.forbiddenKey(request))
+  const checks = requests.map((request, i) => (forbidden[i] === undefined ? checkOwnCells(user, request) : undefined))
+  const keys = [...new Set(checks.flatMap((check) => check?.records ?? []))]
+  const ranges = checks.some((check) => check?.opensSessions) ? [sessionsOf(user)] : []
+  const decide = (stored: Stored) =>
+    requests.map((request, i): Verdict => {
+      const key = forbidden[i]
+      return key === undefined
+        ? (checks[i]?.verdict(stored) ?? { _tag: "Allowed", request })
+        : { _tag: "Forbidden", key }
+    })
+  if (keys.length + ranges.length === 0) return Effect.succeed(decide(nothingStored))
+  return Effect.map(backend.read({ keys, ranges }), ({ cells, ranges: [sessions = []], version }) =>
+    decide({ records: new Map(keys.map((key, i) => [key, cells[i]])), sessions: sessions.length, version })
+  )
+}
+
+const nothingStored: Stored = { records: new Map(), sessions: 0, version: 0 }
+
+const tooManySessions = (user: string): Reply => ({
+  _tag: "Refused",
+  reason: "LimitExceeded",
+  message: `User ${JSON.stringify(user)} has ${maxSessions} sessions open (maxSessions). No further one was opened. Let a process share one session, or give some processes another user`,
+  exceeded: { limit: "maxSessions", max: maxSessions, actual: maxSessions + 1 }
+})
 
 const readableKeys = (
   backend: Backend["Service"],
@@ -181,10 +221,29 @@ const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
     : `An index of ${map} is not up to date, and user ${JSON.stringify(user)} may not change it. Nothing was read or written. Let a process that declares this index, and may write to ${map}, read it once`
 }
 
+const { barriers, elections, latches, locks, modeLocks, sessions } = SystemKeys.shared
+const typedRpcs = "the typed RPCs of the server (Collections.remote)"
+
+/** What a user can do about a cell of Weft's own. */
+const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice: string]> = [
+  [[barriers, elections], `Users can't reach barriers and elections over the raw store. Use ${typedRpcs}`],
+  [
+    [locks, modeLocks, latches],
+    `A user changes only its own locks, and needs a right for each. Ask an administrator for it ("locks", "coordination"). For elections, and to list the locks of others, use ${typedRpcs}`
+  ],
+  [
+    [sessions],
+    `A user reaches only its own sessions, and needs a right for all that they hold ("write", "locks", "coordination"). Ask an administrator for it. For barriers, and to list the locks of others, use ${typedRpcs}`
+  ]
+]
+
 const denied = (user: string, key: Key, right = "the right"): StoreError.Denied => {
+  const [, ofSystem] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
   // A backup or a restore begins at the empty key. No right covers it.
   const [what, advice] =
-    key === "" ? ["the whole store", "Only an administrator may"] : [format(key), `Ask an administrator for ${right}`]
+    key === ""
+      ? ["the whole store", "Only an administrator may"]
+      : [format(key), ofSystem ?? `Ask an administrator for ${right}`]
   return new StoreError.Denied({
     message: `User ${JSON.stringify(user)} may not use ${what}. Nothing was read or written. ${advice}`,
     key

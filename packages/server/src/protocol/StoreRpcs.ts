@@ -172,7 +172,8 @@ const StoreCapabilities = wire<Capabilities>(
     limits: Schema.Record(Schema.String, Schema.Number),
     reads: Schema.optional(Schema.Literals(["latest", "local"])),
     maxQueueMillis: Schema.optional(Schema.Number),
-    identity: Schema.optional(Schema.String)
+    identity: Schema.optional(Schema.String),
+    user: Schema.optional(Schema.String)
   })
 )
 

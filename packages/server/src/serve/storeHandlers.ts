@@ -9,7 +9,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Backend } from "@weft/domain/Backend"
 import type { CommitRequest, ReadRequest, RecentKeys } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
-import { contendedOn } from "@weft/domain/internal"
+import { contendedOn, type ContendedTransaction } from "@weft/domain/internal"
 import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
 import { chunksOf, fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
@@ -96,10 +96,17 @@ export const layerHandlers: Layer.Layer<
             partsWhenRead(Stream.unwrap(Effect.map(storeFor(call, isChanges(request)), (own) => own.changes(request))))
           ).pipe(Stream.map((change) => changeCodec.encode(change)))
         ),
-      "Store.contended": ({ transactions }) => Effect.sync(() => transactions.forEach((each) => contended.add(each)))
+      "Store.contended": ({ transactions }) =>
+        Effect.map(ConnectionStore, (own) => transactions.forEach((each) => contended.add(signed(each, own))))
     })
   })
 )
+
+/** Only administrators see these reports. They must not take that of a user for one of another. */
+const signed = (transaction: ContendedTransaction, store: Backend["Service"] | undefined): ContendedTransaction => {
+  const user = store?.capabilities.user
+  return user === undefined ? transaction : { ...transaction, label: `${user}: ${transaction.label}` }
+}
 
 /** What a client needs to bring its read cache from version `since` to `version`. */
 const recentKeysOf = (store: Backend["Service"], since: Version | undefined, version: Version): RecentKeys =>

@@ -133,7 +133,7 @@ describe("a user", () => {
         yield* as("admin", rights.set("ada", { read: [], write: ["orders"] }))
         const victim = encode(["secret", true])
         const order = (keys: ReadonlyArray<string>) => {
-          const key = cleanupPrefix("a session that has ended") + encode(["x"])
+          const key = cleanupPrefix("ada/a session that has ended") + encode(["x"])
           const write = { _tag: "Set", key, value: cleanupValue({ kind: "remove", keys }) } as const
           return Effect.provide(commit(keys.length, write), backend)
         }
@@ -188,7 +188,7 @@ describe("a user", () => {
     run(
       Effect.gen(function* () {
         const { as } = yield* served()
-        yield* as("admin", rights.set("ada", { read: [], write: ["orders", "jobs"] }))
+        yield* as("admin", rights.set("ada", { read: [], write: ["orders", "jobs"], locks: [{ path: "/desk" }] }))
         const jobs = DJobs.make("jobs", { value: Schema.String })
         const done = as(
           "ada",
@@ -309,7 +309,8 @@ it("the audit also tells of a range that begins or ends in another collection", 
 
 describe("names of collections", () => {
   const mayRead = (names: ReadonlyArray<string>, name: string) =>
-    new Access({ read: names, write: [] }).unreadableKey({ keys: [encode([name, true, 1])], ranges: [] }) === undefined
+    new Access("ada", { read: names, write: [] }).unreadableKey({ keys: [encode([name, true, 1])], ranges: [] }) ===
+    undefined
 
   it.each([
     [["shop"], "shop", true],

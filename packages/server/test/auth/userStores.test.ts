@@ -189,7 +189,7 @@ describe("a user of a store", () => {
 })
 
 describe("a user who may write to one collection", () => {
-  const access = new Access({ read: [], write: ["orders"] })
+  const access = new Access("ada", { read: [], write: ["orders"] })
   const own = encode(["orders", true, 1])
   const range = { start: encode(["orders"]), end: prefixEnd(encode(["orders"])) }
   const isForbidden = (parts: Partial<CommitRequest>) => access.forbiddenKey(request(parts)) !== undefined
@@ -217,12 +217,12 @@ describe("a user who may write to one collection", () => {
     expect([mayTake(own, encode(["orders", false])), mayTake(own, undefined)]).toEqual([true, true])
     for (const from of [secret, "", range.start.slice(0, -2)])
       expect([mayTake(from, own), mayTake(from, undefined)]).toEqual([false, false])
-    for (const to of [secret, cleanupPrefix("session"), prefixes.cleanup.slice(0, -1)])
+    for (const to of [secret, cleanupPrefix("ada/session"), prefixes.cleanup.slice(0, -1)])
       expect(mayTake(own, to)).toBe(false)
   })
 
   it("can't have other programs change others when its session ends", () => {
-    const key = cleanupPrefix("session") + encode(["x"])
+    const key = cleanupPrefix("ada/session") + encode(["x"])
     const queue = { inFlight: own, ready: own, dead: own, taken: own, maxDeliveries: 1 }
     const requeue = { kind: "giveBack", ...queue, backoff: { delayed: own, tail: "", millis: 1 } } as const
     const tuple = { inFlight: own, ready: own, dead: own, registry: own, index: [own], masks: [], maxReturns: 1 }
@@ -279,7 +279,7 @@ describe("a user who may write to one collection", () => {
     for (const name of ["weft.rights", "weft.audit"]) {
       const all = { read: ["*", name], write: ["*", "weft*", name] }
       expect(covers(all, { kind: "collection", name, isWrite: false })).toBe(false)
-      expect(new Access(all).unreadableKey({ keys: [encodePart(name)], ranges: [] })).toBeDefined()
+      expect(new Access("ada", all).unreadableKey({ keys: [encodePart(name)], ranges: [] })).toBeDefined()
     }
     expect(covers({ read: [], write: ["*"] }, { kind: "collection", name: "wefts", isWrite: true })).toBe(true)
   })

@@ -89,7 +89,7 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
   constructor(cells: SpaceCells<T>, store: StoreShape, predicates: Predicates) {
     this.cells = cells
     this.store = store
-    this.templates = new Templates(predicates)
+    this.templates = new Templates(predicates, store.capabilities.user)
     this.claims = new TupleClaims(cells, this.templates)
   }
 

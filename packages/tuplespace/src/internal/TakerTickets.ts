@@ -5,7 +5,7 @@
 import type { TxView } from "@weft/domain/extension"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
-import type { CleanupAction } from "@weft/domain/core/sessions/SessionCells"
+import { type CleanupAction, ownPrefix } from "@weft/domain/core/sessions/SessionCells"
 import type { TakeCleanup } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Bytes from "@weft/domain/core/values/ValueCodec"
@@ -82,8 +82,12 @@ export class Templates {
   private readonly failures = new Map<string, PredicateFailed>()
   private readonly foreignTemplates = new WeakMap<TicketRecord, Compiled>()
   private readonly predicates: Predicates
+  /** What the sessions begin with whose takes this process may serve. */
+  private readonly sessionPrefix: string
 
-  constructor(predicates: Predicates) {
+  /** `user`: `Capabilities.user`. Such a process can't hand a tuple to other users, whose processes serve themselves. */
+  constructor(predicates: Predicates, user?: string) {
+    this.sessionPrefix = ownPrefix(user)
     this.predicates = predicates
   }
 
@@ -117,8 +121,9 @@ export class Templates {
     return this.ownTemplates.size
   }
 
-  /** Returns `undefined` for a template that only another process can match. */
+  /** Returns `undefined` for a template that only another process can match, or serve. */
   templateOf(record: TicketRecord): Compiled | undefined {
+    if (!record.sid.startsWith(this.sessionPrefix)) return undefined
     const decoded = this.ownTemplates.get(record.nonce) ?? this.foreignTemplates.get(record)
     if (decoded !== undefined || record.template === undefined) return decoded
     try {

@@ -112,10 +112,17 @@ export const handOver = <T extends ReadonlyArray<unknown>>(
   const cleanupKeys = pairs.map(({ ticket: { record, stamp } }) => takesPrefix(record.sid) + stamp)
   tx.prefetch([...pairs.flatMap(({ ticket, tuple }) => [ticket.key, tuple.key]), ...cleanupKeys], [])
   for (const [i, { ticket, tuple }] of pairs.entries()) {
-    const cleanup = tx.get(cleanupKeys[i]!)
+    const stored = tx.get(cleanupKeys[i]!)
+    const cleanup = stored && cleanupOf(stored)
+    const isTicketThere = tx.get(ticket.key) !== undefined
+    // Whoever may write to the space can make up a ticket, and name the take of another space in it.
+    if (isTicketThere && (cleanup?.kind !== "ticket" || cleanup.prefix + ticket.stamp !== ticket.key)) {
+      tx.delete(ticket.key)
+      return false
+    }
     const state: matchTakers.PairState = {
-      cleanup: cleanup === undefined ? undefined : takeCleanupOf(cleanupOf(cleanup)),
-      isTicketThere: tx.get(ticket.key) !== undefined,
+      cleanup: takeCleanupOf(cleanup),
+      isTicketThere,
       isTupleThere: tx.get(tuple.key) !== undefined
     }
     if (!matchTakers.canHandOver(state)) return false

@@ -431,6 +431,8 @@ export class JobCells {
       else if (backoff === 0) this.move(tx, job, { ...after, state: "waiting" })
       else this.move(tx, job, { ...after, state: "delayed", ready: tx.nowMillis() + backoff })
     }
+    // An entry that fits no job would be found again for ever.
+    for (const key of keys) tx.delete(key)
     return keys.length
   }
 

@@ -6,6 +6,7 @@
  */
 import type { Write } from "./Commit.ts"
 import { prefixEnd, type Key } from "../keys/Key.ts"
+import { encodePart } from "../keys/KeyCodec.ts"
 import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
 import * as SystemKeys from "../SystemKeys.ts"
@@ -17,9 +18,14 @@ export const maxFootprintKeys = 4_096
 /** Most keys that a stored read set lists. A larger one covers all keys. */
 const maxStoredKeys = 512
 
-/** Prefix of the cells that hold read sets. */
-export const priorityPrefix: Key = SystemKeys.shared.priority
-export const priorityPrefixEnd: Key = prefixEnd(priorityPrefix)
+/**
+ * Prefix of the cells that hold the read sets of a user's processes. Those of other users neither see nor obey them. So
+ * they tell no keys to others, and stop nobody else.
+ */
+export const priorityPrefixOf = (user: string | undefined): Key => SystemKeys.shared.priority + encodePart(user ?? null)
+
+/** That prefix for administrators, and for processes without a server. */
+export const priorityPrefix: Key = priorityPrefixOf(undefined)
 
 /** A set of keys and ranges. */
 export class Footprint {

@@ -73,6 +73,9 @@ export const checkLength = (key: Key): Key => {
   })
 }
 
+/** Returns the common prefix of all strings that begin with `text`: an encoded string without its end byte. */
+export const encodeStringPrefix = (text: string): Key => encodeString(text).slice(0, -1)
+
 /** Returns the common prefix of all nested tuples that begin with `parts`: an encoded tuple without its end byte. */
 export const encodeTuplePrefix = (parts: ReadonlyArray<Part>): Key => {
   let key = TUPLE

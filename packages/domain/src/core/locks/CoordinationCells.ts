@@ -20,6 +20,12 @@ import { Value } from "../values/Value.ts"
 import { codecBytes, decodeString, encodeString } from "../values/ValueCodec.ts"
 import * as SystemKeys from "../SystemKeys.ts"
 
+/** The tree of locks in which each mutex and read-write lock is a path of one step, its name. */
+export const mutexTree = "coordination"
+
+/** The kinds of locks with modes. */
+export const modeKinds = ["semaphore", "lock with modes"] as const
+
 /** What the keys of all requests for locks with modes begin with. */
 export const modesRoot: Key = SystemKeys.shared.modeLocks
 

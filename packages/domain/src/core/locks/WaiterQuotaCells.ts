@@ -11,6 +11,7 @@
  */
 import type { Key } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
+import { ownPrefix, userOf } from "../sessions/SessionCells.ts"
 import * as SystemKeys from "../SystemKeys.ts"
 
 /** Number of blocks in a limit. As many processes can wait in a queue, whatever each of them needs. */
@@ -22,10 +23,13 @@ export const blockSize = (max: number): number => Math.max(1, Math.floor(max / m
 /** Prefix of all quotas in a store. */
 export const root = SystemKeys.shared.waiterQuotas
 
-/** Prefix of the quotas of a queue. `queue` identifies the queue, whatever kind of lock it belongs to. */
-export const queuePrefix = (queue: Key): Key => root + encodePart(queue)
+/**
+ * Prefix of the quotas of a queue that a session shares. `queue` identifies the queue, whatever kind of lock it belongs
+ * to. The processes of a server's user count only among themselves, so that they can't use up the limit of others.
+ */
+export const queuePrefix = (queue: Key, sid: string): Key => root + encodePart(ownPrefix(userOf(sid)) + queue)
 
-export const quotaKey = (queue: Key, sid: string): Key => queuePrefix(queue) + encodePart(sid)
+export const quotaKey = (queue: Key, sid: string): Key => queuePrefix(queue, sid) + encodePart(sid)
 
 /**
  * Slot of the quota's cleanup action. It sorts after those of locks, so the waiting requests are removed before their

@@ -19,8 +19,8 @@
  * | `ada:name` | a server, for a client of Ada's | administrators |
  * | any other | an administrator, or a process without a server | administrators |
  */
-import type { Key } from "../keys/Key.ts"
-import { encodePart } from "../keys/KeyCodec.ts"
+import { type Key, prefixEnd } from "../keys/Key.ts"
+import { encodePart, encodeStringPrefix } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import type { NodeMode } from "../locks/LockRules.ts"
 import { jsonOf, jsonValue } from "../values/JsonValue.ts"
@@ -45,6 +45,22 @@ const userPart = (user: string): string => encodeURIComponent(user.toWellFormed(
 /** What the ids of the sessions of a user's own processes begin with. Empty for an administrator. */
 export const ownPrefix = (user: string | undefined): string => (user === undefined ? "" : `${userPart(user)}/`)
 
+/** Returns the user whose own process has opened a session. `undefined` for all other sessions. */
+export const userOf = (sid: string): string | undefined => {
+  const [, part] = /^([^/:]*)\//.exec(sid) ?? []
+  try {
+    return part === undefined || userPart(decodeURIComponent(part)) !== part ? undefined : decodeURIComponent(part)
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the cells with one of the `prefixes` that a user reaches. An administrator reaches all. */
+export const rangeOf = (prefix: Key, user: string | undefined): { readonly start: Key; readonly end: Key } => {
+  const start = user === undefined ? prefix : prefix + encodeStringPrefix(ownPrefix(user))
+  return { start, end: prefixEnd(start) }
+}
+
 /** Returns the id of a session that a server holds for a client. `user` is `undefined` for an administrator. */
 export const heldFor = (user: string | undefined, name: string): string => `${userPart(user ?? "")}:${name}`
 
@@ -63,6 +79,16 @@ export const isOpen = (tx: { readonly get: (key: Key) => Value | undefined }, se
 
 /** Returns the session of a heartbeat or a cleanup action. */
 export const sidOf = (key: Key, prefix: Key): string => decodePart(key, prefix.length).part as string
+
+/** As `sidOf`, but `undefined` if the key names no session. Such a cell must not stop the work on all others. */
+export const trySidOf = (key: Key, prefix: Key): string | undefined => {
+  try {
+    const { part } = decodePart(key, prefix.length)
+    return typeof part === "string" && key.startsWith(encodePart(part), prefix.length) ? part : undefined
+  } catch {
+    return undefined
+  }
+}
 
 /** A session that does not say how long its lease is has 1. */
 export const existsValue = (leaseMillis = 1): Value => fromCounter(Math.ceil(leaseMillis))

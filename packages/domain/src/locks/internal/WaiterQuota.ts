@@ -199,7 +199,7 @@ type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 const grow = (tx: TxView, queue: Key, session: Sessions.Session, max: number): number => {
   // The session has ended. Waiters under it will find their records gone.
   if (!Sessions.exists(tx, session)) return Number.POSITIVE_INFINITY
-  const start = Cells.queuePrefix(queue)
+  const start = Cells.queuePrefix(queue, session.id)
   const key = Cells.quotaKey(queue, session.id)
   const all = tx.range({ start, end: prefixEnd(start) })
   const sizeOf = (value: Value | undefined) => (value === undefined ? 0 : (toCounter(value) ?? 0))

@@ -18,10 +18,12 @@ import {
   cleanupOf,
   cleanupValue,
   isOpen,
+  ownPrefix,
   type SessionRef
 } from "../../core/sessions/SessionCells.ts"
 import { Value } from "../../core/values/Value.ts"
 import { decodeString } from "../../core/values/ValueCodec.ts"
+import { restrictedTo } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 
 /** A request as read from the store. */
@@ -205,13 +207,17 @@ export const conflictingTicketRanges = (
     })
   )
 
+/** Whether this process may read the record of a ticket. That of a server's user can't read those of other users. */
+const isReadable = (tx: TxView, ticket: Value): boolean => sidOfTicket(ticket).startsWith(ownPrefix(restrictedTo(tx)))
+
 /**
- * Yields the request of each ticket in the ranges. Costs one trip for all ranges, and one per range for the records.
+ * Yields the request of each ticket in the ranges, if this process may read it. Costs one trip for all ranges, and one per
+ * range for the records.
  */
 export function* requestsIn(tx: TxView, tree: Key, ranges: ReadonlyArray<Range>): Generator<StoredRequest | undefined> {
   tx.prefetch([], ranges)
   for (const range of ranges) {
-    const tickets = tx.range(range)
+    const tickets = tx.range(range).filter(({ value }) => isReadable(tx, value))
     tx.prefetch(
       tickets.map(({ key, value }) => recordKeyOf(tree, key, value)),
       []
@@ -243,11 +249,34 @@ export const applyUpgrade = (
     if (request !== undefined && own.has(request.recordKey)) continue
     if (request === undefined || blocksUpgrade(tx, Cells.stampOf(recordKey), changed, request)) return "wait"
   }
+  if (mayBeHeldByOthers(tx, cleanup.tree, Cells.stampOf(recordKey), before, changed)) return "wait"
   release(tx, reservationKey)
   const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
   const kept = before.filter(({ node }) => !stronger.has(node))
   replaceTickets(tx, recordKey, cleanup, [...kept, ...changed])
   return "done"
+}
+
+/**
+ * Whether a request whose record this process can't read may block an upgrade. Its tickets alone show that it does not
+ * only if it is later than `base`, and waits for what that holds.
+ */
+const mayBeHeldByOthers = (
+  tx: TxView,
+  tree: Key,
+  base: Key,
+  held: ReadonlyArray<NodeMode>,
+  changed: ReadonlyArray<NodeMode>
+): boolean => {
+  if (restrictedTo(tx) === undefined) return false
+  const stampsAgainst = (nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> => {
+    const ranges = conflictingTicketRanges(tree, nodes)
+    tx.prefetch([], ranges)
+    const tickets = ranges.flatMap((range) => tx.range(range))
+    return tickets.filter(({ value }) => !isReadable(tx, value)).map(({ key }) => Cells.stampOf(key))
+  }
+  const waiting = new Set(stampsAgainst(held))
+  return stampsAgainst(changed).some((stamp) => stamp < base || !waiting.has(stamp))
 }
 
 const blocksUpgrade = (

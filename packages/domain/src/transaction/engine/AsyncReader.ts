@@ -217,8 +217,9 @@ export class AsyncReader implements Reader {
       if (speculativeReads.findUnreadable(missing.start, missing.end) !== undefined) return undefined
       const cached = this.cachedRange(attempt, missing, cacheVersion)
       if (cached === undefined) return undefined
-      const next = this.cachedRange(attempt, firstAfter(missing), cacheVersion)
-      const part = next === undefined ? readPartOf(missing, cached) : knownPartOf(missing, cached, next)
+      const after = firstAfter(missing, this.engine.user)
+      const next = this.cachedRange(attempt, after, cacheVersion)
+      const part = next === undefined ? readPartOf(missing, cached) : knownPartOf(missing, cached, after, next)
       speculativeReads.addRows(part, cached, version, since)
     }
     return found

@@ -1,7 +1,8 @@
 /**
  * Prevents starvation across processes. A transaction that keeps losing to other processes writes a cell that lists the
  * keys and ranges it needs. Other processes delay commits that overlap them. The cells are served in the order of their
- * stamps, the versions of the commits that wrote them. This affects fairness, never correctness.
+ * stamps, the versions of the commits that wrote them. This affects fairness, never correctness. Among the users of a server,
+ * it holds only between the processes of one user.
  *
  * The owner renews its cell. If another process sees no renewal for `priorityLeaseMillis` by its own clock, it removes
  * the cell. The removal fails if the cell was renewed in the meantime. An engine looks for cells only after another
@@ -10,9 +11,9 @@
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
-import { fromValue, priorityPrefix, priorityPrefixEnd, type Footprint } from "../../core/commits/Footprint.ts"
+import { fromValue, priorityPrefixOf, type Footprint } from "../../core/commits/Footprint.ts"
 import { Journal } from "../../core/commits/Journal.ts"
-import type { Key } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { placeholderStamp, stampBytes } from "../../core/keys/KeyCodec.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -29,8 +30,6 @@ interface SeenCell {
   readonly sinceNanos: bigint
 }
 
-const priorityCells = { start: priorityPrefix, end: priorityPrefixEnd }
-
 /** Interval between two reads of the cells while there are any, in milliseconds. */
 const pollMillis = 5
 
@@ -45,6 +44,7 @@ export class SharedPriority {
   private readonly localPriority: LocalPriority
   /** Returns the version of the commit, or `undefined` if something it read has changed. */
   private readonly commit: (journal: Journal) => Effect.Effect<Version | undefined, StoreError>
+  private readonly cells: { readonly start: Key; readonly end: Key }
   private seen = new Map<Key, SeenCell>()
   /** The store's version when the cells were last read. */
   private lastReadVersion: Version = -1
@@ -58,6 +58,8 @@ export class SharedPriority {
     this.engine = engine
     this.localPriority = localPriority
     this.commit = commit
+    const start = priorityPrefixOf(engine.user)
+    this.cells = { start, end: prefixEnd(start) }
   }
 
   /** For stores in memory: reads the cells if another engine has committed since the last time. */
@@ -67,7 +69,7 @@ export class SharedPriority {
     const version = sync.version
     if (version === engine.lastVersion || version === this.lastReadVersion) return
     this.lastReadVersion = version
-    const entries = sync.range(priorityCells)
+    const entries = sync.range(this.cells)
     if (entries.length > 0 || this.seen.size > 0) this.updateSeen(entries, engine.clock.monotonicTimeNanosUnsafe())
   }
 
@@ -75,7 +77,7 @@ export class SharedPriority {
   startWatching(): void {
     if (this.watching) return
     // The cache has learned from the same reply what has changed.
-    if (this.seen.size === 0 && this.engine.backend.readCache?.range(priorityCells)?.length === 0) return
+    if (this.seen.size === 0 && this.engine.backend.readCache?.range(this.cells)?.length === 0) return
     this.watching = true
     this.engine.fork(this.watch)
   }
@@ -98,7 +100,7 @@ export class SharedPriority {
   )
 
   private readonly readCells: Effect.Effect<void, StoreError> = Effect.suspend(() =>
-    Effect.flatMap(this.engine.backend.read({ keys: [], ranges: [priorityCells] }), (reply) => {
+    Effect.flatMap(this.engine.backend.read({ keys: [], ranges: [this.cells] }), (reply) => {
       const now = this.engine.clock.monotonicTimeNanosUnsafe()
       this.updateSeen(reply.ranges[0]!, now)
       const overdue = [...this.seen.values()].filter(
@@ -128,11 +130,16 @@ export class SharedPriority {
     this.localPriority.setForeignFootprints(foreign.map(({ footprint }) => footprint))
   }
 
-  /** Writes a cell and waits until no earlier one overlaps it. Returns its key, for `release`. */
-  acquire(footprint: Footprint): Effect.Effect<Key, StoreError> {
-    return Effect.flatMap(this.write(footprint.toValue(this.engine.clientId)), (key) =>
-      Effect.onInterrupt(this.waitForEarlier(key, footprint), () => Effect.sync(() => this.release(key)))
-    )
+  /**
+   * Writes a cell and waits until no earlier one overlaps it. Returns its key, for `release`. Returns `undefined` for a
+   * user who may only read, and so gets no priority.
+   */
+  acquire(footprint: Footprint): Effect.Effect<Key | undefined, StoreError> {
+    return Effect.matchEffect(this.write(footprint.toValue(this.engine.clientId)), {
+      onSuccess: (key) =>
+        Effect.onInterrupt(this.waitForEarlier(key, footprint), () => Effect.sync(() => this.release(key))),
+      onFailure: (error) => (error.reason._tag === "Denied" ? Effect.undefined : Effect.fail(error))
+    })
   }
 
   /** Writes a cell. If the caller is interrupted, the commit may be on its way. Then the cell is removed after it. */
@@ -142,10 +149,11 @@ export class SharedPriority {
       let isAbandoned = false
       const writing = Effect.gen({ self: this }, function* () {
         const journal = new Journal()
-        journal.append(priorityPrefix + placeholderStamp(0), { prefix: priorityPrefix, index: 0, suffix: "" }, value)
+        const prefix = this.cells.start
+        journal.append(prefix + placeholderStamp(0), { prefix, index: 0, suffix: "" }, value)
         // It reads nothing, so it is rejected only if the store may have lost commits (a new epoch).
         const version = (yield* this.commit(journal)) ?? (yield* this.commit(journal)) ?? 0
-        const key = priorityPrefix + stampBytes(version, 0)
+        const key = prefix + stampBytes(version, 0)
         this.own.add(key)
         this.engine.fork(this.renew(key, { value, version }, maxRenewals))
         if (isAbandoned) this.release(key)

@@ -44,6 +44,8 @@ export class StoreClient {
   /** Synchronous access, if the store is in memory. */
   readonly sync: SyncLane | undefined
   readonly limits: Limits
+  /** `Capabilities.user`. */
+  readonly user: string | undefined
   readonly options: EngineOptions
   /** The store is open until this scope closes. */
   readonly scope: Scope.Scope
@@ -94,6 +96,7 @@ export class StoreClient {
     this.backend = backend
     this.sync = backend.sync
     this.limits = backend.capabilities.limits
+    this.user = backend.capabilities.user
     this.options = options
     this.scope = scope
     this.context = withDefaultPolicy(context)

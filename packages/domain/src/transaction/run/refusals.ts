@@ -52,6 +52,9 @@ export const valueTooLarge = (key: Key, size: number, max: number): StoreError =
 /** The limits of the store in which a transaction runs. */
 export const limitsOf = (tx: TxView): Limits => (tx.store as { readonly limits: Limits }).limits
 
+/** Returns `Capabilities.user` of the store of a transaction. */
+export const restrictedTo = (tx: TxView): string | undefined => (tx.store as { readonly user?: string }).user
+
 /**
  * Checks that a value can grow by `bytes` after it was written. Throws `StoreError` (`LimitExceeded`). Collections call
  * this before they write an item that gets metadata later, such as the number of its deliveries.

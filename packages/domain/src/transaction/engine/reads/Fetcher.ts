@@ -12,7 +12,8 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
 import type { Journal } from "../../../core/commits/Journal.ts"
 import type { Version } from "../../../core/commits/Version.ts"
-import type { Key } from "../../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
+import { typeBytes } from "../../../core/keys/KeyCodec.ts"
 import { type AttemptState, changedReads } from "../AttemptState.ts"
 import type { GroupCommit } from "../GroupCommit.ts"
 import { isBatchRefused, overwrittenBy, type PendingCommit } from "../PendingCommit.ts"
@@ -231,6 +232,7 @@ export class Fetcher {
       this.loading.set(name, fetch)
     }
     const since = (fetched.overflows ??= rows.overflows)
+    const after = missing.map((range) => firstAfter(range, this.engine.user))
     const add = (reply: ReadReply): Effect.Effect<void> => {
       const { groupCommit, speculativeReads } = this
       const { version } = reply
@@ -241,11 +243,16 @@ export class Fetcher {
       keys.forEach((key, i) => speculativeReads.addCell(key, reply.cells[i], version, since))
       missing.forEach((range, i) => {
         const found = reply.ranges[i]!
-        speculativeReads.addRows(knownPartOf(range, found, reply.ranges[missing.length + i]!), found, version, since)
+        speculativeReads.addRows(
+          knownPartOf(range, found, after[i]!, reply.ranges[missing.length + i]!),
+          found,
+          version,
+          since
+        )
       })
       return Effect.void
     }
-    return Effect.flatMap(this.engine.backend.read({ keys, ranges: [...missing, ...missing.map(firstAfter)] }), add)
+    return Effect.flatMap(this.engine.backend.read({ keys, ranges: [...missing, ...after] }), add)
   }
 
   /** Returns the first part of a range that the speculative rows lack. */
@@ -336,16 +343,26 @@ export class Fetcher {
 
 const loadName = ({ end, reverse, start }: Range): string => rangeName({ start, end, reverse })
 
-/** The first row after a range. */
-export const firstAfter = ({ end }: Range): Range => ({ start: end, end: lastKey, limit: 1 })
+/** The first row after a range. The user of a server may look only as far as the end of the range's collection. */
+export const firstAfter = ({ end, start }: Range, user: string | undefined): Range => {
+  if (user === undefined) return { start: end, end: lastKey, limit: 1 }
+  const nameLength = start.charCodeAt(0) === typeBytes.string ? start.indexOf("\0") + 1 : 0
+  const bound = nameLength === 0 ? end : prefixEnd(start.slice(0, nameLength))
+  return { start: end, end: bound > end ? bound : end, limit: 1 }
+}
 
 /**
  * Returns the keys about which the response to a range and to its `firstAfter` tells. Ranges that are read repeatedly are
  * mostly empty, or end a little later each time.
  */
-export const knownPartOf = (range: Range, found: ReadReply["ranges"][number], [next]: typeof found): Range => {
+export const knownPartOf = (
+  range: Range,
+  found: ReadReply["ranges"][number],
+  after: Range,
+  [next]: typeof found
+): Range => {
   if (found.length >= (range.limit ?? Infinity)) return readPartOf(range, found)
-  const end = next?.key ?? lastKey
+  const end = next?.key ?? after.end
   return { start: range.start, end: end > range.end ? end : range.end }
 }
 

@@ -1,0 +1,142 @@
+/**
+ * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs. A server
+ * checks the actions of its users by this table. So `prefixes` must name all that `run` writes.
+ */
+import * as Schema from "effect/Schema"
+import { fractionOf, JobCells } from "../collections/jobs/JobCells.ts"
+import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import * as LockCells from "../core/locks/LockCells.ts"
+import * as Cells from "../core/sessions/SessionCells.ts"
+import { settleTake } from "../core/sessions/TupleRules.ts"
+import type { Value } from "../core/values/Value.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { requeueTuple } from "./tupleCleanup.ts"
+
+interface Kind<A> {
+  readonly schema: Schema.Codec<A>
+  /** Every key that the action changes begins with one of these. */
+  readonly prefixes: (action: A) => ReadonlyArray<Key>
+  /** `key` is that of the action. Returns `"more"` if it has ended `max` things, and must run again. */
+  readonly run: (tx: TxView, action: A, key: Key, max: number) => "more" | void
+}
+
+type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
+
+/** Each character of a key stands for a byte. */
+const StoredKey = Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/))
+const Keys = Schema.Array(StoredKey)
+
+const sessionEnded = "the process that handled it ended, or sent no heartbeat for its lease"
+
+/**
+ * Makes the backoff of an item random, at most twice as long. Items that lost their process together then go on at
+ * different times. Otherwise one that kills its processes would make all of them dead letters.
+ */
+const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.RequeueItem => {
+  const { backoff } = cleanup
+  return backoff === undefined
+    ? cleanup
+    : { ...cleanup, backoff: { ...backoff, millis: 2 * backoff.millis * fractionOf(seed) } }
+}
+
+const kinds: Kinds = {
+  giveBack: {
+    schema: Schema.Struct({
+      kind: Schema.Literal("giveBack"),
+      inFlight: StoredKey,
+      ready: StoredKey,
+      dead: StoredKey,
+      maxDeliveries: Schema.Finite,
+      taken: StoredKey,
+      backoff: Schema.optional(Schema.Struct({ delayed: StoredKey, tail: StoredKey, millis: Schema.Finite }))
+    }),
+    prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff?.delayed ?? ready],
+    run: (tx, action, key) => requeue(tx, withRandomBackoff(action, key), sessionEnded)
+  },
+  moveBack: {
+    schema: Schema.Struct({ kind: Schema.Literal("moveBack"), from: StoredKey, to: StoredKey }),
+    prefixes: ({ from, to }) => [from, to],
+    run: moveBack
+  },
+  remove: {
+    schema: Schema.Struct({ kind: Schema.Literal("remove"), keys: Keys, nonce: Schema.optional(Schema.String) }),
+    prefixes: ({ keys }) => keys,
+    run: (tx, { keys }) => keys.forEach((key) => tx.delete(key))
+  },
+  unlock: {
+    schema: Schema.Struct({
+      kind: Schema.Literal("unlock"),
+      tree: StoredKey,
+      nodes: Schema.Array(Schema.Struct({ node: StoredKey, mode: Schema.Literals([0, 1, 2, 3, 4]) })),
+      holding: Keys,
+      owner: Schema.String,
+      nonce: Schema.String,
+      upgrades: Schema.optional(StoredKey)
+    }),
+    prefixes: ({ nodes, tree }) => LockCells.ticketPrefixesOf(tree, nodes),
+    run: (tx, { nodes, tree }, key) =>
+      LockCells.ticketKeys(tree, nodes, LockCells.stampOf(key)).forEach((ticket) => tx.delete(ticket))
+  },
+  ticket: {
+    schema: Schema.Struct({ kind: Schema.Literal("ticket"), prefix: StoredKey, nonce: Schema.String }),
+    prefixes: ({ prefix }) => [prefix],
+    run: (tx, { prefix }, key) => tx.delete(prefix + LockCells.stampOf(key))
+  },
+  restore: {
+    schema: Schema.Struct({
+      kind: Schema.Literal("restore"),
+      nonce: Schema.String,
+      inFlight: StoredKey,
+      ready: StoredKey,
+      dead: StoredKey,
+      index: Keys,
+      masks: Keys,
+      registry: StoredKey,
+      maxReturns: Schema.Finite
+    }),
+    prefixes: ({ dead, index, inFlight, ready, registry }) => [inFlight, ready, dead, registry, ...index],
+    run: (tx, action) => requeueTuple(tx, action, settleTake(action.kind, "died") === "return")
+  },
+  jobs: {
+    schema: Schema.Struct({ kind: Schema.Literal("jobs"), name: Schema.String }),
+    prefixes: ({ name }) => [encodePart(name)],
+    run: (tx, { name }, key, max) =>
+      new JobCells(name).endAbandoned(tx, Cells.sidOf(key, Cells.prefixes.cleanup), max) === max ? "more" : undefined
+  }
+}
+
+/** `undefined` for a kind that only a newer version of Weft knows. */
+const kindOf = <A extends Cells.CleanupAction>(action: A): Kind<A> | undefined =>
+  // The table has the entry for an action under the name of its kind.
+  Object.hasOwn(kinds, action.kind) ? (kinds[action.kind] as unknown as Kind<A>) : undefined
+
+/** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */
+export const runAction = (tx: TxView, key: Key, value: Value, max: number): "done" | "more" | "unknown" => {
+  const action = Cells.cleanupOf(value)
+  const kind = kindOf(action)
+  if (kind === undefined) return "unknown"
+  if (kind.run(tx, action, key, max) === "more") return "more"
+  tx.delete(key)
+  return "done"
+}
+
+/** An action that somebody else has written, and the prefixes of all keys that it changes. */
+export interface CheckedAction {
+  readonly action: Cells.CleanupAction
+  readonly prefixes: ReadonlyArray<Key>
+}
+
+/** Returns `undefined` unless the value is exactly an action of a known kind. Never throws. */
+export const checkAction = (value: Value): CheckedAction | undefined => {
+  try {
+    const stored = Cells.cleanupOf(value)
+    const kind = kindOf(stored)
+    if (kind === undefined) return undefined
+    const action = Schema.decodeSync(kind.schema)(stored, { onExcessProperty: "error" })
+    return { action, prefixes: kind.prefixes(action) }
+  } catch {
+    return undefined
+  }
+}

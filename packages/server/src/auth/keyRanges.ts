@@ -1,0 +1,84 @@
+/** Turns the names and paths in a user's rights into ranges of keys. Pure. */
+import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode, encodePart, encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
+import { modeKinds, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import * as LockCells from "@weft/domain/core/locks/LockCells"
+import { IS, IX, type Mode, S, X } from "@weft/domain/core/locks/LockRules"
+import * as SystemKeys from "@weft/domain/core/SystemKeys"
+import { defaultTree, reserved, type Rights, stepsOf } from "./needs.ts"
+
+export interface KeyRange {
+  readonly start: Key
+  readonly end: Key
+}
+
+export const keysBelow = (prefix: Key): KeyRange => ({ start: prefix, end: prefixEnd(prefix) })
+
+/** Whether both ends of a range lie in one of the ranges. */
+export const isCovered = (ranges: ReadonlyArray<KeyRange>, { end, start }: KeyRange): boolean =>
+  ranges.some((range) => range.start <= start && start <= range.end && range.start <= end && end <= range.end)
+
+/** What the key parts of all names that a right stands for begin with. A name that is no Unicode stands for none. */
+const prefixesOf = (names: ReadonlyArray<string>): ReadonlyArray<Key> =>
+  names
+    .filter((name) => name.isWellFormed())
+    .map((name) => (name.endsWith("*") ? encodeStringPrefix(name.slice(0, -1)) : encodePart(name)))
+
+/** What comes before the name of a collection in its keys. */
+const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
+
+/** The keys that begin with `root` and `prefix`, without the reserved names. */
+const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeyRange> => {
+  const { end, start } = keysBelow(root + prefix)
+  const own = keysBelow(root + encodeStringPrefix(reserved))
+  const before = { start, end: end < own.start ? end : own.start }
+  const after = { start: start > own.end ? start : own.end, end }
+  return [before, after].filter((range) => range.start < range.end)
+}
+
+/** The cells of some collections and of their schemas. */
+export const collectionRanges = (names: ReadonlyArray<string>): ReadonlyArray<KeyRange> =>
+  prefixesOf(names).flatMap((prefix) => collectionRoots.flatMap((root) => unreserved(root, prefix)))
+
+export const latchRanges = ({ coordination = [] }: Rights): ReadonlyArray<KeyRange> =>
+  prefixesOf(coordination).map((prefix) => keysBelow(SystemKeys.shared.latches + prefix))
+
+/** Where a user may queue tickets, and which tickets it sees. */
+export interface TicketRanges {
+  readonly writable: ReadonlyArray<KeyRange>
+  readonly readable: ReadonlyArray<KeyRange>
+}
+
+const whole = (prefix: Key): TicketRanges => ({ writable: [keysBelow(prefix)], readable: [keysBelow(prefix)] })
+
+/**
+ * The nodes that begin with `node`, and those above them. Above, a user only announces its intent, and sees only the
+ * tickets that block it. So it learns nothing of the locks beside its own paths.
+ */
+const subtree = (name: string, above: ReadonlyArray<Key>, node: Key): ReadonlyArray<TicketRanges> => {
+  const tree = LockCells.treePrefix(name)
+  const inModes = (first: Mode, last: Mode) =>
+    above.map((each) => ({
+      start: LockCells.ticketPrefix(tree, each, first),
+      end: prefixEnd(LockCells.ticketPrefix(tree, each, last))
+    }))
+  return [whole(tree + encodeStringPrefix(node)), { writable: inModes(IS, IX), readable: inModes(S, X) }]
+}
+
+/** The tickets of locks on paths, mutexes, semaphores and locks with modes. */
+export const ticketRanges = ({ coordination = [], locks = [] }: Rights): TicketRanges => {
+  const ofPaths = locks.flatMap(({ path, tree = defaultTree }) => {
+    const steps = stepsOf(path)
+    if (steps.length === 0) return prefixesOf([tree]).map((prefix) => whole(LockCells.root + prefix))
+    // The same path in many trees is no range of keys.
+    if (tree.endsWith("*") || !tree.isWellFormed() || !path.isWellFormed()) return []
+    const above = steps.map((_, depth) => encode(steps.slice(0, depth)))
+    return subtree(tree, above, encode(steps))
+  })
+  const ofNames = prefixesOf(coordination).flatMap((name) => [
+    ...subtree(mutexTree, [""], name),
+    ...modeKinds.map((kind) => whole(modesRoot + encodePart(kind) + name))
+  ])
+  const all = [...ofPaths, ...ofNames]
+  return { writable: all.flatMap(({ writable }) => writable), readable: all.flatMap(({ readable }) => readable) }
+}

@@ -1,0 +1,71 @@
+/**
+ * Does for the users of a server what their own processes can't, because these see only their own sessions:
+ *
+ * - The server keeps a session open. So it notices the death of every process and gives back what that held, and it
+ *   sets the origin of fencing tokens in each epoch.
+ * - It ends each session that holds something to which its user has lost the right. So a user keeps no lock, and no
+ *   cleanup action of its runs at a later time of its choice.
+ */
+import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import * as Schedule from "effect/Schedule"
+import type * as Scope from "effect/Scope"
+import { prefixEnd, successor } from "@weft/domain/core/keys/Key"
+import * as Cells from "@weft/domain/core/sessions/SessionCells"
+import { Operation } from "@weft/domain/extension"
+import { endSessionWith, inBackground } from "@weft/domain/internal"
+import * as Sessions from "@weft/domain/Sessions"
+import { Store } from "@weft/domain/Store"
+import * as Tx from "@weft/domain/Tx"
+import { Access } from "./Access.ts"
+import { noRights, type Rights } from "./needs.ts"
+import { rights } from "./Rights.ts"
+
+/** Cleanup actions to read at once. */
+const pageSize = 256
+
+/** Backoff after a failure of the store, in milliseconds. */
+const retryMillis = 250
+
+const keepSession = Effect.flatMap(Sessions.current(Store), ({ lost }) => Effect.ignore(lost))
+
+/** Ends the sessions with an action that their user could not store now. */
+const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Rights>) {
+  const { cleanup } = Cells.prefixes
+  const known = new Map<string, Access>()
+  const end = prefixEnd(cleanup)
+  for (let start = cleanup; ;) {
+    const page = yield* Operation.make(Store, "rights.actions", (tx) => tx.peek({ start, end, limit: pageSize }))
+    for (const { key, value } of page) {
+      const user = Cells.userOf(Cells.trySidOf(key, cleanup) ?? "")
+      if (user === undefined) continue
+      if (!known.has(user)) known.set(user, new Access(user, all.get(user) ?? noRights))
+      if (known.get(user)!.mayLeave(key, value)) continue
+      // The user may have got the right since `all` was read. The next round looks again then.
+      if (!Equal.equals(yield* rightsOfAll, all)) return
+      yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>
+        Effect.logWarning(`User ${JSON.stringify(user)} has lost a right, but what it held can't be given back`, cause)
+      )
+    }
+    if (page.length < pageSize) return
+    start = successor(page.at(-1)!.key)
+  }
+})
+
+const rightsOfAll = Effect.map(rights.entries(), (entries) => new Map(entries))
+
+const enforceRights = Effect.flatMap(rightsOfAll, (all) =>
+  Effect.andThen(
+    endForbidden(all),
+    Tx.transact(Effect.flatMap(rightsOfAll, (now) => (Equal.equals(now, all) ? Tx.retry : Effect.void)))
+  )
+)
+
+const always = <A, E>(work: Effect.Effect<A, E, Store>) =>
+  Effect.forkScoped(inBackground(Effect.forever(Effect.retry(work, Schedule.spaced(retryMillis)))))
+
+/** Runs until the scope ends. */
+export const superviseUsers: Effect.Effect<void, never, Store | Scope.Scope> = Effect.all(
+  [always(keepSession), always(enforceRights)],
+  { discard: true }
+)
