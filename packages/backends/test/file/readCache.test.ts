@@ -5,6 +5,7 @@
 import * as path from "node:path"
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Exit, Layer, Option, Schema } from "effect"
+import { Backend } from "@weft/domain/Backend"
 import * as DMap from "@weft/domain/DMap"
 import * as DRef from "@weft/domain/DRef"
 import { Store } from "@weft/domain/Store"
@@ -176,6 +177,33 @@ describe("the read cache of a store", () => {
   neverMeet("a cell and a range", 2, Effect.andThen(mine.set(2), shelf.set("b", 1)), size)
   neverMeet("cells", 7, Effect.andThen(mine.set(7), other.set(7)), other.get)
 })
+
+it.live("a read that loads its block needs no second check, and a cached one still sees another process", () =>
+  Effect.gen(function* () {
+    const file = path.join(yield* directory, "desk.weft")
+    const first = yield* open(file)
+    yield* first(shelf.setMany(Array.from({ length: 3000 }, (_, i) => [`k${1000 + i}`, 1])))
+    const backend = yield* FileBackend.make({ path: file, pollMillis: 3_600_000 })
+    let reads = 0
+    const read: typeof backend.read = (request) => {
+      reads++
+      return backend.read(request)
+    }
+    const context = yield* Layer.build(Layer.fresh(Store.layer(Layer.succeed(Backend, { ...backend, read }))))
+    const second: On = (effect) => Effect.provide(effect, context)
+    const withReads = <A>(effect: Effect.Effect<A, StoreError, Store>) => {
+      const before = reads
+      return Effect.map(second(effect), (result): [A, number] => [result, reads - before])
+    }
+    yield* second(shelf.get("k1000"))
+    assert.deepStrictEqual(yield* withReads(shelf.get("k2000")), [Option.some(1), 0])
+    assert.deepStrictEqual(yield* withReads(shelf.keys({ from: "k2500", limit: 1 })), [["k2500"], 0])
+    assert.deepStrictEqual(yield* withReads(shelf.get("k2000")), [Option.some(1), 1])
+    yield* first(shelf.set("k2000", 2))
+    const cachedAndNot = Tx.transact(Effect.all([shelf.get("k2000"), shelf.get("k3000")]))
+    assert.deepStrictEqual(yield* second(cachedAndNot), [Option.some(2), Option.some(1)])
+  }).pipe(Effect.scoped)
+)
 
 it.live("a read has one version, although a commit arrives within it and the cache is too small", () =>
   Effect.scoped(

@@ -116,6 +116,11 @@ export interface ReadCache {
   readonly cell: (key: Key) => Cell | "unknown" | undefined
   /** Returns the entries of a range, or `undefined` if the cache does not have all of them. */
   readonly range: (range: Range) => ReadonlyArray<Entry> | undefined
+  /**
+   * For a cache that loads what it lacks from a store on this host: how many calls of `cell` and `range` have found that
+   * `version` was the store's newest. An attempt that makes such a call needs no check of its own.
+   */
+  readonly confirmations?: (() => number) | undefined
 }
 
 /** An element of `Backend.signals`. */

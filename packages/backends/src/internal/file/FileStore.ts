@@ -111,13 +111,24 @@ export class FileStore implements Apply.View {
 
   /** Reads for the engine. They query the file only if no other process has committed since `version`. */
   readCache(writer: { readonly isCurrent: boolean }): ReadCache {
+    let confirmations = 0
     return {
       version: () => (this.isStale || !writer.isCurrent ? -1 : this.version),
       cell: (key) => {
         const known = this.cachedCell(key)
-        return known === "unknown" ? this.table.cellIfLast(this.seq, key) : known
+        if (known !== "unknown") return known
+        const found = this.table.cellIfLast(this.seq, key)
+        if (found !== "unknown") confirmations++
+        return found
       },
-      range: (range) => this.cachedRange(range) ?? this.database.readIfLast(this.seq, () => this.range(range))
+      range: (range) => {
+        const known = this.cachedRange(range)
+        if (known !== undefined) return known
+        const found = this.database.readIfLast(this.seq, () => this.range(range))
+        if (found !== undefined) confirmations++
+        return found
+      },
+      confirmations: () => confirmations
     }
   }
 

@@ -105,8 +105,9 @@ export class AsyncReader implements Reader {
     if (fetched !== undefined && this.useFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
     if (isWritten) return "unknown"
     const version = this.cacheVersion(attempt)
+    const confirmations = this.readCache?.confirmations?.()
     const cached = this.cachedCell(attempt, key, version)
-    if (cached !== "unknown") this.useCache(attempt, version)
+    if (cached !== "unknown") this.useCache(attempt, version, confirmations)
     return cached
   }
 
@@ -190,11 +191,12 @@ export class AsyncReader implements Reader {
       if (this.useFetched(attempt, part, fetched.origin, isWritten)) return fetched.entries
     }
     const version = this.cacheVersion(attempt)
+    const confirmations = this.readCache?.confirmations?.()
     const cached = this.cachedRange(attempt, range, version)
     if (cached === undefined) return undefined
     const { end, start } = readPartOf(range, cached)
     if (this.speculativeReads.isWritten(start, end)) return "written"
-    this.useCache(attempt, version)
+    this.useCache(attempt, version, confirmations)
     return cached
   }
 
@@ -267,12 +269,18 @@ export class AsyncReader implements Reader {
     return isUsable ? this.readCache!.range(range) : undefined
   }
 
-  /** Called when the attempt reads from the read cache. If that is its first read, it fixes the snapshot. */
-  private useCache(attempt: AttemptState, version: Version): void {
-    if (attempt.snapshot.state !== "empty") return
-    attempt.snapshot.advance(version, this.speculativeReads.position)
-    this.groupCommit.noticeVersion(version)
-    this.restartInNewEpoch(attempt)
+  /**
+   * Called when the attempt reads from the read cache. If that is its first read, it fixes the snapshot. `confirmations`
+   * are those of the cache before this read.
+   */
+  private useCache(attempt: AttemptState, version: Version, confirmations: number | undefined): void {
+    const { snapshot } = attempt
+    if (snapshot.state === "empty") {
+      snapshot.advance(version, this.speculativeReads.position)
+      this.groupCommit.noticeVersion(version)
+      this.restartInNewEpoch(attempt)
+    }
+    if (version === snapshot.version && this.readCache!.confirmations?.() !== confirmations) snapshot.confirm()
   }
 
   private restartInNewEpoch(attempt: AttemptState): void {
