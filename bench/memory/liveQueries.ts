@@ -17,14 +17,16 @@ const queries = 1_000
 const map = DMap.make("map", { key: Schema.Int, value: Five })
 
 /** What query `i` reads. The writer's keys lie between those of the queries. */
-const reads = {
-  keys: (i: number) => map.get(10 * i),
-  ranges: (i: number) => map.values({ from: 10 * i, until: 10 * i + 5 })
+const kinds = {
+  "live queries on other keys": (i: number) => Tx.live(map.get(10 * i)),
+  "live queries on other ranges": (i: number) => Tx.live(map.values({ from: 10 * i, until: 10 * i + 5 })),
+  "followers of other ranges": (i: number) => map.follow({ from: 10 * i, until: 10 * i + 5 })
 }
 
+type Open = (i: number) => Stream.Stream<unknown, unknown, Store>
 type Where = "in memory" | "on a file"
 
-const writer = (where: Where, read: (i: number) => Effect.Effect<unknown, unknown, Store>, count: number): Subject => ({
+const writer = (where: Where, open: Open, count: number): Subject => ({
   name: `DMap.set beside ${count} live queries`,
   run: (seconds) => {
     let written = 0
@@ -32,13 +34,18 @@ const writer = (where: Where, read: (i: number) => Effect.Effect<unknown, unknow
     const program = Effect.gen(function* () {
       const { waiters } = (yield* Store).engine
       yield* write
+      let results = 0
       for (let i = 0; i < queries; i++) {
         // The peer runs them once, so that both have compiled the same code.
-        yield* Effect.forkChild(Stream.runDrain(Stream.take(Tx.live(read(i)), i < count ? 2 : 1)))
+        const stream = Stream.take(open(i), i < count ? Number.POSITIVE_INFINITY : 1)
+        yield* Effect.forkChild(Stream.runForEach(stream, () => Effect.sync(() => results++)))
       }
-      yield* Effect.repeat(Effect.sleep(50), { until: () => waiters.size === count })
+      yield* Effect.repeat(Effect.sleep(50), { until: () => results === queries })
       const value = yield* effectRate(write, seconds, where === "in memory" ? 500 : 20)
-      must(waiters.size === count, "every query still waits")
+      yield* map.set(0, five)
+      const expected = queries + Math.min(count, 1)
+      yield* Effect.repeat(Effect.sleep(50), { until: () => results >= expected })
+      must(results === expected, "only the write of its key gives a query a result")
       return { value, details: { wakeUps: waiters.wakeUps } }
     })
     const folder = mkdtempSync(join(tmpdir(), "weft-bench-"))
@@ -49,12 +56,12 @@ const writer = (where: Where, read: (i: number) => Effect.Effect<unknown, unknow
 })
 
 export const workloads: ReadonlyArray<Workload> = (["in memory", "on a file"] as const).flatMap((where) =>
-  Object.entries(reads).map(([what, read]) => ({
-    name: `a writer ${where}, 1,000 live queries on other ${what} against none`,
+  Object.entries(kinds).map(([what, open]) => ({
+    name: `a writer ${where}, 1,000 ${what} against none`,
     unit: "perSecond" as const,
-    ours: writer(where, read, queries),
-    peer: writer(where, read, 0),
+    ours: writer(where, open, queries),
+    peer: writer(where, open, 0),
     floor: 0.5,
-    bounds: [{ of: "wakeUps", max: 0 }]
+    bounds: [{ of: "wakeUps", max: 1 }]
   }))
 )

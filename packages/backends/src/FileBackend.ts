@@ -21,6 +21,7 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as Version from "@weft/domain/core/commits/Version"
+import { feed } from "@weft/domain/core/machine/MachineReads"
 import type * as StoreError from "@weft/domain/StoreError"
 import { Database, walPagesDefault } from "./internal/file/Database.ts"
 import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
@@ -313,6 +314,8 @@ const changes = (
   })
 
 const nextChanges = (store: FileStore, request: ChangesRequest, from: Version.Version): ReadonlyArray<Change> => {
+  // The keys of recent commits are in memory. While a stream waits, the writer reads what other processes commit.
+  if (!request.values && store.recent.remembers(from)) return feed(store.recent, request, from).elements
   store.database.begin()
   try {
     store.refresh()

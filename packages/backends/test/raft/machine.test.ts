@@ -77,7 +77,7 @@ const run = (seed: number): void => {
     model.commit(batch)
     if (draw.chance(0.2)) saving = new Saving(second)
     if (draw.chance(0.3)) {
-      const unwatch = second.watch(() => unwatch())
+      const unwatch = second.watchKeys(() => unwatch())
     }
     assert.deepEqual(commit(second, batch), commit(first, batch))
     saving?.add(batch)

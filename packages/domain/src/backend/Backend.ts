@@ -100,6 +100,8 @@ export interface SyncLane {
    * function that removes it.
    */
   readonly watch: (listener: (record: CommitRecord) => void) => () => void
+  /** Like `watch`, with only the keys. Optional. It makes commits cheaper while transactions wait. */
+  readonly watchKeys?: ((listener: (version: Version, keys: ReadonlyArray<Key>) => void) => () => void) | undefined
   /** Like `watch`, for each new epoch. A store that has `raiseEpoch` needs it. */
   readonly watchEpoch?: ((listener: () => void) => () => void) | undefined
 }

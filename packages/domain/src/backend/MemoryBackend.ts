@@ -66,11 +66,11 @@ const capabilities = (machine: Machine): Capabilities => ({
 })
 
 /**
- * A source of recent commits: a `Machine`, or another store that remembers them. `watch` calls the listener after each
+ * A source of recent commits: a `Machine`, or another store that remembers them. `watchKeys` calls the listener after each
  * new one.
  */
 export interface Recent extends Pick<Machine, "recent" | "record" | "remembers" | "version"> {
-  readonly watch: (listener: () => void) => () => void
+  readonly watchKeys: (listener: () => void) => () => void
 }
 
 /** The change streams of a store that wait for a commit. */
@@ -94,7 +94,7 @@ class Streams {
       if (machine.version !== from || this.isClosed) return resume(Effect.succeed(from))
       // Resumes outside the committer's call stack, because the subscriber may commit, too.
       const remove = waiting.add(from, wanted, (next) => queueMicrotask(() => resume(Effect.succeed(next))))
-      this.stopWatching ??= machine.watch(() => {
+      this.stopWatching ??= machine.watchKeys(() => {
         waiting.notify(machine.recent)
         this.stopIfUnused()
       })

@@ -228,7 +228,7 @@ const stream = <K, V>(
       return Effect.succeed([{ _tag: "Gap", from: saved.version, to: change.version, reason: "epoch" }])
     }
     return engine.backend
-      .changes({ from, ranges: [{ start, end }], values: true })
+      .changes({ from, ranges: [{ start, end }], values: true, progress: false })
       .pipe(Stream.mapEffect(convert), Stream.flattenIterable)
   })
   return Stream.unwrap(started)

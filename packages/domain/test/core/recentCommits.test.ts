@@ -2,7 +2,7 @@
 import { expect, it } from "vitest"
 import type { CommitRecord, KeyChange } from "../../src/core/commits/Commit.ts"
 import { RecentCommits } from "../../src/core/machine/RecentCommits.ts"
-import { WaitingStreams } from "../../src/core/machine/WaitingStreams.ts"
+import { maxSkippedCommits, WaitingStreams } from "../../src/core/machine/WaitingStreams.ts"
 import { textValue } from "../../testing/backend/values.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 
@@ -25,6 +25,20 @@ it("a stream that waits has no gap where nobody wrote its keys, although a large
     streams.notify(recent)
   }
   expect(wokenAt).toEqual([3])
+})
+
+it("commits of other keys never wake a stream that needs no progress, and leave it no gap", () => {
+  const recent = new RecentCommits(0, 300, 10, 1_000_000)
+  const streams = new WaitingStreams()
+  const wokenAt: Array<number> = []
+  streams.add(0, { ranges: [{ start: "own", end: "own\0" }], progress: false }, (from) => wokenAt.push(from))
+  for (let sequence = 1; sequence <= 2 * maxSkippedCommits; sequence++) {
+    recent.pushKeys({ session: "s", sequence }, 0, [{ key: "other" }])
+    recent.trim()
+    streams.notify(recent)
+  }
+  streams.wakeAll()
+  expect(wokenAt).toEqual([recent.version])
 })
 
 it("all streams wake, although the first one reads newer commits at once and the store forgets the old ones", () => {

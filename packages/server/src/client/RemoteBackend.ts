@@ -194,7 +194,8 @@ const continuing = <E>(
     const rest = Stream.suspend(() => {
       const start = from
       const leave = leaveServer?.()
-      return open({ ...request, from }).pipe(
+      // This stream resumes from a `Progress`, even if its caller needs none.
+      return open({ ...request, from, progress: request.progress || undefined }).pipe(
         Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
         Stream.catchCause((cause): Stream.Stream<never, StoreError.StoreError | string> => {
           const died = defectOf(cause)

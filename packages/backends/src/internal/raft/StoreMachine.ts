@@ -93,7 +93,7 @@ export class StoreMachine implements StateMachine, Recent {
   }
 
   /** Calls `listener` after each command and each restored snapshot. Returns a function that removes it. */
-  watch(listener: () => void): () => void {
+  watchKeys(listener: () => void): () => void {
     this.listeners.add(listener)
     return () => void this.listeners.delete(listener)
   }

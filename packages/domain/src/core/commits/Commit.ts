@@ -299,6 +299,9 @@ export interface ChangesRequest {
   readonly ranges?: ReadonlyArray<{ readonly start: Key; readonly end: Key }> | undefined
   /** `false`: report only the keys. Used to wait for a change. */
   readonly values: boolean
-  /** `true`: each commit wakes the stream, so that a `Progress` never comes late. Used to wait for a version. */
+  /**
+   * `true`: each commit wakes the stream, so that a `Progress` never comes late. Used to wait for a version. `false`: the
+   * caller needs no `Progress`, because it does not resume from one. Then commits of other keys need never wake it.
+   */
   readonly progress?: boolean | undefined
 }

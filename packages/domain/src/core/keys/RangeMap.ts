@@ -120,21 +120,17 @@ export class RangeMap<A> {
   }
 
   /** Whether a range contains the key. Follows one path of the tree. */
-  private hasAny(key: Key): boolean {
+  hasAny(key: Key): boolean {
     if ((this.gapEnd === undefined || key < this.gapEnd) && key >= this.gapStart) return false
-    let gapStart: Key = ""
     let gapEnd: Key | undefined
     for (let node = this.root; node !== undefined; this.comparisons++) {
       if (key < node.start) {
         gapEnd = node.start
         node = node.left
       } else if (key < node.maxEndLeft) return true
-      else {
-        if (node.maxEndLeft > gapStart) gapStart = node.maxEndLeft
-        node = node.right
-      }
+      else node = node.right
     }
-    this.gapStart = gapStart
+    this.gapStart = key
     this.gapEnd = gapEnd
     return false
   }

@@ -62,7 +62,8 @@ export class Machine implements Apply.View {
   readonly cells: Cells
   readonly outcomes: Outcomes
   recent: RecentCommits
-  private readonly listeners: Array<(record: CommitRecord) => void> = []
+  /** Replaced, not changed, because a listener may remove itself. */
+  private listeners: ReadonlyArray<(version: Version.Version) => void> = []
   private readonly epochListeners = new Set<() => void>()
   /** Version of the last commit that was reported to the listeners. */
   private lastReported: Version.Version = Version.none
@@ -231,12 +232,17 @@ export class Machine implements Apply.View {
 
   /** Calls `listener` after each commit, in order. Returns a function that removes it. */
   watch(listener: (record: CommitRecord) => void): () => void {
+    return this.listen((version) => listener(this.recent.record(version)))
+  }
+
+  watchKeys(listener: (version: Version.Version, keys: ReadonlyArray<Key>) => void): () => void {
+    return this.listen((version) => listener(version, this.recent.keysOf(version)))
+  }
+
+  private listen(listener: (version: Version.Version) => void): () => void {
     if (this.listeners.length === 0) this.lastReported = this.version
-    this.listeners.push(listener)
-    return () => {
-      const i = this.listeners.indexOf(listener)
-      if (i >= 0) this.listeners.splice(i, 1)
-    }
+    this.listeners = [...this.listeners, listener]
+    return () => void (this.listeners = this.listeners.filter((each) => each !== listener))
   }
 
   /**
@@ -261,12 +267,11 @@ export class Machine implements Apply.View {
 
   /** Reports new commits to the listeners. Keeps the order even if a listener commits. */
   private reportCommits(): void {
-    if (this.isReporting) return
     this.isReporting = true
     try {
       while (this.lastReported < this.version && this.listeners.length > 0) {
-        const record = this.recent.record(++this.lastReported)
-        for (const listener of this.listeners.slice()) listener(record)
+        const version = ++this.lastReported
+        for (const listener of this.listeners) listener(version)
       }
     } finally {
       this.isReporting = false
@@ -288,6 +293,8 @@ export class Machine implements Apply.View {
   private endBatch(): void {
     this.outcomes.trim(this.version)
     this.cells.removeUnusedSlots()
+    // A listener has committed. Others still need the commit that is being reported.
+    if (this.isReporting) return
     if (this.listeners.length === 0) this.recent.trim()
     else {
       this.reportCommits()

@@ -255,7 +255,7 @@ export class RecentCommits {
   /** The keys of each commit after `from`, up to `to`. None if they are forgotten or too many. */
   recentKeys(from: Version, to: Version): RecentKeys {
     if (!this.remembers(from) || to > this.version) return []
-    return listRecentKeys(from, to, (version) => this.changes(version).map(({ key }) => key))
+    return listRecentKeys(from, to, (version) => this.keysOf(version))
   }
 
   /** Returns the commit at a version that is still kept. */
@@ -280,6 +280,12 @@ export class RecentCommits {
       changes.push({ key: many[m] as Key, before, after: cellOf(many[m + 3] as Value | undefined, version) })
     }
     return changes
+  }
+
+  /** Like `changes`, but only the keys. */
+  keysOf(version: Version): ReadonlyArray<Key> {
+    const key = this.keys[this.indexOf(version)]
+    return key === undefined ? this.changes(version).map((change) => change.key) : [key]
   }
 
   private indexOf(version: Version): number {

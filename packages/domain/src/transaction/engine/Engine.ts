@@ -108,10 +108,19 @@ export class Engine extends StoreClient {
     if (this.isWatching) return
     this.isWatching = true
     const { waiters } = this
-    const stop = this.sync!.watch(({ changes, version }) => {
-      for (let i = 0; i < changes.length; i++) waiters.notify(version, changes[i]!.key)
-    })
-    const stopAtEpochs = this.sync!.watchEpoch?.(() => waiters.wakeAll())
+    const sync = this.sync!
+    const notify = (version: Version, keys: ReadonlyArray<Key>): void => {
+      for (const key of keys) waiters.notify(version, key)
+    }
+    const stop =
+      sync.watchKeys?.(notify) ??
+      sync.watch(({ changes, version }) =>
+        notify(
+          version,
+          changes.map(({ key }) => key)
+        )
+      )
+    const stopAtEpochs = sync.watchEpoch?.(() => waiters.wakeAll())
     const stopAll = Effect.sync(() => {
       stop()
       stopAtEpochs?.()
