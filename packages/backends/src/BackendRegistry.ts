@@ -17,6 +17,7 @@ import * as InprocBackend from "./InprocBackend.ts"
 import type * as CephBackend from "./CephBackend.ts"
 import type * as FileBackend from "./FileBackend.ts"
 import { raftFromText, raftOptions, RaftSettings } from "./internal/raft/settings.ts"
+import { decodeAddress, splitAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
 import * as Settings from "./Settings.ts"
 import type * as RaftBackend from "./RaftBackend.ts"
 import type * as RedisBackend from "./RedisBackend.ts"
@@ -77,24 +78,25 @@ export class BackendRegistry {
     const colon = text.indexOf(":")
     const name = colon < 0 ? text : text.slice(0, colon)
     const plugin = this.plugins.get(name)
-    if (plugin === undefined) return Effect.fail(this.unknown(name))
+    // Without `://`, the text before the colon may be a user or a token.
+    if (plugin === undefined) return Effect.fail(this.unknown(/^\w+:\/\/|^[^@?]*$/.test(text) ? name : "***"))
     if (colon < 0) return this.open(name, {})
     // A misspelled setting must not be ignored: without `path`, the data of a Raft node would be in memory only, and
     // without `namespace`, two applications would share one store.
-    if (plugin.fromText !== undefined) return this.open(name, plugin.fromText(text.slice(colon + 1)), "error")
+    if (plugin.fromText !== undefined)
+      return openWith(plugin, decodeAddress(text, plugin.settings, plugin.fromText(text.slice(colon + 1))))
+    const shown = withoutPassword(text)
     return Effect.fail(
-      invalid(`The store "${name}" takes no settings after its name, but got "${text}". Use "${name}".`)
+      invalid(`The store "${name}" takes no settings after its name, but got "${shown}". Use "${name}".`)
     )
   }
 
-  private open(name: string, given: unknown, onExcessProperty: "ignore" | "error" = "ignore") {
+  private open(name: string, given: unknown) {
     const plugin = this.plugins.get(name)
     if (plugin === undefined) return Effect.fail(this.unknown(name))
-    return Schema.decodeUnknownEffect(plugin.settings, { onExcessProperty })(given).pipe(
-      Effect.mapError((error) => invalid(`The settings of the store "${name}" are invalid: ${error.message}`)),
-      Effect.flatMap((settings) =>
-        Effect.tryPromise({ try: () => plugin.open(settings), catch: (cause) => notInstalled(plugin, cause) })
-      )
+    return openWith(
+      plugin,
+      Effect.mapError(Schema.decodeUnknownEffect(plugin.settings)(given), ({ message }) => message)
     )
   }
 
@@ -109,6 +111,14 @@ export class BackendRegistry {
 }
 
 const invalid = (message: string): StoreError.StoreError => StoreError.make(new StoreError.InvalidInput({ message }))
+
+const invalidSettings = (name: string) => (why: string) =>
+  invalid(`The settings of the store "${name}" are invalid: ${why}`)
+
+const openWith = <S>(plugin: Plugin<S>, decoded: Effect.Effect<S, string>) =>
+  Effect.flatMap(Effect.mapError(decoded, invalidSettings(plugin.name)), (settings) =>
+    Effect.tryPromise({ try: () => plugin.open(settings), catch: (cause) => notInstalled(plugin, cause) })
+  )
 
 const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError.StoreError => {
   const isMissing =
@@ -134,6 +144,7 @@ export const FileSettings = Schema.Struct({
   path: Schema.NonEmptyString,
   ...Settings.optional({
     journal: Schema.Literals(["wal", "rollback"]),
+    mode: Settings.FileMode,
     cacheBytes: Count,
     maxLogBytes: Whole,
     flushCells: Count,
@@ -146,7 +157,9 @@ export const FileSettings = Schema.Struct({
 })
 
 /** Reads `desk.weft` or `desk.weft?journal=rollback`. */
-export const fileFromText = (text: string): { readonly path: string; readonly journal?: string } => {
+export const fileFromText = (
+  text: string
+): { readonly path: string; readonly journal?: string; readonly mode?: string } => {
   const [, path = "", query] = /^(.*?)(?:\?([\w.]+=.*))?$/s.exec(text) ?? []
   const { path: second, ...settings } = Settings.fromQuery(query)
   // A second path gets a name that the Schema refuses.
@@ -196,8 +209,9 @@ export const CephSettings = Schema.Struct({
 
 /** Reads `//client:key@monitor,monitor/pool?name=desk`. */
 export const cephFromText = (text: string): unknown => {
-  const [, client, key, monitors, pool, query] =
-    /^\/\/(?:([^:@]*)(?::([^@]*))?@)?([^/?]*)\/?([^?]*)(?:\?(.*))?$/s.exec(text) ?? []
+  const { credentials, place, query } = splitAddress(text)
+  const [, client, key] = (credentials === undefined ? undefined : /^([^:]*)(?::(.*))?$/s.exec(credentials)) ?? []
+  const [, monitors, pool] = /^([^/]*)\/?(.*)$/s.exec(place) ?? []
   const given = Object.entries({ monitors, pool, client, key }).filter(([, value]) => value !== undefined)
   return { ...Settings.fromQuery(query), ...Object.fromEntries(given) }
 }
@@ -221,8 +235,8 @@ const raft: Plugin<typeof RaftSettings.Type> = {
 /** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
 export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError.StoreError> =>
   address.startsWith("raft:")
-    ? Schema.decodeUnknownEffect(RaftSettings, { onExcessProperty: "error" })(raftFromText(address.slice(5))).pipe(
-        Effect.mapError((error) => invalid(`The settings of the store "raft" are invalid: ${error.message}`)),
+    ? decodeAddress(address, RaftSettings, raftFromText(address.slice(5))).pipe(
+        Effect.mapError(invalidSettings("raft")),
         Effect.map(raftOptions)
       )
     : Effect.fail(invalid("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))

@@ -50,4 +50,4 @@ export const layerConfig = (
   config?: Config.Config<BackendConfig | Named | string>
 ): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.unwrap(Effect.map(config ?? fromEnvironment, layer))
 
-export { withoutPassword } from "./internal/shared/withoutPassword.ts"
+export { withoutPassword } from "./internal/shared/addressSecrets.ts"

@@ -28,6 +28,7 @@ import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
 import * as Maintainer from "./internal/file/maintenance/Maintainer.ts"
 import { compactStep, type Integrity } from "./internal/file/maintenance/maintenance.ts"
 import { Replacement } from "./internal/file/maintenance/Replacement.ts"
+import { FileMode } from "./Settings.ts"
 import { refuseBadPath } from "./internal/file/openFile.ts"
 import type { Journal } from "./internal/file/Presence.ts"
 import { flushCellsDefault } from "./internal/file/UnflushedCells.ts"
@@ -49,6 +50,11 @@ export interface Options {
    * systems with POSIX locks (NFS 4, CephFS). Readers and writers then wait for each other.
    */
   readonly journal?: Journal | undefined
+  /**
+   * Permissions of a new file. `0o600` by default: only its owner may use it. Use `0o660` to share it with a group. An
+   * existing file keeps its permissions, and the files beside it get the same.
+   */
+  readonly mode?: number | undefined
   /** Memory for cached cells (keys with their values), in bytes. 64 MiB by default. */
   readonly cacheBytes?: number | undefined
   /** Maximum size of the log of recent commits, in bytes. 256 MiB by default. */
@@ -86,6 +92,7 @@ export const layerConfig = (
 const options: Config.Config<Options> = Config.all({
   path: Config.String("path"),
   journal: Config.Literals(["wal", "rollback"], "journal").pipe(Config.withDefault("wal" as const)),
+  mode: Config.schema(FileMode, "mode").pipe(Config.withDefault(undefined)),
   cacheBytes: Config.Int("cacheBytes").pipe(Config.withDefault(cacheBytesDefault)),
   maxLogBytes: Config.Int("maxLogBytes").pipe(Config.withDefault(defaultMaxLogBytes)),
   flushCells: Config.Int("flushCells").pipe(Config.withDefault(flushCellsDefault)),
@@ -138,7 +145,7 @@ export const salvage = (options: {
  * Makes a new store, lets `fill` write to it, and then moves it to `path` in one step. Use it with `Backup.restore` if the
  * store there is corrupt. If `fill` fails or is killed, nothing changes. No process may have the old store open.
  *
- * The new store has the permissions of the old one, and a later epoch. Without an old one, only its owner can read it.
+ * The new store has the permissions of the old one, and a later epoch. Without an old one, it has `mode`.
  */
 export const replace = <A, E, R>(
   options: Options,
@@ -161,7 +168,7 @@ export const replace = <A, E, R>(
     return result
   })
   return Effect.acquireUseRelease(
-    attempt(() => new Replacement(options.path)),
+    attempt(() => new Replacement(options.path, options.mode)),
     fillAndMove,
     (replacement) => Effect.sync(() => replacement.discard())
   )
@@ -198,7 +205,8 @@ const retryWhileBusy = <A>(path: string, doing: string, work: () => A): Effect.E
 /** Pages that one step of `compact` returns. */
 const compactPages = 256
 
-const databaseOptions = (options: Pick<Options, "path" | "journal" | "pageBytes" | "walPages">) => ({
+const databaseOptions = (options: Pick<Options, "path" | "journal" | "mode" | "pageBytes" | "walPages">) => ({
+  mode: options.mode,
   walPages: options.walPages,
   path: options.path,
   journal: options.journal ?? ("wal" as const),

@@ -140,6 +140,10 @@ const nodeOptionsOf = Effect.fnUntraced(function* (
   const { path, raftLimits = {}, ...rest } = options
   const join = rest.join ?? (rest.members === undefined && rest.tcp?.multicast !== undefined ? [] : undefined)
   const members = rest.members ?? (join === undefined ? { [rest.id]: rest.id } : undefined)
+  if (rest.transport !== undefined && (rest.tcp?.password ?? rest.tcp?.certificates) !== undefined) {
+    const message = `The password or certificates in \`tcp\` do not protect the \`transport\` of node "${rest.id}". Nothing was opened. Give them to that transport.`
+    return yield* Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+  }
   const transport = rest.transport ?? (yield* openTransport(options))
   const storage =
     path === undefined

@@ -2,7 +2,7 @@
  * Parts for the settings of a store, which an address can give: `file:desk.weft?cacheBytes=1000000&limits.keyBytes=512`.
  * Each Schema takes its value as it is, or as the string in an address. docs/guide/settings.md lists all settings.
  */
-import { readFileSync } from "node:fs"
+import { accessSync, constants, readFileSync, statSync } from "node:fs"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
@@ -43,14 +43,49 @@ export const Flag = Schema.Union([
   Schema.Literal("false").transform(false)
 ])
 
+/** Permissions of a file. In an address, three octal digits, such as `640`. */
+export const FileMode = Schema.Union([
+  Schema.Int,
+  Schema.String.check(Schema.isPattern(/^0?[0-7]{3}$/)).pipe(
+    Schema.decodeTo(Schema.Int, {
+      decode: SchemaGetter.transform((digits: string) => Number.parseInt(digits, 8)),
+      encode: SchemaGetter.transform((mode: number) => mode.toString(8))
+    })
+  )
+]).pipe(Schema.decodeTo(Schema.Int.check(Schema.isBetween({ minimum: 0o600, maximum: 0o777 }))))
+
+/** Whether this is PEM text, and not a path. */
+export const isPem = (given: string): boolean => given.includes("-----BEGIN")
+
+const isReadable = (path: string): boolean => {
+  try {
+    accessSync(path, constants.R_OK)
+    return !statSync(path).isDirectory()
+  } catch {
+    return false
+  }
+}
+
+const notPem = "Expected PEM text, or the path of a readable file"
+
+/** The path of a file that this process can read. */
+export const ReadablePath = Schema.NonEmptyString.check(
+  Schema.makeFilter((path) => isReadable(path) || "Expected the path of a readable file")
+)
+
+/** Like `Pem`, but a path stays one. */
+export const PemOrPath = Schema.NonEmptyString.check(
+  Schema.makeFilter((given) => isPem(given) || isReadable(given) || notPem)
+)
+
 /** A certificate or key: PEM text, or the path of a file with it. */
 export const Pem = Schema.NonEmptyString.pipe(
   Schema.decode({
     decode: SchemaGetter.transformEffect((given: string) =>
       Effect.try({
-        try: () => (given.includes("-----BEGIN") ? given : readFileSync(given, "utf8")),
+        try: () => (isPem(given) ? given : readFileSync(given, "utf8")),
         // Not the error itself, which repeats what may be a key.
-        catch: () => new SchemaIssue.InvalidValue({ message: "Expected PEM text, or the path of a readable file" })
+        catch: () => new SchemaIssue.InvalidValue({ message: notPem })
       })
     ),
     encode: SchemaGetter.passthrough()
@@ -83,4 +118,5 @@ export const fromQuery = (query = ""): Readonly<Record<string, unknown>> => {
   return Object.fromEntries(settings)
 }
 
+export { decodeAddress, splitAddress } from "./internal/shared/addressSecrets.ts"
 export { type Contents, followFiles } from "./internal/shared/followFiles.ts"

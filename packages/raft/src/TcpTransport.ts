@@ -14,23 +14,30 @@ import type { Server, Socket } from "node:net"
 import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import * as Random from "effect/Random"
-import * as Redacted from "effect/Redacted"
 import type * as Scope from "effect/Scope"
+import type * as Stream from "effect/Stream"
 import { CannotListen, RaftError, Stopped } from "./RaftError.ts"
 import { type Acceptor, accept } from "./tcp/accept.ts"
 import { formatAddress, type HostPort, isLoopback, isUnspecified, parseAddress } from "./tcp/address.ts"
 import { discoverer } from "./tcp/discover.ts"
 import { type Multicast, multicastProblem } from "./tcp/multicast.ts"
-import { type Certificates, describeSocketError, type Security, securityOf } from "./tcp/security.ts"
+import {
+  describeSocketError,
+  followSecrets,
+  type Secrets,
+  secretsProblem,
+  type Security,
+  securityOf
+} from "./tcp/security.ts"
 import type { FrameSocket } from "./tcp/FrameSocket.ts"
 import { TcpConnections } from "./tcp/TcpConnections.ts"
 import { Unauthenticated } from "./tcp/Unauthenticated.ts"
 import type { Connections, Endpoint, Transport } from "./Transport.ts"
 
 export type { Multicast } from "./tcp/multicast.ts"
-export type { Certificates } from "./tcp/security.ts"
+export type { Certificates, Secrets } from "./tcp/security.ts"
 
-export interface Options {
+export interface Options extends Secrets {
   /**
    * Where this node accepts connections: `host:port`, or `[host]:port` for IPv6. Port 0 takes a free one. Beyond this
    * machine, a password or certificates are required.
@@ -38,10 +45,11 @@ export interface Options {
   readonly listen: string
   /** The address under which the other nodes reach this one, if it is different. */
   readonly advertise?: string
-  /** All nodes of the cluster have the same password. It authenticates them and encrypts what they send. */
-  readonly password?: Redacted.Redacted<string>
-  /** TLS with certificates, instead of a password. */
-  readonly certificates?: Certificates
+  /**
+   * Replaces the password or the certificates while the node runs. Connections end if their password or authority is
+   * gone. An unusable element is logged, and changes nothing. `serverName` and `mutual` stay as they were.
+   */
+  readonly updates?: Stream.Stream<Secrets> | undefined
   /**
    * Finds other nodes in the local network by UDP multicast, and lets them find this one. Needs a password: only nodes
    * that know it are found. `{}` takes the defaults. Off if left out.
@@ -76,14 +84,10 @@ const warningIntervalMillis = 10_000
 
 /** Returns why the options cannot be used. */
 const problemOf = (options: Options, { host }: HostPort, security: Security): string | undefined => {
-  if (options.password !== undefined && options.certificates !== undefined) {
-    return "use either a password or certificates"
-  }
-  if (options.password !== undefined && Redacted.value(options.password) === "") return "the password is empty"
+  const problem = secretsProblem(options)
+  if (problem !== undefined) return problem
   const multicast = options.multicast && multicastProblem(options.multicast, options.password !== undefined)
   if (multicast !== undefined) return multicast
-  // Node would then trust all public authorities.
-  if (options.certificates?.authority === "") return "`certificates.authority` is empty"
   if (isUnspecified(host) && options.advertise === undefined) {
     return "other nodes cannot connect to this address. Set `advertise` to one that they can reach"
   }
@@ -213,10 +217,11 @@ export const make = Effect.fnUntraced(function* (
     if (endpoint.maxMessageBytes > maxFrameBytes) {
       return yield* fail(`maxFrameBytes is ${maxFrameBytes}, but messages can have ${endpoint.maxMessageBytes} bytes`)
     }
-    const key = yield* security.prepare(endpoint.cluster)
+    yield* Effect.mapError(security.use(options, endpoint.cluster), fail)
+    if (options.updates !== undefined) yield* followSecrets(security, options.updates, endpoint)
     const runId = yield* Random.nextIntBetween(1, 2 ** 48)
     const warn = (message: string) => run(Effect.logWarning(`raft node "${endpoint.id}": ${message}`))
-    const discover = yield* Effect.mapError(discoverer(options.multicast, { address, key, warn }), fail)
+    const discover = yield* Effect.mapError(discoverer(options.multicast, { address, keys: security.keys, warn }), fail)
     const limits = { maxFrameBytes, maxQueueBytes }
     const connections = new TcpConnections({ endpoint, runId, security, address, ...limits, discover, warn })
     return yield* Effect.acquireRelease(

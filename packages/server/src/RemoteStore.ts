@@ -61,12 +61,13 @@ export const AddressSettings = Settings.group({
 
 /** Returns the options with the settings of their address. */
 const withAddress = (given: Options): Effect.Effect<Options, StoreError.StoreError> => {
-  const [, url = "", query] = /^((?:[^@/]*\/\/[^@/]*@)?[^?]*)(?:\?(.*))?$/s.exec(given.url) ?? []
+  const { query } = Settings.splitAddress(given.url)
   if (query === undefined) return Effect.succeed(given)
-  return Schema.decodeUnknownEffect(AddressSettings, { onExcessProperty: "error" })(Settings.fromQuery(query)).pipe(
+  const url = given.url.slice(0, -query.length - 1)
+  return Settings.decodeAddress(given.url, AddressSettings, Settings.fromQuery(query)).pipe(
     Effect.mapBoth({
-      onFailure: (error) => {
-        const message = `The settings after the address of the server are invalid. Nothing was opened. ${error.message}`
+      onFailure: (why) => {
+        const message = `The settings after the address of the server are invalid. Nothing was opened. ${why}`
         return StoreError.make(new StoreError.InvalidInput({ message }))
       },
       onSuccess: ({ failoverMillis, timeout, tls }) => ({

@@ -117,6 +117,9 @@ export const checkHeader = (file: string): "missing" | "ours" => {
 export const createFile = (ports: FilePorts, file: string, fill: (database: DatabasePort) => void): string => {
   const fresh = `${file}.new`
   for (const leftover of [fresh, `${fresh}-journal`, `${fresh}-wal`]) fs.rmSync(leftover, { force: true })
+  // SQLite would let every account read a new file. It gives the files beside it the same mode.
+  const mode = (fs.statSync(file, { throwIfNoEntry: false })?.mode ?? 0o600) & 0o777
+  fs.writeFileSync(fresh, "", { mode })
   const database = ports.openDatabase(fresh)
   try {
     database.exec(

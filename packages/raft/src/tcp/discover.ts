@@ -4,7 +4,7 @@ import { isIP } from "node:net"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import { formatAddress, parseAddress } from "./address.ts"
-import { type Multicast, openMulticast } from "./multicast.ts"
+import { type Multicast, type MulticastNode, openMulticast } from "./multicast.ts"
 
 /** How long a lookup may take, in milliseconds. The name itself is tried in any case. */
 const lookupMillis = 1000
@@ -25,9 +25,9 @@ export const resolve = (address: string, lookUp = lookupAll): Effect.Effect<Read
 /** Returns `Connections.discover`. Fails with the reason if the multicast group cannot be joined. */
 export const discoverer = Effect.fnUntraced(function* (
   multicast: Multicast | undefined,
-  { key, ...node }: { readonly address: string; readonly key: Buffer | undefined; readonly warn: (why: string) => void }
+  node: MulticastNode
 ): Effect.fn.Return<(seeds: ReadonlyArray<string>) => Effect.Effect<ReadonlyArray<string>>, string, Scope.Scope> {
-  const query = multicast === undefined || key === undefined ? [] : [yield* openMulticast(multicast, { ...node, key })]
+  const query = multicast === undefined ? [] : [yield* openMulticast(multicast, node)]
   return (seeds) =>
     Effect.map(Effect.all([...seeds.map((seed) => resolve(seed)), ...query], { concurrency: "unbounded" }), (found) => [
       ...new Set(found.flat())

@@ -127,13 +127,22 @@ const joinGroup = (socket: Socket, options: Multicast, address: string): Effect.
     })
   })
 
+export interface MulticastNode {
+  readonly address: string
+  /** The keys of its passwords. It has two while the password changes. */
+  readonly keys: () => ReadonlyArray<Buffer>
+  readonly warn: (why: string) => void
+}
+
 /** Answers queries until the scope ends. Returns an effect that finds the other nodes. */
 export const openMulticast = Effect.fnUntraced(function* (
   options: Multicast,
-  node: { readonly address: string; readonly key: Buffer; readonly warn: (why: string) => void }
+  node: MulticastNode
 ): Effect.fn.Return<Effect.Effect<ReadonlyArray<string>>, string, Scope.Scope> {
   const { host, port } = parseAddress(options.group ?? defaultGroup)!
-  const announcer = new Announcer(node.key, node.address)
+  const byKey = new WeakMap<Buffer, Announcer>()
+  const announcers = () =>
+    node.keys().map((key) => byKey.get(key) ?? byKey.set(key, new Announcer(key, node.address)).get(key)!)
   let isOpen = true
   const socket = yield* Effect.acquireRelease(
     // Several nodes of one machine share the port.
@@ -153,10 +162,11 @@ export const openMulticast = Effect.fnUntraced(function* (
       hasFailed = error !== null
     })
   }
-  socket.on("message", (datagram) => send(announcer.receive(datagram)))
+  socket.on("message", (datagram) => announcers().forEach((announcer) => send(announcer.receive(datagram))))
   return Effect.suspend(() => {
-    const { datagram, finish } = announcer.query()
-    send(datagram)
+    const queries = announcers().map((announcer) => announcer.query())
+    for (const { datagram } of queries) send(datagram)
+    const finish = () => queries.flatMap((query) => query.finish())
     return Effect.ensuring(Effect.map(Effect.sleep(queryMillis), finish), Effect.sync(finish))
   })
 })

@@ -5,12 +5,15 @@
  * encrypted, and a password that leaks later does not reveal what was recorded before. The key is derived with scrypt,
  * because a password is easier to guess than a random key.
  */
-import { scrypt } from "node:crypto"
+import { createHmac, scrypt } from "node:crypto"
 import * as Net from "node:net"
 import * as Tls from "node:tls"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
-import type { HostPort } from "./address.ts"
+import type * as Scope from "effect/Scope"
+import * as Stream from "effect/Stream"
+import { formatAddress, type HostPort } from "./address.ts"
+import { certificatesIn, dropsAuthority } from "./pem.ts"
 
 /** Certificates in PEM format. */
 export interface Certificates {
@@ -27,6 +30,17 @@ export interface Certificates {
   readonly mutual?: boolean
 }
 
+/** What proves that a process is a node of the cluster. */
+export interface Secrets {
+  /**
+   * All nodes of the cluster have the same password. It authenticates them and encrypts what they send. While it is being
+   * changed, list the old one and then the new one: two nodes connect if they have one in common.
+   */
+  readonly password?: Redacted.Redacted<string> | ReadonlyArray<Redacted.Redacted<string>> | undefined
+  /** TLS with certificates, instead of a password. */
+  readonly certificates?: Certificates | undefined
+}
+
 export interface Security {
   /** True if only nodes with the password or a certificate can connect. */
   readonly authenticates: boolean
@@ -34,16 +48,35 @@ export interface Security {
   readonly connect: (to: HostPort) => Net.Socket
   /** The event of a socket after which it can be used. */
   readonly connected: "connect" | "secureConnect"
-  /** Derives the key for a cluster, and returns it if there is a password. Needed before the first connection. */
-  readonly prepare: (cluster: string) => Effect.Effect<Buffer | undefined>
+  /**
+   * Takes secrets, and closes the connections that only earlier ones allow. Needed before the first connection. Fails
+   * with the reason if they can't be used, and then changes nothing.
+   */
+  readonly use: (secrets: Secrets, cluster: string) => Effect.Effect<void, string>
+  /** The keys of the passwords. */
+  readonly keys: () => ReadonlyArray<Buffer>
 }
+
+const otherKind = Effect.fail("a node changes between a password, certificates and neither only at its start")
 
 const unprotected: Security = {
   authenticates: false,
   listen: (onSocket) => Net.createServer(onSocket),
   connect: (to) => Net.connect(to),
   connected: "connect",
-  prepare: () => Effect.undefined
+  use: ({ certificates, password }) => ((password ?? certificates) === undefined ? Effect.void : otherKind),
+  keys: () => []
+}
+
+/** Returns why the secrets cannot be used. */
+export const secretsProblem = ({ certificates, password }: Secrets): string | undefined => {
+  if (password !== undefined && certificates !== undefined) return "use either a password or certificates"
+  const passwords = password === undefined ? undefined : [password].flat().map(Redacted.value)
+  if (passwords?.length === 0 || passwords?.includes("") === true) return "the password is empty"
+  // Node would then trust all public authorities.
+  if (certificates !== undefined && certificatesIn(certificates.authority).length === 0)
+    return "`certificates.authority` is empty"
+  return undefined
 }
 
 const keyBytes = 32
@@ -51,7 +84,7 @@ const keyBytes = 32
 /** Unauthenticated clients must not hold connections open without a handshake. */
 const handshakeTimeout = 4000
 
-/** Takes about 50 ms and 16 MiB, once per start. */
+/** Takes about 50 ms and 16 MiB. */
 const deriveKey = (password: Redacted.Redacted<string>, cluster: string): Effect.Effect<Buffer> =>
   Effect.callback((resume) => {
     scrypt(Redacted.value(password).normalize(), `weft raft ${cluster}`, keyBytes, (error, key) =>
@@ -59,49 +92,134 @@ const deriveKey = (password: Redacted.Redacted<string>, cluster: string): Effect
     )
   })
 
-const sharedPassword = (password: Redacted.Redacted<string>): Security => {
-  let psk: Buffer | undefined
-  const identity = "weft"
+/** The name by which TLS tells the other node which key it uses. */
+const identityOf = (key: Buffer): string => createHmac("sha256", key).update("identity").digest("hex").slice(0, 16)
+
+const sharedPassword = (): Security => {
+  /** By their identities, the newest first. */
+  let keys = new Map<string, Buffer>()
+  /** The identity of the key of each connection. */
+  const sockets = new Map<Net.Socket, string>()
+  /** Handshakes in a row that have failed, by address. Each next one tries another key. */
+  const failures = new Map<string, number>()
+  const keyFor = (socket: Net.Socket, identity: string): Buffer | null => {
+    const key = keys.get(identity)
+    if (key === undefined || socket.destroyed) return null
+    if (!sockets.has(socket)) socket.once("close", () => sockets.delete(socket))
+    sockets.set(socket, identity)
+    return key
+  }
   // Node derives the proof of the key with SHA-256, so the cipher must use it, too.
   const options = { ciphers: "TLS_AES_128_GCM_SHA256", minVersion: "TLSv1.3" } as const
+  const connect = (to: HostPort): Net.Socket => {
+    const address = formatAddress(to)
+    const failed = failures.get(address) ?? 0
+    const identity = [...keys.keys()][failed % keys.size] ?? ""
+    const socket: Net.Socket = Tls.connect({
+      ...options,
+      ...to,
+      pskCallback: () => {
+        const psk = keyFor(socket, identity)
+        return psk === null ? null : { psk, identity }
+      },
+      // Only called for a certificate. A node that knows the key does not send one.
+      checkServerIdentity: () => new Error("the other node does not know the password")
+    })
+    return socket.once("error", (error: NodeJS.ErrnoException) => {
+      if (isTlsError(error) && keys.size > 1) failures.set(address, failed + 1)
+    })
+  }
+  const take = (derived: ReadonlyArray<Buffer>): void => {
+    keys = new Map(derived.toReversed().map((key) => [identityOf(key), key]))
+    failures.clear()
+    for (const [socket, identity] of sockets) if (!keys.has(identity)) socket.destroy()
+  }
   return {
     authenticates: true,
-    listen: (onSocket) => Tls.createServer({ ...options, handshakeTimeout, pskCallback: () => psk ?? null }, onSocket),
-    connect: (to) =>
-      Tls.connect({
-        ...options,
-        ...to,
-        pskCallback: () => (psk === undefined ? null : { psk, identity }),
-        // Only called for a certificate. A node that knows the key does not send one.
-        checkServerIdentity: () => new Error("the other node does not know the password")
-      }),
+    listen: (onSocket) =>
+      Tls.createServer({ ...options, handshakeTimeout, pskCallback: keyFor }, (socket) =>
+        // A resumed TLS session has shown no key. It may stem from a password that is gone.
+        sockets.has(socket) ? onSocket(socket) : socket.destroy()
+      ),
+    connect,
     connected: "secureConnect",
-    prepare: (cluster) => Effect.map(deriveKey(password, cluster), (key) => (psk = key))
+    use: ({ password }, cluster) =>
+      password === undefined
+        ? otherKind
+        : Effect.map(
+            Effect.forEach([password].flat(), (each) => deriveKey(each, cluster)),
+            take
+          ),
+    keys: () => [...keys.values()]
   }
 }
 
-const certificates = ({ authority, certificate, key, mutual = true, serverName }: Certificates): Security => {
-  const options = { cert: certificate, key: Redacted.value(key), ca: authority, minVersion: "TLSv1.3" } as const
+const certified = (first: Certificates): Security => {
+  const { mutual = true, serverName } = first
+  const optionsOf = ({ authority, certificate, key }: Certificates) =>
+    ({ cert: certificate, key: Redacted.value(key), ca: authority, minVersion: "TLSv1.3" }) as const
+  let options = optionsOf(first)
+  let server: Tls.Server | undefined
+  const sockets = new Set<Net.Socket>()
+  const track = (socket: Net.Socket): Net.Socket => {
+    sockets.add(socket)
+    return socket.once("close", () => sockets.delete(socket))
+  }
+  const take = (certificates: Certificates): void => {
+    server?.setSecureContext(optionsOf(certificates))
+    // The nodes connect again, and so show their certificates again.
+    if (dropsAuthority(options.ca, certificates.authority)) for (const socket of sockets) socket.destroy()
+    options = optionsOf(certificates)
+  }
   return {
     authenticates: mutual,
-    listen: (onSocket) =>
-      Tls.createServer({ ...options, handshakeTimeout, requestCert: mutual, rejectUnauthorized: mutual }, onSocket),
-    connect: (to) => Tls.connect({ ...options, ...to, ...(serverName !== undefined && { servername: serverName }) }),
+    listen: (onSocket) => {
+      const checks = { handshakeTimeout, requestCert: mutual, rejectUnauthorized: mutual }
+      return (server = Tls.createServer({ ...options, ...checks }, onSocket).on("connection", track))
+    },
+    connect: (to) =>
+      track(Tls.connect({ ...options, ...to, ...(serverName !== undefined && { servername: serverName }) })),
     connected: "secureConnect",
-    prepare: () => Effect.undefined
+    use: ({ certificates }) =>
+      certificates === undefined
+        ? otherKind
+        : Effect.try({
+            try: () => {
+              if (certificates.certificate === "" || Redacted.value(certificates.key) === "")
+                throw new Error("the certificate or its key is empty")
+              take(certificates)
+            },
+            catch: (error) => `the certificates are wrong: ${String(error)}`
+          }),
+    keys: () => []
   }
 }
+
+const isTlsError = ({ code }: NodeJS.ErrnoException): boolean => code?.startsWith("ERR_SSL") === true
 
 /** Describes an error of a socket in words. Those of OpenSSL are addresses and numbers. */
 export const describeSocketError = (error: NodeJS.ErrnoException): string =>
-  error.code?.startsWith("ERR_SSL") === true
+  isTlsError(error)
     ? `no secure connection (${error.code}). Both nodes need the same password and cluster name, or matching certificates`
     : error.message
 
-export const securityOf = (options: {
-  readonly password?: Redacted.Redacted<string> | undefined
-  readonly certificates?: Certificates | undefined
-}): Security => {
-  if (options.password !== undefined) return sharedPassword(options.password)
-  return options.certificates === undefined ? unprotected : certificates(options.certificates)
+export const securityOf = ({ certificates, password }: Secrets): Security => {
+  if (password !== undefined) return sharedPassword()
+  return certificates === undefined ? unprotected : certified(certificates)
+}
+
+/** Takes each update until the scope ends, and logs what came of it. */
+export const followSecrets = (
+  security: Security,
+  updates: Stream.Stream<Secrets>,
+  { cluster, id }: { readonly cluster: string; readonly id: string }
+): Effect.Effect<void, never, Scope.Scope> => {
+  const take = (secrets: Secrets) => {
+    const problem = secretsProblem(secrets)
+    return Effect.matchEffect(problem === undefined ? security.use(secrets, cluster) : Effect.fail(problem), {
+      onFailure: (why) => Effect.logError(`raft node "${id}": ${why}. The node goes on with the secrets that it had`),
+      onSuccess: () => Effect.logInfo(`raft node "${id}": took new secrets`)
+    })
+  }
+  return Effect.asVoid(Effect.forkScoped(Stream.runForEach(updates, take)))
 }

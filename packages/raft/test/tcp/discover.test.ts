@@ -11,7 +11,7 @@ it.live("a seed stands for all addresses of its name, and for itself", () =>
     const both = () => Promise.resolve([{ address: "10.0.0.1" }, { address: "fd00::2" }])
     assert.deepStrictEqual(yield* resolve("nodes:7", both), ["10.0.0.1:7", "[fd00::2]:7", "nodes:7"])
     assert.deepStrictEqual(yield* resolve("nodes:7", () => Promise.reject(new Error("ENOTFOUND"))), ["nodes:7"])
-    const discover = yield* discoverer(undefined, { address: "a:1", key: undefined, warn: assert.fail })
+    const discover = yield* discoverer(undefined, { address: "a:1", keys: () => [], warn: assert.fail })
     assert.includeMembers(
       [...(yield* discover(["localhost:7", "10.0.0.1:8"]))],
       ["127.0.0.1:7", "localhost:7", "10.0.0.1:8"]

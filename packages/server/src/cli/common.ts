@@ -16,6 +16,7 @@ import * as Flag from "effect/cli/Flag"
 import { fileFromText } from "@weft/backends/BackendRegistry"
 import * as Backends from "@weft/backends/Backends"
 import type * as FileBackend from "@weft/backends/FileBackend"
+import { FileMode, splitAddress } from "@weft/backends/Settings"
 import { Store } from "@weft/domain"
 import { StoreError } from "@weft/domain/StoreError"
 import * as RemoteStore from "../RemoteStore.ts"
@@ -69,7 +70,7 @@ export const ownServer = `weft://127.0.0.1:${defaultPort}`
  */
 export const inEnvironment = (store: string): string => {
   if (!store.startsWith("raft:")) return store
-  const [nodes = "", query] = Backends.withoutPassword(store).split("?", 2)
+  const { place: nodes, query } = splitAddress(store)
   const settings = new URLSearchParams(query)
   const members = Array.from(nodes.matchAll(/=([^=,]+:\d+)/g), ([, address]) => address!)
   const named = [...members, ...(settings.get("join")?.split(",") ?? []), ...settings.getAll("listen")]
@@ -127,10 +128,14 @@ export interface Target extends Credentials {
 }
 
 /** The settings of a file store, and `undefined` for other stores. */
-export const fileOf = (store: string): Pick<FileBackend.Options, "path" | "journal"> | undefined => {
+export const fileOf = (store: string): Pick<FileBackend.Options, "path" | "journal" | "mode"> | undefined => {
   if (!store.startsWith("file:")) return undefined
-  const { journal, path } = fileFromText(store.slice("file:".length))
-  return { path, journal: journal === "rollback" ? journal : "wal" }
+  const { journal, mode, path } = fileFromText(store.slice("file:".length))
+  return {
+    path,
+    journal: journal === "rollback" ? journal : "wal",
+    mode: Option.getOrUndefined(Schema.decodeUnknownOption(FileMode)(mode))
+  }
 }
 
 /** How long a server may take to answer. It outlasts several failovers. */

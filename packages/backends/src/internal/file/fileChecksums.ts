@@ -14,6 +14,7 @@ import { crc32 } from "node:zlib"
 import * as StoreError from "@weft/domain/StoreError"
 import { isInUse } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
+import { likeStore } from "./permissions.ts"
 import * as SqliteError from "./sqliteError.ts"
 
 /** What to do if there is no backup. */
@@ -54,7 +55,8 @@ export const write = (db: DatabaseSync, file: string): boolean => {
     }
     const sums: Checksums = { format: 1, ...stateOf(file), chunkBytes, sums: [...chunkSums(file)] }
     const text = JSON.stringify(sums)
-    fs.writeFileSync(`${checksumFileOf(file)}.new`, `${crc32(text)}\n${text}`)
+    fs.writeFileSync(`${checksumFileOf(file)}.new`, `${crc32(text)}\n${text}`, { mode: 0o600 })
+    likeStore(`${checksumFileOf(file)}.new`, file)
     fs.renameSync(`${checksumFileOf(file)}.new`, checksumFileOf(file))
     db.exec("COMMIT")
     return true

@@ -12,6 +12,7 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import * as StoreError from "@weft/domain/StoreError"
 import { afterAllKeys, encodeBlock } from "./Block.ts"
 import { rowSum } from "./LogRow.ts"
+import { createPrivate } from "./permissions.ts"
 import { isInUse, type Journal, Presence } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
 import * as FileChecksums from "./fileChecksums.ts"
@@ -28,6 +29,8 @@ export const fileFormat = 4
 export interface OpenOptions {
   readonly path: string
   readonly journal: Journal
+  /** Permissions of a new file. */
+  readonly mode?: number | undefined
   /** Page size of a new file, in bytes. */
   readonly pageBytes: number
   /** The version before the first commit of a new store. */
@@ -82,6 +85,7 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
   let presence: Presence | undefined
   try {
     recoverLog(file)
+    createPrivate(file, options.mode)
     presence = new Presence(file, options.journal)
     const other = options.journal === "wal" ? "rollback" : "wal"
     if (isInUse(file, other)) throw otherJournal(file, other)

@@ -4,6 +4,18 @@
  */
 import * as fs from "node:fs"
 
+/** Creates an empty file, unless there is one. SQLite would let every account read it. */
+export const createPrivate = (file: string, mode = 0o600): void => {
+  try {
+    fs.writeFileSync(file, "", { flag: "wx", mode })
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "EEXIST") return
+    throw error
+  }
+  // The umask of the process may have taken bits away.
+  if (mode !== 0o600) fs.chmodSync(file, mode)
+}
+
 /** Gives a file the permissions of another one, and also its owner if an administrator runs this. */
 export const likeOriginal = (file: string, original: string): void => {
   const { gid, mode, uid } = fs.statSync(original, { throwIfNoEntry: false }) ?? fs.statSync(file)

@@ -1,14 +1,17 @@
 /** The settings of a Raft store that an address or a configuration can give, and the options that they stand for. */
+import { readFileSync, statSync } from "node:fs"
 import * as Redacted from "effect/Redacted"
-import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import { defaultLimits } from "@weft/raft/internal"
 import type * as TcpTransport from "@weft/raft/TcpTransport"
 import type * as RaftBackend from "../../RaftBackend.ts"
 import * as Settings from "../../Settings.ts"
+import { decodeText, splitAddress } from "../shared/addressSecrets.ts"
+import { type Contents, followFiles } from "../shared/followFiles.ts"
 import { ownAddress, parseSeeds } from "./discovery.ts"
 
-const { Count, Flag, Pem, Whole } = Settings
+const { Count, Flag, PemOrPath, ReadablePath, Whole } = Settings
 const Text = Schema.NonEmptyString
 
 /** What `RaftBackend.Options` has under `tcp`. */
@@ -18,9 +21,9 @@ const tcpFields = {
   advertise: Text,
   password: Text,
   certificates: Schema.Struct({
-    certificate: Pem,
-    key: Pem,
-    authority: Pem,
+    certificate: PemOrPath,
+    key: PemOrPath,
+    authority: PemOrPath,
     ...Settings.optional({ serverName: Text, mutual: Flag })
   }),
   /** Finds the other nodes by multicast: `on`, a group such as `239.11.11.11:55300`, or all its options. */
@@ -29,7 +32,7 @@ const tcpFields = {
   maxFrameBytes: Whole,
   maxQueueBytes: Whole,
   maxConnections: Whole
-} satisfies Settings.FieldsFor<TcpTransport.Options>
+} satisfies Settings.FieldsFor<TcpTransport.Options, "updates">
 
 const nodeFields = {
   members: Schema.Record(Schema.String, Schema.String),
@@ -52,30 +55,56 @@ const nodeFields = {
 } satisfies Settings.FieldsFor<RaftBackend.Options, "id" | "tcp" | "transport">
 
 /** Settings of the store `raft`: one node of a cluster. `RaftBackend.Options` says what each means. */
-export const RaftSettings = Schema.Struct({ id: Text, ...Settings.optional({ ...nodeFields, ...tcpFields }) })
-
-/** Decodes `%40` and the like, as in every URL. Other strings with a `%` mean what they say. */
-const decodeText = (text: string): string =>
-  Result.getOrElse(
-    Result.try(() => decodeURIComponent(text)),
-    () => text
-  )
+export const RaftSettings = Schema.Struct({
+  id: Text,
+  ...Settings.optional({ ...nodeFields, ...tcpFields, passwordFile: ReadablePath })
+})
 
 /**
  * Reads `//:password@a=host:7000,b=host:7000,c=host:7000?id=a&path=a.raft` for a node of a new cluster, and
  * `//:password@?id=d&path=d.raft&listen=host:7000&join=host:7000` for one that joins.
  */
 export const raftFromText = (text: string): unknown => {
-  const [, password, nodes, query] = /^(?:\/\/)?(?::([^?]*)@)?([^?]*)(?:\?(.*))?$/s.exec(text) ?? []
+  const { credentials, place, query } = splitAddress(text)
+  const nodes = place.split(",").map((node) => node.split("=", 2))
+  // Without `=`, it may be a password that lacks its `@`. An error would show it as the name of a node.
+  const members = nodes.every(({ length }) => length === 2) ? Object.fromEntries(nodes) : "name=host:port"
   return {
     ...Settings.fromQuery(query),
-    ...(nodes && { members: Object.fromEntries(nodes.split(",").map((node) => node.split("=", 2))) }),
-    ...(password !== undefined && { password: decodeText(password) })
+    ...(place !== "" && { members }),
+    ...(credentials !== undefined && { password: decodeText(credentials.replace(/^:/, "")) })
   }
 }
 
+type GivenSecrets = Pick<typeof RaftSettings.Type, "certificates" | "password" | "passwordFile">
+
+/** Reads the files among the secrets, and follows them. A file that can't be read counts as empty. */
+const secretsOf = ({ certificates, password, passwordFile }: GivenSecrets) => {
+  const pems = certificates ? [certificates.certificate, certificates.key, certificates.authority] : []
+  const paths = [...(passwordFile === undefined ? [] : [passwordFile]), ...pems.filter((pem) => !Settings.isPem(pem))]
+  const first = new Map(paths.map((path) => [path, readFileSync(path, "utf8")]))
+  const withFiles = (contents: Contents): TcpTransport.Secrets => {
+    const textOf = (given: string) => (contents.has(given) ? (contents.get(given) ?? "") : (first.get(given) ?? given))
+    const lines = passwordFile === undefined ? undefined : textOf(passwordFile).split(/\r?\n/)
+    const passwords = lines && [password ?? "", ...lines].filter((line) => line.trim() !== "")
+    return {
+      password:
+        passwords?.map((each) => Redacted.make(each)) ?? (password === undefined ? undefined : Redacted.make(password)),
+      certificates: certificates && {
+        ...certificates,
+        certificate: textOf(certificates.certificate),
+        key: Redacted.make(textOf(certificates.key)),
+        authority: textOf(certificates.authority)
+      }
+    }
+  }
+  // A pipe can be read only once.
+  const followed = new Map([...first].filter(([path]) => statSync(path).isFile()))
+  return { ...withFiles(first), ...(followed.size > 0 && { updates: Stream.map(followFiles(followed), withFiles) }) }
+}
+
 export const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Options => {
-  const { certificates, join, listen, multicast, password, ...rest } = given
+  const { join, listen, multicast, ...rest } = given
   const joins = join !== undefined || (multicast !== undefined && rest.members === undefined)
   const entries = Object.entries(rest)
   return {
@@ -88,8 +117,7 @@ export const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Option
       ...(multicast !== undefined && {
         multicast: multicast === "on" ? {} : typeof multicast === "string" ? { group: multicast } : multicast
       }),
-      ...(password !== undefined && { password: Redacted.make(password) }),
-      ...(certificates && { certificates: { ...certificates, key: Redacted.make(certificates.key) } })
+      ...secretsOf(given)
     }
   }
 }

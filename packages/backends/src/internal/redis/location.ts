@@ -1,8 +1,7 @@
 /** The options that say where a Redis store is, and their check. */
 import * as Effect from "effect/Effect"
-import * as Schema from "effect/Schema"
 import * as StoreError from "@weft/domain/StoreError"
-import { withoutPassword } from "../shared/withoutPassword.ts"
+import { decodeAddress, withoutPassword } from "../shared/addressSecrets.ts"
 import { kindOfOwn, settingsOfOwn } from "./clients.ts"
 import { keysOf } from "./keys.ts"
 import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfAddress } from "./settings.ts"
@@ -52,11 +51,11 @@ export const withAddress = <Options extends Location>(
 ): Effect.Effect<Options, StoreError.StoreError> => {
   if (given.url?.includes("?") !== true) return Effect.succeed(given)
   const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
-  return Schema.decodeUnknownEffect(RedisSettings, { onExcessProperty: "error" })(settingsOfAddress(given.url)).pipe(
+  return decodeAddress(given.url, RedisSettings, settingsOfAddress(given.url)).pipe(
     Effect.map((settings) => ({ ...given, ...settings, ...defined, url: settings.url })),
-    Effect.mapError(() =>
+    Effect.mapError((why) =>
       invalid(
-        `The options in "${withoutPassword(given.url!)}" are invalid. An address takes ${Object.keys(RedisSettings.fields).slice(1).join(", ")}. In a password, write ? as %3F.`
+        `The options in "${withoutPassword(given.url!)}" are invalid: ${why}. An address takes ${Object.keys(RedisSettings.fields).slice(1).join(", ")}.`
       )
     )
   )
@@ -66,13 +65,15 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
   const { client, sentinel, url } = location
   if ((url === undefined) === (client === undefined)) return "A Redis store needs either the option url or client."
   if (url !== undefined && nodeUrls(url) === undefined)
-    return `"${withoutPassword(url)}" is not the address of a Redis server. Use redis://host:port.`
+    return "This is not the address of a Redis server. Use redis://host:port, or redis://user:password@host:port/0."
   if (
     url?.startsWith("redis:") === true &&
     location.sentinelTls !== true &&
-    Object.values(location.tls ?? {}).some(Boolean)
+    (location.tls ?? location.serverName) !== undefined
   )
-    return "The option tls has certificates, but redis:// does not encrypt. Use rediss://."
+    return "The option tls or serverName was given, but redis:// does not encrypt. Use rediss://."
+  // Node would then trust all public authorities.
+  if (location.tls?.ca === "") return "The option tls.ca is empty."
   if (client !== undefined && kindOfOwn(client) === undefined)
     return "The option client must come from createClient or createCluster of the package redis. For Sentinels, use the options url and sentinel."
   if (client !== undefined && (sentinel ?? location.tls ?? location.serverName) !== undefined)

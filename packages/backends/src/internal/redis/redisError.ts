@@ -104,7 +104,9 @@ export const isOffline = (error: unknown): boolean =>
 /** Whether the server answered that it is a replica. MASTERDOWN: one that has lost its primary. */
 export const isFromReplica = (error: unknown): boolean => /^(READONLY|MASTERDOWN)\b/.test(textOf(error))
 
-export const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error)).trim()
+export const textOf = (error: unknown): string =>
+  // A server that does not know a command repeats its arguments, which may be a password.
+  (error instanceof Error ? error.message : String(error)).replace(/,? with args beginning with:.*/s, "").trim()
 
 /** Explains a call that did not run. `storeLabel` is how the message names the store. */
 export const toStoreError = (storeLabel: string, failure: Failure, error: unknown): StoreError.StoreError => {

@@ -4,7 +4,7 @@ import type { DatabaseSync } from "node:sqlite"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as StoreError from "@weft/domain/StoreError"
 import { locate } from "../openFile.ts"
-import { likeOriginal } from "../permissions.ts"
+import { createPrivate, likeOriginal } from "../permissions.ts"
 import { connect } from "../sqlite.ts"
 import * as SqliteError from "../sqliteError.ts"
 import * as UnsyncedCommits from "../unsyncedCommits.ts"
@@ -17,13 +17,13 @@ export class Replacement {
   /** The path of the old store. A link to it stays a link. */
   readonly #file: string
 
-  /** Creates an empty file that only its owner can read. Throws if a process has the old store open. */
-  constructor(path: string) {
+  /** Creates an empty file. It gets `mode` if there is no old store. Throws if a process has the old store open. */
+  constructor(path: string, mode?: number) {
     this.#file = locate(path)
     this.part = this.#file + newPartEnd()
     refuseInUse(this.#file)
     removeAbandoned(this.#file)
-    fs.writeFileSync(this.part, "", { mode: 0o600 })
+    createPrivate(this.part, fs.existsSync(this.#file) ? undefined : mode)
   }
 
   /** Returns the version of the old store, if there is one that can be read. Throws if a process has it open. */

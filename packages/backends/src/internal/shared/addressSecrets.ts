@@ -1,0 +1,64 @@
+/**
+ * Finds the secrets in the address of a store, so that no message shows them. Pure.
+ *
+ * People paste passwords without encoding them. So everything before the last `@` counts as user and password, whatever
+ * characters it has. If that `@` could also be part of a setting, nobody can tell where the secret ends. Such an address
+ * is refused, and no part of it is shown.
+ */
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+
+/** The beginning of a setting with a secret, also under names that other libraries use. */
+const secretSetting = /[?&][\w.-]*(?:pass(?:word)?|pwd|key|token|secret|auth)=/i
+
+const isAmbiguous = (address: string): boolean => {
+  const before = address.slice(0, address.lastIndexOf("@") + 1)
+  return /^[^?]*\?.*=/s.test(before) || secretSetting.test(before)
+}
+
+/** Splits `//credentials@place?query`, with or without a scheme before it. */
+export const splitAddress = (address: string) => {
+  const [start = ""] = /^(?:\w+:)?\/\//.exec(address) ?? []
+  const at = isAmbiguous(address) ? address.lastIndexOf("@", address.indexOf("?")) : address.lastIndexOf("@")
+  const [, place = "", query] = /^([^?]*)(?:\?(.*))?$/s.exec(address.slice(at < 0 ? start.length : at + 1)) ?? []
+  return { start, credentials: at < 0 ? undefined : address.slice(start.length, at), place, query }
+}
+
+/** Decodes `%40` and the like, as in every URL. Other strings with a `%` mean what they say. */
+export const decodeText = (text: string): string =>
+  Result.getOrElse(
+    Result.try(() => decodeURIComponent(text)),
+    () => text
+  )
+
+/** Returns the address of a store for messages: without its user and password, and cut at a setting with a secret. */
+export const withoutPassword = (address: string): string => {
+  const { place, query, start } = splitAddress(address)
+  const isPath = address.startsWith("file:")
+  if (!isPath && isAmbiguous(address)) return `${start}***`
+  const shown = isPath ? address : `${start}${place}${query === undefined ? "" : `?${query}`}`
+  const secret = secretSetting.exec(shown)
+  return secret === null ? shown : `${shown.slice(0, secret.index)}${secret[0]}***`
+}
+
+const howToEncode = "In a password, a token or a setting, write @ as %40, ? as %3F and & as %26"
+
+/** Checks the settings that were read from an address. Fails with a message that has no part of a secret. */
+export const decodeAddress = <A>(
+  address: string,
+  schema: Schema.Codec<A, unknown>,
+  settings: unknown
+): Effect.Effect<A, string> => {
+  if (!address.startsWith("file:") && isAmbiguous(address))
+    return Effect.fail(`It is unclear where the password of the address ends. ${howToEncode}`)
+  const decode = (onExcessProperty: "error" | "ignore") =>
+    Effect.mapError(Schema.decodeUnknownEffect(schema, { onExcessProperty })(settings), ({ message }) => message)
+  const secret = secretSetting.exec(address)
+  if (secret === null || !address.includes("&", secret.index + 1)) return decode("error")
+  // The name of an unknown setting may be the rest of the secret.
+  return Effect.andThen(
+    decode("ignore"),
+    Effect.mapError(decode("error"), () => `A setting has an unknown name. ${howToEncode}`)
+  )
+}
