@@ -11,6 +11,7 @@ import { Backend } from "@weft/domain/Backend"
 import { workerArguments } from "../packages/backends/test/file/faults/faults.ts"
 import { temporaryDirectory, withoutStrace } from "../packages/backends/test/services/kit.ts"
 import * as RemoteStore from "../packages/server/src/RemoteStore.ts"
+import { Workload } from "../packages/server/src/serve/Workload.ts"
 import * as StoreServer from "../packages/server/src/StoreServer.ts"
 import { ada, authority, server } from "../packages/server/test/support/certificates.ts"
 
@@ -33,6 +34,15 @@ it.each(Object.entries(schemas))("the guide lists the settings of %s", (store, s
   const section = guide.split(/^## /m).find((each) => each.startsWith(`\`${store}\``))!
   const listed = Array.from(section.matchAll(/^\| (`.*?`) \|/gm), ([, cell]) => cell!.replaceAll("`", "").split(", "))
   expect(listed.flat().toSorted()).toEqual(namesOf(schema.ast).toSorted())
+})
+
+it("the guide lists the limits of a server", () => {
+  type Limit = Extract<keyof StoreServer.Options, `max${string}` | "handshakeMillis">
+  const { limits } = new Workload({})
+  const all: Record<Limit, unknown> = { ...limits, maxSubscriptions: 0, maxConnections: 0, handshakeMillis: 0 }
+  const section = guide.split(/^## /m).find((each) => each.startsWith("`weft serve`"))!
+  const listed = Array.from(section.matchAll(/^\| (`.*?`) \|/gm), ([, cell]) => cell!.replaceAll("`", "").split(", "))
+  expect(listed.flat().toSorted()).toEqual(Object.keys(all).toSorted())
 })
 
 const directory = temporaryDirectory("settings")

@@ -14,10 +14,16 @@ export const defaultMaxQueueMillis = 500
 /** The work of a burst may wait so many times as long as `maxQueueMillis`. */
 export const burstFactor = 20
 
-/** A queue is overloaded once it has grown in so many periods. A period takes at least `maxQueueMillis`. */
-const periodsUntilOverload = 3
+/** The queue is compared with itself once in a period, which takes at least this part of `maxQueueMillis`. */
+const periodFactor = 0.5
 
-/** A period without growth takes back this part of one with growth, because work may arrive in waves. */
+/** A queue is overloaded once it has grown for so many times `maxQueueMillis`. */
+const overloadFactor = 3
+
+/** One period counts as at most so many times `maxQueueMillis`. A queue also grows while the store is away. */
+const maxPeriodFactor = 1.25
+
+/** A period without growth takes back this part of its time, because work may arrive in waves. */
 const recovery = 0.25
 
 /** A queue grows if so many times as much arrives as ends. Callers that wait for their results stay below it. */
@@ -28,8 +34,12 @@ export class Backlog {
   #periodStart = Number.NaN
   #arrived = 0
   #ended = 0
-  #endedBefore = 0
-  #growingPeriods = 0
+  /** Work that has ended in the last period, for each millisecond. */
+  #rate = 0
+  /** How long the queue has grown, in units of `maxQueueMillis`. */
+  #grown = 0
+  #lastMillis = 0
+  #unloadedMillis: number | undefined
   /** The longest period since the queue was last short. Its work may wait longer by that, as after an outage. */
   stallMillis = 0
 
@@ -39,14 +49,25 @@ export class Backlog {
 
   /** How long work may wait at present. */
   get maxWaitMillis(): number {
-    return this.#growingPeriods >= periodsUntilOverload
-      ? this.maxQueueMillis
-      : this.maxQueueMillis * burstFactor + this.stallMillis
+    return this.#grown >= overloadFactor ? this.maxQueueMillis : this.maxQueueMillis * burstFactor + this.stallMillis
   }
 
-  /** How much work has ended within the last `maxQueueMillis`, roughly. */
+  /** How long work should take once it has left the queue: half of `maxQueueMillis` longer than without any load. */
+  get targetMillis(): number {
+    return this.maxQueueMillis / 2 + (this.#unloadedMillis ?? 0)
+  }
+
+  /** How much work has ended within the last `targetMillis`, roughly. */
   get recentlyEnded(): number {
-    return Math.max(this.#ended, this.#endedBefore)
+    const { targetMillis } = this
+    // The present period counts, too, so that a burst need not wait for its end.
+    return Math.max(this.#rate * targetMillis, this.#ended * Math.min(1, targetMillis / this.#lastMillis))
+  }
+
+  /** Records how long a small piece of work has taken. Others may have loaded the store all the time, so it is capped. */
+  took(millis: number): void {
+    this.#lastMillis = millis
+    this.#unloadedMillis = Math.min(this.#unloadedMillis ?? this.maxQueueMillis, millis)
   }
 
   arrive(count: number): void {
@@ -56,18 +77,22 @@ export class Backlog {
   /** Records that work has ended. `oldestSince`: when the oldest work that still waits has arrived. */
   end(count: number, now: number, oldestSince = now): void {
     if (Number.isNaN(this.#periodStart)) this.#periodStart = Math.min(now, oldestSince)
-    this.#ended += count
     const elapsed = now - this.#periodStart
-    if (elapsed < this.maxQueueMillis) return
-    const periods = elapsed / this.maxQueueMillis
-    const isLong = now - oldestSince > this.maxQueueMillis / 2
-    this.#growingPeriods =
+    if (elapsed >= this.maxQueueMillis * periodFactor) this.#endPeriod(elapsed, now - oldestSince)
+    // It belongs to the new period, as does the work that its callers send next.
+    this.#ended += count
+  }
+
+  #endPeriod(elapsed: number, oldestMillis: number): void {
+    const length = elapsed / this.maxQueueMillis
+    const isLong = oldestMillis >= (this.maxQueueMillis * periodFactor) / 2
+    this.#grown =
       isLong && this.#arrived > this.#ended * growth
-        ? Math.min(periodsUntilOverload + 1, this.#growingPeriods + 1)
-        : Math.max(0, this.#growingPeriods - recovery * periods)
+        ? Math.min(overloadFactor + 1, this.#grown + Math.min(length, maxPeriodFactor))
+        : Math.max(0, this.#grown - recovery * length)
     this.stallMillis = isLong ? Math.max(this.stallMillis, elapsed) : 0
-    this.#endedBefore = this.#ended / periods
-    this.#periodStart = now
+    this.#rate = this.#ended / elapsed
+    this.#periodStart += elapsed
     this.#arrived = this.#ended = 0
   }
 

@@ -1,6 +1,6 @@
 /**
  * Keeps the reads or the commits of a client within what its server can do in time. It sizes each batch so that the server
- * answers within about `maxQueueMillis`. Its `backlog` says how long the rest may wait for a batch.
+ * answers within the `targetMillis` of its `backlog`, which also says how long the rest may wait for a batch.
  */
 import type { Clock } from "effect/Clock"
 import { Backlog } from "./Backlog.ts"
@@ -8,16 +8,17 @@ import { Backlog } from "./Backlog.ts"
 /** Each batch may have so many requests beyond its share. So clients that compete end up with equal shares (FAST TCP). */
 const spareRequests = 2
 
-/** Requests of the first batch, before the speed of the server is known. */
-const firstBatchLength = 64
+/** A batch may have so many requests unless the server is known to be slow. */
+const firstBatchLength = 16
+
+/** A fast response proves little about a batch that is much larger, or has other requests. So the limit grows in steps. */
+const maxGrowth = 4
 
 export class BatchThrottle {
   readonly backlog: Backlog
   /** Requests that the next batch may have. */
   maxBatchLength = firstBatchLength
   readonly #clock: Clock
-  /** The fastest response to a small batch. That much of each response is the distance to the store, and not load. */
-  #minMillis: number | undefined
 
   constructor(maxQueueMillis: number, clock: Clock) {
     this.backlog = new Backlog(maxQueueMillis)
@@ -33,9 +34,9 @@ export class BatchThrottle {
   answered(length: number, sentMillis: number, oldestSince: number | undefined): void {
     const now = this.now()
     const millis = Math.max(now - sentMillis, 0.001)
-    if (length <= spareRequests) this.#minMillis = Math.min(this.#minMillis ?? millis, millis)
-    const share = (length * (this.backlog.maxQueueMillis + (this.#minMillis ?? 0))) / millis
-    this.maxBatchLength = spareRequests + Math.floor(share)
+    if (length <= spareRequests) this.backlog.took(millis)
+    const share = spareRequests + Math.floor((length * this.backlog.targetMillis) / millis)
+    this.maxBatchLength = Math.min(share, Math.max(firstBatchLength, this.maxBatchLength, maxGrowth * length))
     this.backlog.end(length, now, oldestSince)
   }
 

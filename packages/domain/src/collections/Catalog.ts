@@ -5,6 +5,7 @@
  * The store keeps a description of each collection's Schemas, but no code. So values have their encoded form: a number
  * where the application's Schema gives a `DateTime`, a plain object for a class.
  */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -32,7 +33,7 @@ import { toJsonBy } from "./json/toJson.ts"
 import { Codec, undecodable } from "./schema/Codec.ts"
 import type { Part } from "./schema/Key.ts"
 import * as Registry from "./schema/SchemaRegistry.ts"
-import { type RestoredSchema, restoreSchema } from "./schema/restoreSchema.ts"
+import { type Checks, type RestoredSchema, restoreSchema } from "./schema/restoreSchema.ts"
 
 /** A handle and its kind. `DStruct` and `DDoc` have only what was set: their initial values are not stored. */
 export type Handle =
@@ -77,12 +78,20 @@ export interface Unreadable {
 }
 
 /**
+ * Which checks of the stored Schemas the handles run. Whoever may write a collection chooses its checks, and a pattern can
+ * block a process for hours. So a server uses `bounded`, which leaves out patterns and checks of uniqueness. Collections
+ * that have such checks are then `readOnly`. Default `all`.
+ */
+export const StoredChecks = Context.Reference<Checks>("@weft/Catalog/StoredChecks", { defaultValue: () => "all" })
+
+/**
  * Lists all collections of the store by name. A collection is there from its first write on. Costs one cell for each
  * Schema that was ever used.
  */
-export const list: Effect.Effect<ReadonlyArray<Entry | Unreadable>, StoreError, Store> = Effect.map(
+export const list: Effect.Effect<ReadonlyArray<Entry | Unreadable>, StoreError, Store> = Effect.zipWith(
   Operation.make(Store, "Catalog.list", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
-  (stored) => [...Map.groupBy(stored, ({ name }) => name)].map(([name, schemas]) => open(name, schemas))
+  StoredChecks,
+  (stored, checks) => [...Map.groupBy(stored, ({ name }) => name)].map(([name, schemas]) => open(name, schemas, checks))
 )
 
 /** Lists the names of all collections. Costs as many cells as `list`, but opens no collection. */
@@ -93,21 +102,22 @@ export const names: Effect.Effect<ReadonlyArray<string>, StoreError, Store> = Ef
 
 /** Returns one collection, or `None` if nothing was ever written to it. */
 export const get = (name: string): Effect.Effect<Option.Option<Entry | Unreadable>, StoreError, Store> =>
-  Effect.map(
+  Effect.zipWith(
     Operation.make(Store, "Catalog.get", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix + encodePart(name))),
-    (stored) => (stored.length === 0 ? Option.none() : Option.some(open(name, stored)))
+    StoredChecks,
+    (stored, checks) => (stored.length === 0 ? Option.none() : Option.some(open(name, stored, checks)))
   )
 
-const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>): Entry | Unreadable => {
+const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks: Checks): Entry | Unreadable => {
   let storedKind = ""
   let readable: RestoredSchema | undefined
   try {
     storedKind = String((JSON.parse(stored.at(-1)!.text) as Registry.Description).kind)
     const descriptions = stored.map(({ text }) => JSON.parse(text) as Registry.Description)
-    const values = descriptions.map(({ value }) => value && restoreSchema(value))
+    const values = descriptions.map(({ value }) => value && restoreSchema(value, checks))
     const [description, value] = [descriptions.at(-1)!, values.at(-1)]
     readable = value
-    const key = description.key && restoreSchema(description.key)
+    const key = description.key && restoreSchema(description.key, checks)
     const opened = handleOf(name, description.kind, { key: key?.schema, value: value?.schema })
     // Records and documents have a codec for each part, so they read only schemas that are compatible with the newest.
     const hasParts = opened.kind === "DStruct" || opened.kind === "DDoc"
@@ -199,7 +209,7 @@ const readerOf = ({ value }: Registry.Description): Registry.ValueReader => {
   let codec: Codec<unknown> | undefined
   return (stored, key) => {
     try {
-      codec ??= new Codec(restoreSchema(value!).schema)
+      codec ??= new Codec(restoreSchema(value!, "bounded").schema)
     } catch (error) {
       throw undecodable(key, String(error))
     }

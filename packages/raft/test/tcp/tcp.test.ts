@@ -12,7 +12,7 @@ import { FrameSocket } from "../../src/tcp/FrameSocket.ts"
 import { decodeHello, encodeHello, encodeWelcome, refusalOf } from "../../src/tcp/handshake.ts"
 import { SeededRandom } from "../../testing/sim/Random.ts"
 import { certificates } from "../support/certificates.ts"
-import { awaitEvent, startNode, startOnTcp } from "../support/nodes.ts"
+import { awaitEvent, awaitLeader, startNode, startOnTcp } from "../support/nodes.ts"
 import { seed } from "../support/seed.ts"
 
 const replay = `replay: WEFT_SEED=${seed} npx vitest run packages/raft/test/tcp/tcp.test.ts`
@@ -267,6 +267,27 @@ describe("hostile bytes", () => {
         assert.strictEqual(yield* node!.add(1), 1)
       }),
     600_000
+  )
+})
+
+describe("connections without the password", () => {
+  it.live("keep no node out, and all are closed in the end", () =>
+    Effect.gen(function* () {
+      const options = { listen: "127.0.0.1:0", password, maxConnections: 4 }
+      const [a, b] = [yield* TcpTransport.make(options), yield* TcpTransport.make(options)]
+      const members = { a: a.address, b: b.address }
+      const first = yield* startNode({ id: "a", transport: a, members })
+      const closings = yield* Effect.forEach(Array.from({ length: 8 }), () =>
+        Effect.callback<Promise<unknown>>((resume) => {
+          const socket = connect(parseAddress(a.address)!, () => resume(Effect.succeed(closed)))
+          const closed = new Promise((resolve) => socket.on("error", () => {}).on("close", resolve))
+          socket.resume()
+        })
+      )
+      const second = yield* startNode({ id: "b", transport: b, members })
+      assert.strictEqual(yield* (yield* awaitLeader([first, second])).add(1), 1)
+      yield* Effect.promise(() => Promise.all(closings))
+    })
   )
 })
 

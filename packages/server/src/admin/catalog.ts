@@ -11,6 +11,7 @@ import { Store } from "@weft/domain/Store"
 import { covers } from "../auth/needs.ts"
 import { rights, User } from "../auth/Rights.ts"
 import { CatalogRpcs } from "../protocol/CatalogRpcs.ts"
+import { guards } from "../serve/middleware.ts"
 
 const readableNames = Effect.gen(function* () {
   const user = yield* User
@@ -29,6 +30,9 @@ export const layerCatalogHandlers: Layer.Layer<
     const names = Effect.provide(readableNames, Store.layer(Layer.succeed(Backend, backend)), { local: true })
     // One at a time, because each call reads all schemas.
     const turn = Semaphore.makeUnsafe(1)
-    return CatalogRpcs.of({ "Catalog.names": () => turn.withPermit(names) })
+    const target = { name: "", isWrite: false, store: undefined, waits: false }
+    const guarded = guards({}).call("Catalog.names", target, () => turn.withPermit(names))
+    // `names` needs no services.
+    return CatalogRpcs.of({ "Catalog.names": (_, call) => guarded(undefined, call) as typeof names })
   })
 )

@@ -84,7 +84,10 @@ const catchThrown = <A>(run: () => Effect.Effect<A, StoreError, Store>): Effect.
     }
   })
 
-const collections = Effect.flatMap(Catalog.list, (entries) =>
+/** A user may have stored a pattern that would block the server. The page only reads and removes, so it needs none. */
+const withoutPatterns = Effect.provideService(Catalog.StoredChecks, "bounded")
+
+const collections = Effect.flatMap(withoutPatterns(Catalog.list), (entries) =>
   Effect.forEach(
     entries.filter((entry) => !isSpace(entry)),
     (entry): Effect.Effect<CollectionStatus, StoreError, Store> => {
@@ -112,7 +115,7 @@ const collections = Effect.flatMap(Catalog.list, (entries) =>
 )
 
 const partOf = (collection: string, part: string): Effect.Effect<Part, StoreError, Store> =>
-  Effect.flatMap(Catalog.get(collection), (entry) => {
+  Effect.flatMap(withoutPatterns(Catalog.get(collection)), (entry) => {
     const parts = Option.isSome(entry) && entry.value.kind !== "unreadable" ? partsOf(entry.value) : []
     const found = parts.find(({ name }) => name === part)
     return found === undefined
@@ -131,7 +134,7 @@ const unsupportedAction = (action: string, part: string) =>
 const isSpace = (entry: Catalog.Entry | Catalog.Unreadable): boolean =>
   entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace(")
 
-const spaces = Effect.flatMap(Catalog.list, (entries) =>
+const spaces = Effect.flatMap(withoutPatterns(Catalog.list), (entries) =>
   Effect.forEach(entries.filter(isSpace), ({ name }) =>
     Effect.map(SpaceStatus.get(name), ({ takers, tuples }) => ({
       name,

@@ -2,7 +2,7 @@
  * Runs one kind of calls of one user, as many at once as the store can do in time. The others wait, and their connections
  * take turns. A call that has waited too long is refused before it has done anything.
  *
- * The limit needs no setting. By Little's law, calls take `maxQueueMillis` if as many run at once as end in that time. A
+ * The limit needs no setting. By Little's law, calls take `targetMillis` if as many run at once as end in that time. A
  * few more may run, so the limit rises until calls take that long. Every lane has the same few, so users who compete
  * for a store end up with equal shares of it, as the connections of FAST TCP do.
  */
@@ -12,11 +12,11 @@ import type * as Fiber from "effect/Fiber"
 import * as Metric from "effect/Metric"
 import { Backlog, burstFactor } from "@weft/domain/internal"
 
-/** Calls that may run beyond those that have ended in the last `maxQueueMillis`. */
-export const spareCalls = 8
+/** Calls that may run beyond those that have ended in the last `targetMillis`. */
+const spareCalls = 8
 
 /**
- * Calls that end without waiting for anything may block the event loop so long, in milliseconds. Then the lane pauses for
+ * Calls may block the event loop so long, in milliseconds. Then the lane pauses for
  * one turn, in which the server answers pings and other users.
  */
 const sliceMillis = 10
@@ -29,9 +29,11 @@ export interface Turn {
   readonly connection: object
   /** How many calls it counts as, such as the commits of a batch. */
   readonly weight: number
+  /** Whether its connection has few calls in the lane. Then `spareCalls` more may run, so that a flood does not delay it. */
+  readonly isQuiet: boolean
   /** When it has arrived, and later when it has started, in milliseconds of a monotonic clock. */
   sinceMillis: number
-  state: "new" | "queued" | "running"
+  state: "outside" | "queued" | "running"
   /** Set while it is queued. Gets whether the call may run. */
   resume: ((isStarted: boolean) => void) | undefined
 }
@@ -54,6 +56,7 @@ export class Lane {
   /** The queue of each connection, in the order of their turns. None is empty. */
   readonly #queues = new Map<object, Set<Turn>>()
   #queued = 0
+  #queuedQuiet = 0
   #oldestSince: number | undefined
   #running = 0
   #lastStarted: Turn | undefined
@@ -70,7 +73,7 @@ export class Lane {
   /** Returns whether the call may run at once. If not, `wait` for its turn. In both cases, `leave` at its end. */
   enter(turn: Turn): boolean {
     this.backlog.arrive(turn.weight)
-    if (this.#queued > 0 || !this.#hasCapacity()) return false
+    if ((turn.isQuiet ? this.#queuedQuiet : this.#queued) > 0 || !this.#hasCapacity(turn)) return false
     this.#start(turn)
     return true
   }
@@ -85,17 +88,21 @@ export class Lane {
       if (queue === undefined) this.#queues.set(turn.connection, new Set([turn]))
       else queue.add(turn)
       this.#queued++
+      if (turn.isQuiet) this.#queuedQuiet++
       this.#oldestSince ??= turn.sinceMillis
       this.#drainSoon(fiber)
       this.#watch(fiber)
     })
   }
 
+  /** Idempotent. A call may leave before its end, if it no longer loads the store. */
   leave(turn: Turn, fiber: AnyFiber): void {
     if (turn.state === "queued") return this.#dequeue(turn)
-    if (turn.state === "new") return
+    if (turn.state === "outside") return
     const now = this.#now()
+    turn.state = "outside"
     this.#running -= turn.weight
+    this.backlog.took(now - turn.sinceMillis)
     this.backlog.end(turn.weight, now, this.#oldestSince)
     // If no call has started since, this one has probably blocked the event loop all the time. If not, a pause is harmless.
     if (turn === this.#lastStarted) this.#busyMillis += now - turn.sinceMillis
@@ -106,9 +113,9 @@ export class Lane {
     return Number(this.#clock.monotonicTimeNanosUnsafe()) / 1e6
   }
 
-  #hasCapacity(): boolean {
+  #hasCapacity({ isQuiet }: Turn): boolean {
     if (this.#busyMillis >= sliceMillis) return false
-    return !this.#policy.limitsRunning || this.#running < spareCalls + this.backlog.recentlyEnded
+    return !this.#policy.limitsRunning || this.#running < (isQuiet ? 2 : 1) * spareCalls + this.backlog.recentlyEnded
   }
 
   #start(turn: Turn): void {
@@ -122,7 +129,8 @@ export class Lane {
     const queue = this.#queues.get(turn.connection)!
     queue.delete(turn)
     if (queue.size === 0) this.#queues.delete(turn.connection)
-    turn.state = "new"
+    turn.state = "outside"
+    if (turn.isQuiet) this.#queuedQuiet--
     if (--this.#queued === 0) this.#oldestSince = undefined
   }
 
@@ -133,7 +141,7 @@ export class Lane {
       this.#isDrainScheduled = false
       this.#busyMillis = 0
       this.#refuseLate()
-      this.#startNext()
+      this.#startNext(fiber)
     }, 0)
   }
 
@@ -153,15 +161,18 @@ export class Lane {
     }
   }
 
-  #startNext(): void {
+  #startNext(fiber: AnyFiber): void {
+    const endMillis = this.#now() + sliceMillis
     // The loop also visits a connection again that it has moved to the end.
     for (const [connection, queue] of this.#queues) {
-      if (!this.#hasCapacity()) return
       const turn = queue.values().next().value!
+      if (!this.#hasCapacity(turn)) continue
       this.#dequeue(turn)
       if (this.#queues.delete(connection)) this.#queues.set(connection, queue)
       this.#start(turn)
       turn.resume!(true)
+      // The call has run until its first wait.
+      if (this.#now() >= endMillis) return this.#drainSoon(fiber)
     }
   }
 

@@ -49,10 +49,12 @@ const callBytes = 2048
 /** A connection may always have one call of this size, whatever the other connections of its user have. */
 const smallCallBytes = 64 * 1024
 
+/** A connection with fewer calls in a lane is quiet. */
+const quietCalls = 4
+
 /** What one connection has in flight. */
 export class InFlight {
-  /** Upkeep counts by itself, so that other calls can't crowd it out. */
-  readonly calls = { upkeep: 0, others: 0 }
+  readonly calls: Record<LaneName, number> = { read: 0, write: 0, wait: 0, upkeep: 0 }
   readonly bytes: Record<LaneName, number> = { read: 0, write: 0, wait: 0, upkeep: 0 }
 }
 
@@ -87,21 +89,29 @@ export class Workload {
     }
   }
 
-  /** Runs a call when it is its turn. If the call is refused, `start` is never called. */
-  call<A, R>(work: Work, start: () => Effect.Effect<A, StoreError, R>): Effect.Effect<A, StoreError, R> {
+  /**
+   * Runs a call when it is its turn. If the call is refused, `start` is never called. If the call begins to wait for others,
+   * it must call `yieldTurn`, because they may be in line behind it.
+   */
+  call<A, R>(
+    work: Work,
+    start: (yieldTurn: () => void) => Effect.Effect<A, StoreError, R>
+  ): Effect.Effect<A, StoreError, R> {
     return Effect.withFiber((fiber) => {
       let lane: Lane | undefined
       const { connection, weight } = work
-      const turn: Turn = { connection, weight, sinceMillis: 0, state: "new", resume: undefined }
+      const isQuiet = connection.calls[work.lane] < quietCalls
+      const turn: Turn = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
       // Nothing is counted before the finalizer is in place, because an interruption can come between the two.
       const counted = Effect.suspend(() => {
         const own = this.#laneOf(work, fiber)
         const error = this.#count(work, own)
         if (error !== undefined) return this.refuse(work.user, error)
         lane = own
-        if (own.enter(turn)) return start()
+        const yieldTurn = () => own.leave(turn, fiber)
+        if (own.enter(turn)) return start(yieldTurn)
         return Effect.flatMap(own.wait(turn, fiber), (isStarted) =>
-          isStarted ? start() : this.refuse(work.user, own.backlog.tooLate(work.name))
+          isStarted ? start(yieldTurn) : this.refuse(work.user, own.backlog.tooLate(work.name))
         )
       })
       return Effect.onExitPrimitive(counted, () => {
@@ -155,7 +165,7 @@ export class Workload {
     const { connection, name } = work
     const bytes = work.bytes + callBytes
     const held = connection.bytes[work.lane]
-    if (connection.calls[groupOf(work)] >= maxCalls) return tooManyCalls(name, "maxCalls", maxCalls, "server")
+    if (callsBeside(work) >= maxCalls) return tooManyCalls(name, "maxCalls", maxCalls, "server")
     if (held > 0 && held + bytes > maxQueueBytes)
       return tooManyBytes(name, "connection", "maxQueueBytes", maxQueueBytes)
     if (lane.bytes > 0 && lane.bytes + bytes > maxUserQueueBytes && (held > 0 || bytes > smallCallBytes))
@@ -165,11 +175,13 @@ export class Workload {
   }
 }
 
-const groupOf = ({ lane }: Work) => (lane === "upkeep" ? "upkeep" : "others")
+/** Upkeep counts by itself, so that other calls can't crowd it out. */
+const callsBeside = ({ connection: { calls }, lane }: Work): number =>
+  lane === "upkeep" ? calls.upkeep : calls.read + calls.write + calls.wait
 
 const add = (work: Work, lane: Lane, sign: 1 | -1): void => {
   const bytes = sign * (work.bytes + callBytes)
-  work.connection.calls[groupOf(work)] += sign
+  work.connection.calls[work.lane] += sign
   work.connection.bytes[work.lane] += bytes
   lane.bytes += bytes
 }

@@ -6,6 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
+import { OnWait } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { User } from "../auth/Rights.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
@@ -65,11 +66,13 @@ export const guards = (
       return (payload, call) => {
         const counted = Effect.withFiber((fiber) => {
           const user = fiber.getRef(User)
-          return workload.call(workOf(name, lane, user, payload, call), () =>
-            handler(payload, call, (run) =>
+          return workload.call(workOf(name, lane, user, payload, call), (yieldTurn) => {
+            const handled = handler(payload, call, (run) =>
               user === undefined || target === undefined ? run : permitted(user, target, run)
             )
-          )
+            // Only the application knows whether its function waits.
+            return target?.kind === "function" ? Effect.provideService(handled, OnWait, yieldTurn) : handled
+          })
         })
         return withoutDefects(name, answerWhenRead(counted))
       }

@@ -17,6 +17,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import * as Socket from "effect/socket/Socket"
 import { Backend, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import * as Catalog from "@weft/domain/Catalog"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
@@ -111,6 +112,25 @@ describe("the page", () => {
       })
       const overview = yield* Stream.runHead(admin["Admin.overview"]({ past: 1 }))
       assert.strictEqual(overview._tag, "Some")
+    }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served())))
+  )
+
+  it.live("runs no pattern of a stored Schema", () =>
+    Effect.gen(function* () {
+      // The store gets a pattern that the values don't match. So whoever runs it can't read them.
+      const representation = { id: "effect/schema/isPattern", payload: { source: "^other$", flags: "" } }
+      const Code = Schema.String.check(Schema.makeFilter(() => true, { representation }))
+      yield* DMap.make("codes", { key: Code, value: Schema.Struct({ code: Code }) }).set("stored-a", {
+        code: "stored-b"
+      })
+      const admin = yield* client
+      const where = { collection: "codes", part: "entries" }
+      const [row] = yield* admin["Admin.rows"]({ ...where, limit: 10 })
+      assert.deepStrictEqual(row?.cells, { key: "stored-a", value: { code: "stored-b" } })
+      assert.isTrue(yield* admin["Admin.change"]({ ...where, id: row!.id, action: "remove" }))
+      // Other processes, such as the command line, still check what they write.
+      const isValid = Schema.is(Option.getOrThrow(yield* Catalog.get("codes")).value!)
+      assert.deepStrictEqual([isValid({ code: "other" }), isValid({ code: "stored-b" })], [true, false])
     }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served())))
   )
 

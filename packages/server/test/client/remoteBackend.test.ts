@@ -123,6 +123,7 @@ const busy = { message: "too many calls", limit: "maxCalls", max: 1, actual: 2 }
 it.for([
   ["the store is unavailable", Effect.fail(StoreError.make(new StoreError.Unavailable({ message: "no leader" })))],
   ["the server has no room for more calls", Effect.fail(StoreError.make(new StoreError.LimitExceeded(busy)))],
+  ["the server is overloaded", Effect.fail(StoreError.make(new StoreError.Overloaded(busy)))],
   ["the store has forgotten it", Effect.succeed([{ _tag: "TooOld", versionWatermark: 0, version: 0 } as const])]
 ] as const)("a commit whose response was lost counts once, even if %s when it is retried", async ([, answer]) => {
   const total = DRef.make("total", { value: Schema.Int, initial: 0 })

@@ -48,7 +48,7 @@ const transcoderOf = (shape: Shape, number: number) => {
   let codec: Codec<unknown> | undefined
   return (value: Value, key: Key): Value => {
     try {
-      codec ??= new Codec(restoreSchema(shape).schema, true)
+      codec ??= new Codec(restoreSchema(shape, "bounded").schema, true)
       return codec.encode(codec.decode(new Value(value.bytes), key), number, key)
     } catch {
       return value

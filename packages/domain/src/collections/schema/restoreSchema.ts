@@ -27,9 +27,15 @@ export interface RestoredSchema {
   readonly isExact: boolean
 }
 
+/**
+ * Which stored checks run. Whoever may write a collection chooses its checks, and a pattern can take hours for a short
+ * string. `bounded` leaves out all checks whose time does not follow from the size of a value. That is enough to read.
+ */
+export type Checks = "all" | "bounded"
+
 /** Throws `TypeError` if the Schema has a type of the user's own (`Schema.declare`) without an encoded form. */
-export const restoreSchema = (shape: Shape): RestoredSchema => {
-  const builder = new Builder()
+export const restoreSchema = (shape: Shape, checks: Checks = "all"): RestoredSchema => {
+  const builder = new Builder(checks)
   const built = builder.build(shape, [])
   const { references } = builder
   const representation = shape.cells === undefined ? built : withCells(built, shape.cells, references)
@@ -46,6 +52,9 @@ const revivers = Object.values<unknown>(SchemaRepresentation).filter(
 )
 const knownIds = new Set(revivers.map(({ id }) => id))
 
+/** A pattern may backtrack, and the others may compare each element with each. */
+const unboundedIds = new Set(["isPattern", "isUnique", "isUniqueKey"].map((name) => `effect/schema/${name}`))
+
 /** A part of the Schema that contains the current one. Recursive Schemas refer to it. */
 interface Ancestor {
   readonly name: string
@@ -55,7 +64,12 @@ interface Ancestor {
 class Builder {
   readonly references: Record<string, Representation> = {}
   isExact = true
+  readonly #runs: Checks
   #nodes = 0
+
+  constructor(runs: Checks) {
+    this.#runs = runs
+  }
 
   build(shape: Shape, path: ReadonlyArray<Ancestor>): Representation {
     if (shape.t === "ref") {
@@ -155,7 +169,7 @@ class Builder {
   #checks(texts: ReadonlyArray<string> = []): ReadonlyArray<SchemaRepresentation.Check> {
     const width = texts.find((text) => text.startsWith(widthPrefix))
     const checks = texts.filter((text) => text !== width).map(representationOf)
-    const known = checks.filter(({ id }) => knownIds.has(id))
+    const known = checks.filter(({ id }) => knownIds.has(id) && (this.#runs === "all" || !unboundedIds.has(id)))
     if (known.length < checks.length) this.isExact = false
     // The width decides which bytes a number has.
     const annotations = width === undefined ? undefined : { [fixedWidthKey]: width.slice(widthPrefix.length) }

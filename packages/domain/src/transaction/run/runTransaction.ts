@@ -31,6 +31,7 @@ import { withTimeout, type Progress } from "./timeLimit.ts"
 import { type Conflicts, RunningTransaction, type TransactOptions } from "./RunningTransaction.ts"
 import { retry, type TxView } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
+import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
 
 type AnyFiber = Fiber.Fiber<any, any>
@@ -295,7 +296,12 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
   const { engine, operationOrLabel } = transaction
   // A body of several operations may wait for something else, too. One under a lock also waits for the end of the lock.
   const turn = operationOrLabel === self ? engine.waitQueues.join(transaction) : undefined
-  return Effect.flatMap(turn ?? waitForChange(engine, attempt), () => {
+  const changed = turn ?? waitForChange(engine, attempt)
+  const announced = Effect.withFiber((fiber) => {
+    fiber.getRef(OnWait)?.()
+    return changed
+  })
+  return Effect.flatMap(announced, () => {
     transaction.endAttempt()
     transaction.number++
     transaction.reason = "retry"
