@@ -1,8 +1,9 @@
 /**
- * Connects remote handles (`Collections.remote`) to servers, by the WebSockets of a browser or of another runtime.
+ * Connects remote handles (`Api.remote`) to servers, by the WebSockets of a browser or of another runtime. It takes
+ * declarations (`Api`), so that the bundle of a page stays small.
  *
  * ```ts
- * const client = BrowserClient.layer(shop, "wss://shop.example/weft", { token })
+ * const client = BrowserClient.layer(api, "wss://shop.example/weft", { token })
  * ```
  */
 import * as Effect from "effect/Effect"
@@ -13,8 +14,9 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { layerProtocol } from "./client/failover.ts"
 import type { Remote, RemoteOptions } from "./client/Remote.ts"
 import { webSocketTransport } from "./client/webSocketTransport.ts"
-import { layerRemote } from "./Collections.ts"
-import type { Check } from "./collections/kinds.ts"
+import { layerRemoteOf } from "./collections/caller.ts"
+import type { Declarations } from "./collections/Kind.ts"
+import { planOfDeclarations } from "./collections/plan.ts"
 import { invalidAddress, parseAddress } from "./protocol/address.ts"
 
 export interface Options extends RemoteOptions {
@@ -42,8 +44,12 @@ export const layerConnection = (
  * Separate servers by commas, or give a list of addresses. Fails with `InvalidInput` if an address is wrong. It does not
  * wait for the connection: a server's refusal is the error of the first call.
  */
-export const layer = <const C extends Readonly<Record<string, unknown>>>(
-  collections: C & Check<C>,
+export const layer = (
+  api: Declarations,
   url: string | ReadonlyArray<string>,
   options: Options = {}
-): Layer.Layer<Remote, StoreError> => Layer.provide(layerRemote<C>(collections, options), layerConnection(url, options))
+): Layer.Layer<Remote, StoreError> =>
+  Layer.provide(
+    layerRemoteOf(() => planOfDeclarations(api), options),
+    layerConnection(url, options)
+  )

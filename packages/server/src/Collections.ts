@@ -12,15 +12,13 @@
  * A call that writes takes effect once. If its result is lost, the client asks again, on another connection or another
  * server of the same store. Each remote operation is a transaction of its own. Compose transactions on the server.
  */
-import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
+import type * as Layer from "effect/Layer"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
-import { make as makeRemote, Remote, type RemoteOptions } from "./client/Remote.ts"
-import { callerOf } from "./collections/caller.ts"
+import type { Remote, RemoteOptions } from "./client/Remote.ts"
+import { handlesOf, layerRemoteOf } from "./collections/caller.ts"
 import type { Check, Client, Rpcs } from "./collections/kinds.ts"
 import { planOf } from "./collections/plan.ts"
-import { waits } from "./protocol/Mode.ts"
 
 export { Remote, type RemoteOptions } from "./client/Remote.ts"
 export type { Client, Rpcs, Services } from "./collections/kinds.ts"
@@ -36,9 +34,7 @@ export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
 
 /** Makes the same handles for a client. Every operation is a call over `Remote`. Pure. */
 export const remote = <const C extends Readonly<Record<string, unknown>>>(collections: C & Check<C>): Client<C> =>
-  Object.fromEntries(
-    planOf(collections).members.map(([tag, member]) => [tag, member.client(callerOf(tag, member))])
-  ) as Client<C> // each kind makes the handle that its types name
+  handlesOf(planOf(collections)) as Client<C> // each kind makes the handle that its types name
 
 /**
  * Makes the connection for remote handles, over any protocol of `effect/rpc`, such as `RpcClient.layerProtocolSocket`.
@@ -46,14 +42,4 @@ export const remote = <const C extends Readonly<Record<string, unknown>>>(collec
 export const layerRemote = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,
   options?: RemoteOptions
-): Layer.Layer<Remote, never, RpcClient.Protocol> =>
-  Layer.effect(
-    Remote,
-    Effect.suspend(() => {
-      const { group, members } = planOf(collections)
-      const waiting = members.flatMap(([tag, { table }]) =>
-        Object.entries(table).flatMap(([name, { mode }]) => (waits(mode) ? [`${tag}.${name}`] : []))
-      )
-      return makeRemote(group, new Set(waiting), options)
-    })
-  )
+): Layer.Layer<Remote, never, RpcClient.Protocol> => layerRemoteOf(() => planOf(collections), options)

@@ -156,6 +156,18 @@ export interface Member {
   readonly client: (caller: Caller<any>) => unknown
 }
 
+/** Stands for the handle `H` on a client. `Api.ts` makes declarations. */
+export interface Declaration<out H, out O> {
+  readonly name: string
+  /** As they were given. Pass them to the function that makes the real one. */
+  readonly options: O
+  readonly "~member": Member
+  readonly "~handle"?: H
+}
+
+/** Declarations, by the names that they have in the server's record. A client may leave out what it does not use. */
+export type Declarations = Readonly<Record<string, Declaration<unknown, unknown>>>
+
 /** The types of a member: its table, the handle of a client, and the services that the server needs for it. */
 export interface Types<out T, out Handle, out R> {
   readonly table: T
@@ -177,13 +189,22 @@ export interface Kind<out T extends KindTypes> {
 
 export const kind = <T extends KindTypes>(memberOf: Kind<T>["memberOf"]): Kind<T> => ({ memberOf })
 
+export type CollectionSchemas = Pick<Description.Description, "fields" | "indexes" | "key" | "result" | "value">
+
+export interface CollectionKind<out T extends KindTypes> extends Kind<T> {
+  /** Makes a member for a client, which has no handle. A table uses its handle only when a server runs it. */
+  readonly declare: (name: string, store: StoreKey<any>, schemas: CollectionSchemas) => Member
+}
+
 /** A kind of `@weft/domain`. The Schemas in the description of a collection are those that its `make` requires. */
 export const collectionKind = <T extends KindTypes>(
   names: ReadonlyArray<Description.Description["kind"]>,
-  make: (handle: any, description: Description.Description) => Pick<Member, "client" | "table">
-): Kind<T> =>
-  kind((handle) => {
+  make: (handle: any, schemas: CollectionSchemas) => Pick<Member, "client" | "table">
+): CollectionKind<T> => ({
+  declare: (name, store, schemas) => ({ name, store, ...make(undefined, schemas) }),
+  memberOf: (handle) => {
     const description = Description.of(handle)
     if (description === undefined || !names.includes(description.kind)) return undefined
     return { name: handle.name, store: description.base.store, ...make(handle, description) }
-  })
+  }
+})

@@ -1,12 +1,16 @@
-/** Makes the two functions by which a client's handle calls the operations of its table. */
+/** Makes the handles and the connection of a client. A handle calls the operations of its table. */
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type * as RpcClient from "effect/rpc/RpcClient"
 import * as Stream from "effect/Stream"
 import type { OfferOptions } from "@weft/domain/DQueue"
 import { millisOf } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { Remote } from "../client/Remote.ts"
+import { make as makeRemote, Remote, type RemoteOptions } from "../client/Remote.ts"
+import { waits } from "../protocol/Mode.ts"
 import { inChunks } from "../protocol/readChunks.ts"
 import type { Caller, Member } from "./Kind.ts"
+import type { Plan } from "./plan.ts"
 
 const timesInMillis = ({ delay, timeToLive }: OfferOptions): Effect.Effect<object, StoreError> =>
   Effect.try({
@@ -19,7 +23,7 @@ const timesInMillis = ({ delay, timeToLive }: OfferOptions): Effect.Effect<objec
   })
 
 /** Returns the caller of a member whose calls are tagged `tag.operation`. */
-export const callerOf = (tag: string, { name, table }: Member): Caller<any> => ({
+const callerOf = (tag: string, { name, table }: Member): Caller<any> => ({
   name,
   send: (operation, payload: any, options) => {
     const label = `${tag}.${operation}`
@@ -38,3 +42,21 @@ export const callerOf = (tag: string, { name, table }: Member): Caller<any> => (
     return Stream.unwrap(Effect.map(Remote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
   }
 })
+
+export const handlesOf = ({ members }: Plan): Readonly<Record<string, unknown>> =>
+  Object.fromEntries(members.map(([tag, member]) => [tag, member.client(callerOf(tag, member))]))
+
+export const layerRemoteOf = (
+  plan: () => Plan,
+  options: RemoteOptions | undefined
+): Layer.Layer<Remote, never, RpcClient.Protocol> =>
+  Layer.effect(
+    Remote,
+    Effect.suspend(() => {
+      const { group, members } = plan()
+      const waiting = members.flatMap(([tag, { table }]) =>
+        Object.entries(table).flatMap(([name, { mode }]) => (waits(mode) ? [`${tag}.${name}`] : []))
+      )
+      return makeRemote(group, new Set(waiting), options)
+    })
+  )

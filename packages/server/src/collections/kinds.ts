@@ -2,6 +2,7 @@
  * Lists the kinds of members that a server offers over RPC, and derives the types for a record of members from their
  * tables.
  */
+import { hasProperty } from "effect/Predicate"
 import type * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcSchema from "effect/rpc/RpcSchema"
@@ -11,7 +12,7 @@ import { bytesKind } from "./bytes.ts"
 import { counterKind } from "./counter.ts"
 import { docKind } from "./doc.ts"
 import { jobsKind } from "./jobs.ts"
-import type { Call, Feed, Kind, Types } from "./Kind.ts"
+import type { Call, Declaration, Feed, Kind, Member, Types } from "./Kind.ts"
 import { listKind } from "./list.ts"
 import { localTuplesKind } from "./localTuples.ts"
 import { mapKind } from "./map.ts"
@@ -41,6 +42,17 @@ export const kinds = [
   functionKind
 ] as const
 
+/** Throws `TypeError` if the handle is of no kind. */
+export const memberOf = (tag: string, handle: unknown): Member => {
+  // Only declarations have this property.
+  if (hasProperty(handle, "~member")) return handle["~member"] as Member
+  for (const kind of kinds) {
+    const member = kind.memberOf(handle)
+    if (member !== undefined) return member
+  }
+  throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
+}
+
 type FirstOf<H, Kinds> = Kinds extends readonly [Kind<infer T>, ...infer Rest]
   ? (T & { readonly handle: H })["types"] extends infer Found
     ? [Found] extends [never]
@@ -49,8 +61,18 @@ type FirstOf<H, Kinds> = Kinds extends readonly [Kind<infer T>, ...infer Rest]
     : never
   : never
 
+type TypesOfHandle<H> = Extract<FirstOf<H, typeof kinds>, Types<unknown, unknown, unknown>>
+
+/** Nothing provides this, so a program that serves a declaration does not compile. */
+interface OnlyDeclared {
+  readonly key: "@weft/Store/a server needs the real collection, not its declaration"
+}
+
 /** `never` if `H` is of no kind. */
-type TypesOf<H> = Extract<FirstOf<H, typeof kinds>, Types<unknown, unknown, unknown>>
+type TypesOf<H> =
+  H extends Declaration<infer D, unknown>
+    ? Types<TypesOfHandle<D>["table"], TypesOfHandle<D>["client"], OnlyDeclared>
+    : TypesOfHandle<H>
 
 type RpcOf<Tag extends string, O> =
   O extends Call<infer P, infer A, infer E>

@@ -218,7 +218,7 @@ export const mapKind = collectionKind<MapKind>(["DMap"], (handle, { indexes, key
   const table = mapTable(handle, k, v)
   if (indexes === undefined) return { table, client: mapHandle }
   const ofIndexes = Object.entries(indexes).flatMap(([index, schema]) =>
-    Object.entries(indexTable(handle.by[index], wire(schema), k, v)).map(([name, call]) => [`${name}.${index}`, call])
+    Object.entries(indexTable(handle?.by[index], wire(schema), k, v)).map(([name, call]) => [`${name}.${index}`, call])
   )
   const by = (caller: Caller<any>, index: string) =>
     indexHandle({

@@ -6,8 +6,8 @@ import { JsonCodec } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
 import { sessionMembers } from "../locks/sessionTable.ts"
 import { wire } from "../protocol/Wire.ts"
-import type { Member, Operation } from "./Kind.ts"
-import { kinds } from "./kinds.ts"
+import type { Declarations, Member, Operation } from "./Kind.ts"
+import { memberOf } from "./kinds.ts"
 import { withListChunks } from "./listChunks.ts"
 
 export interface Plan {
@@ -16,14 +16,6 @@ export interface Plan {
   /** These, and for each store one that has the calls of sessions. */
   readonly served: Plan["members"]
   readonly group: RpcGroup.RpcGroup<any>
-}
-
-const memberOf = (tag: string, handle: unknown): Member => {
-  for (const kind of kinds) {
-    const member = kind.memberOf(handle)
-    if (member !== undefined) return { ...member, table: withListChunks(member.table) }
-  }
-  throw new TypeError(`"${tag}" is no collection: give the handles of DMap.make and the like`)
 }
 
 const rpcOf = (tag: string, { error, mode, payload, success }: Operation) =>
@@ -37,10 +29,22 @@ const rpcOf = (tag: string, { error, mode, payload, success }: Operation) =>
 const plans = new WeakMap<object, Plan>()
 
 /** Makes the plan of a record once. Throws `TypeError` if a member is of no kind. */
-export const planOf = (collections: object): Plan => {
+export const planOf = (collections: object): Plan => planBy(collections, memberOf)
+
+/** The same without the list of all kinds, which a bundler can then leave out. */
+export const planOfDeclarations = (api: Declarations): Plan =>
+  planBy(api, (tag, { "~member": member }: Partial<Declarations[string]>) => {
+    if (member === undefined) throw new TypeError(`"${tag}" is no declaration: use Api.map and the like, or Api.of`)
+    return member
+  })
+
+const planBy = (collections: object, find: (tag: string, handle: any) => Member): Plan => {
   const known = plans.get(collections)
   if (known !== undefined) return known
-  const members = Object.entries(collections).map(([tag, handle]) => [tag, memberOf(tag, handle)] as const)
+  const members = Object.entries(collections).map(([tag, handle]) => {
+    const member = find(tag, handle)
+    return [tag, { ...member, table: withListChunks(member.table) }] as const
+  })
   const served = [...members, ...sessionMembers(members)]
   const rpcs = served.flatMap(([tag, { table }]) =>
     Object.entries(table).map(([name, operation]) => rpcOf(`${tag}.${name}`, operation))

@@ -9,7 +9,7 @@ import type { Permit } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
 import { omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { Version } from "./fields.ts"
-import { type Caller, feed, kind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Caller, feed, kind, type KindTypes, type Member, rpc, type Types } from "./Kind.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
 export interface Query<in P, out A, out E, out R> {
@@ -21,12 +21,15 @@ export interface Query<in P, out A, out E, out R> {
   readonly live: (payload: P) => Stream.Stream<A, E | StoreError, R>
 }
 
-interface Declaration<in P, out A, out E> {
+interface Declaration {
   readonly name: string
   readonly store: StoreKey<any>
   readonly payload: Schema.Struct.Fields
   readonly success: Schema.Constraint
   readonly error?: Schema.Constraint | undefined
+}
+
+interface Implementation<in P, out A, out E> extends Declaration {
   /** Like `live`, with versions. Each run passes its body to `permit`. */
   readonly results: (
     payload: P,
@@ -37,11 +40,10 @@ interface Declaration<in P, out A, out E> {
 
 /** A query where its store is. */
 export interface ServerQuery<in P, out A, out E, out R> extends Query<P, A, E, R> {
-  readonly "~serverQuery": Declaration<P, A, E>
+  readonly "~serverQuery": Implementation<P, A, E>
 }
 
-const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>) => {
-  const declaration = h["~serverQuery"]
+const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>, declaration: Declaration) => {
   const args: Wire<P> = wire(Schema.Struct(declaration.payload))
   const value: Wire<A> = wire(declaration.success)
   const error = declaration.error && wire<E>(declaration.error)
@@ -50,7 +52,7 @@ const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>) => {
     live: feed(
       { args, minVersion: omittable(Version) },
       Schema.Struct({ value, version: Version }),
-      (p, server) => declaration.results(p.args, server.permit, p.minVersion),
+      (p, server) => h["~serverQuery"].results(p.args, server.permit, p.minVersion),
       { error, resume: (p, { version }) => ({ ...p, minVersion: version }) }
     )
   }
@@ -79,8 +81,17 @@ export interface QueryKind extends KindTypes {
     : never
 }
 
-export const queryKind = kind<QueryKind>((h: ServerQuery<unknown, unknown, unknown, unknown>) => {
-  if (!hasProperty(h, "~serverQuery")) return undefined
-  const { name, store, success } = h["~serverQuery"]
-  return { name, need: "function", store, table: queryTable(h), client: (caller) => queryHandle(caller, wire(success)) }
+type AnyQuery = ServerQuery<unknown, unknown, unknown, unknown>
+
+/** A client has no `local`, and never runs the table. */
+export const queryMember = (declaration: Declaration, local?: AnyQuery): Member => ({
+  name: declaration.name,
+  need: "function",
+  store: declaration.store,
+  table: queryTable(local!, declaration),
+  client: (caller) => queryHandle(caller, wire(declaration.success))
 })
+
+export const queryKind = kind<QueryKind>((local: AnyQuery) =>
+  hasProperty(local, "~serverQuery") ? queryMember(local["~serverQuery"], local) : undefined
+)

@@ -5,14 +5,14 @@ import type * as Schema from "effect/Schema"
 import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
-import { type Call, type Caller, kind, type KindTypes, type Types } from "./Kind.ts"
+import { type Call, type Caller, kind, type KindTypes, type Member, type Types } from "./Kind.ts"
 
 interface Declaration {
   readonly name: string
   readonly store: StoreKey<any>
   readonly payload: Schema.Struct.Fields
   readonly success: Schema.Constraint
-  readonly error: Schema.Constraint | undefined
+  readonly error?: Schema.Constraint | undefined
 }
 
 /** A transaction with the input `P`, the result `A`, and the errors `E` and `StoreError`. */
@@ -38,9 +38,14 @@ export interface FunctionKind extends KindTypes {
     : never
 }
 
-export const functionKind = kind<FunctionKind>((run: ServerFunction<unknown, unknown, unknown, unknown>) => {
-  if (!hasProperty(run, "~serverFunction")) return undefined
-  const { name, store, ...schemas } = run["~serverFunction"]
-  const table = { call: { ...schemas, mode: "write", run } } as const
+type AnyFunction = ServerFunction<unknown, unknown, unknown, unknown>
+
+/** A client has no `local`, and never runs the table. */
+export const functionMember = ({ error, name, payload, store, success }: Declaration, local?: AnyFunction): Member => {
+  const table = { call: { payload, success, error, mode: "write", run: local! } } as const
   return { name, need: "function", store, table, client: functionHandle }
-})
+}
+
+export const functionKind = kind<FunctionKind>((local: AnyFunction) =>
+  hasProperty(local, "~serverFunction") ? functionMember(local["~serverFunction"], local) : undefined
+)

@@ -11,6 +11,7 @@ import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
 import { Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Api from "../../src/Api.ts"
 import * as Rights from "../../src/auth/Rights.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
 import * as Client from "../../src/Client.ts"
@@ -37,7 +38,7 @@ const clients = {
   WebSockets: (ports: ReadonlyArray<number>, options?: Client.Options) =>
     Client.layer(shop, urls("ws", ports), options),
   "the WebSockets of browsers": (ports: ReadonlyArray<number>, options?: Client.Options) =>
-    BrowserClient.layer(shop, urls("ws", ports), options)
+    BrowserClient.layer(Api.of(shop), urls("ws", ports), options)
 }
 const urls = (scheme: string, ports: ReadonlyArray<number>) => ports.map((port) => `${scheme}://127.0.0.1:${port}`)
 const rawStore = (port: number) => Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}`, token }))

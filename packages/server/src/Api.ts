@@ -1,0 +1,188 @@
+/**
+ * Declares what a server offers by names and Schemas alone, for a module that a browser and its server share. Real
+ * collections would bring the whole engine into the browser's bundle, and the bodies of your queries and functions. A
+ * declaration brings only the client of its kind.
+ *
+ * ```ts
+ * // shared
+ * export const api = { users: Api.map("users", { key: Schema.String, value: User }) }
+ * // server
+ * const collections = Api.implement(api, { users: DMap.make("users", api.users.options) })
+ * // browser
+ * Api.remote(api).users.get("ada").pipe(Effect.provide(BrowserClient.layer(api, "wss://shop.example")))
+ * ```
+ */
+import type * as Schema from "effect/Schema"
+import type { DBytes } from "@weft/domain/DBytes"
+import type { DCounter } from "@weft/domain/DCounter"
+import type { DJobs } from "@weft/domain/DJobs"
+import type { DList } from "@weft/domain/DList"
+import type { DMap, MapIndex } from "@weft/domain/DMap"
+import type { DPriorityQueue } from "@weft/domain/DPriorityQueue"
+import type { DQueue } from "@weft/domain/DQueue"
+import type { DRef } from "@weft/domain/DRef"
+import type { DSet } from "@weft/domain/DSet"
+import type { DStruct } from "@weft/domain/DStruct"
+import type { DTopic } from "@weft/domain/DTopic"
+import type { StoreKey } from "@weft/domain/extension"
+import { bytesKind } from "./collections/bytes.ts"
+import { handlesOf } from "./collections/caller.ts"
+import { counterKind } from "./collections/counter.ts"
+import { jobsKind } from "./collections/jobs.ts"
+import type { CollectionKind, CollectionSchemas, Declaration, Declarations, Member } from "./collections/Kind.ts"
+import { type Check, type Client, memberOf } from "./collections/kinds.ts"
+import { listKind } from "./collections/list.ts"
+import { mapKind } from "./collections/map.ts"
+import { planOfDeclarations } from "./collections/plan.ts"
+import { queryMember, type ServerQuery } from "./collections/query.ts"
+import { queueKind } from "./collections/queue.ts"
+import { refKind } from "./collections/ref.ts"
+import { functionMember, type ServerFunction } from "./collections/serverFunction.ts"
+import { setKind } from "./collections/set.ts"
+import { structKind } from "./collections/struct.ts"
+import { topicKind } from "./collections/topic.ts"
+
+export type { Declaration, Declarations } from "./collections/Kind.ts"
+
+type Served<A extends Declarations> = { readonly [N in keyof A]: NonNullable<A[N]["~handle"]> }
+
+/** Returns the server's record as it is. It compiles only if the record has all that is declared, with the same types. */
+export const implement = <A extends Declarations, C>(
+  _api: A,
+  // Not a constraint of `C`, from which the compiler would infer the stores of the collections.
+  collections: C & NoInfer<[C] extends [Served<A>] ? unknown : Served<A>>
+): C => collections
+
+/** Makes the handles of a client. Every operation is a call over `Remote`, which `BrowserClient.layer` provides. Pure. */
+export const remote = <const A extends Declarations>(api: A): Client<A> =>
+  // Each kind makes the handle that its types name.
+  handlesOf(planOfDeclarations(api)) as Client<A>
+
+/** Declares a record of real collections. It works for every kind, but a bundle with them has the whole engine. */
+export const of = <const C extends Readonly<Record<string, unknown>>>(
+  collections: C & Check<C>
+): { readonly [N in keyof C]: Declaration<C[N], undefined> } =>
+  // The same keys.
+  Object.fromEntries(
+    Object.entries(collections).map(([tag, handle]) => [tag, declaration(memberOf(tag, handle), undefined)])
+  ) as { readonly [N in keyof C]: Declaration<C[N], undefined> }
+
+/** What all declarations take. */
+export interface InStore {
+  /** The name that the server's store has from `Store.named`. Default: that of `Store`. */
+  readonly storeName?: string | undefined
+}
+
+export interface OfValues extends InStore {
+  readonly value: Schema.Constraint
+}
+
+export interface OfMap extends OfValues {
+  readonly key: Schema.Constraint
+  readonly indexes?: Readonly<Record<string, { readonly key: Schema.Constraint }>> | undefined
+}
+
+export interface OfCalls extends InStore {
+  readonly payload: Schema.Struct.Fields
+  readonly success: Schema.Constraint
+  readonly error?: Schema.Constraint | undefined
+}
+
+/** The type that the Schema in a field of the options decodes to. */
+type TypeAt<O, Field extends string, Default = never> =
+  O extends Readonly<Record<Field, Schema.Constraint>> ? O[Field]["Type"] : Default
+
+type Value<O> = TypeAt<O, "value">
+
+type Indexes<O> = O extends { readonly indexes: infer I }
+  ? { readonly by: { readonly [N in keyof I]: MapIndex<TypeAt<I[N], "key">, TypeAt<O, "key">, Value<O>, any> } }
+  : unknown
+
+const declaration = <H, O>(member: Member, options: O): Declaration<H, O> => ({
+  name: member.name,
+  options,
+  "~member": member
+})
+
+const storeOf = ({ storeName = "default" }: InStore): StoreKey<any> =>
+  // A client uses only the key, for its sessions. The real service would bring the engine.
+  ({ key: `@weft/Store/${storeName}` }) as StoreKey<any>
+
+const collection = <H, O extends InStore>(
+  kind: CollectionKind<any>,
+  name: string,
+  options: O,
+  schemas: CollectionSchemas
+): Declaration<H, O> => declaration(kind.declare(name, storeOf(options), schemas), options)
+
+/** Declares a `DMap`. Of an index, it needs only the `key`. */
+export const map = <const O extends OfMap>(
+  name: string,
+  options: O
+): Declaration<DMap<TypeAt<O, "key">, Value<O>, any> & Indexes<O>, O> => {
+  const { indexes, key, value } = options
+  const keys = indexes && Object.fromEntries(Object.entries(indexes).map(([index, { key }]) => [index, key]))
+  return collection(mapKind, name, options, { key, value, indexes: keys })
+}
+
+/** Declares a `DSet`. */
+export const set = <const O extends OfValues>(name: string, options: O): Declaration<DSet<Value<O>, any>, O> =>
+  collection(setKind, name, options, { key: options.value })
+
+/** Declares a `DList`. */
+export const list = <const O extends OfValues>(name: string, options: O): Declaration<DList<Value<O>, any>, O> =>
+  collection(listKind, name, options, { value: options.value })
+
+/** Declares a `DRef`. */
+export const ref = <const O extends OfValues>(name: string, options: O): Declaration<DRef<Value<O>, any>, O> =>
+  collection(refKind, name, options, { value: options.value })
+
+/** Declares a `DStruct`. */
+export const struct = <const O extends InStore & { readonly fields: Readonly<Record<string, Schema.Constraint>> }>(
+  name: string,
+  options: O
+): Declaration<DStruct<{ readonly [N in keyof O["fields"]]: O["fields"][N]["Type"] }, any>, O> =>
+  collection(structKind, name, options, { fields: options.fields })
+
+/** Declares a `DCounter`. */
+export const counter = (name: string, options: InStore = {}): Declaration<DCounter<any>, InStore> =>
+  collection(counterKind, name, options, {})
+
+/** Declares a `DBytes`. */
+export const bytes = (name: string, options: InStore = {}): Declaration<DBytes<any>, InStore> =>
+  collection(bytesKind, name, options, {})
+
+/** Declares a `DQueue`. */
+export const queue = <const O extends OfValues>(name: string, options: O): Declaration<DQueue<Value<O>, any>, O> =>
+  collection(queueKind, name, options, { value: options.value })
+
+/** Declares a `DPriorityQueue`. */
+export const priorityQueue = <const O extends OfValues>(
+  name: string,
+  options: O
+): Declaration<DPriorityQueue<Value<O>, any>, O> => collection(queueKind, name, options, { value: options.value })
+
+/** Declares a `DTopic`. */
+export const topic = <const O extends OfValues>(name: string, options: O): Declaration<DTopic<Value<O>, any>, O> =>
+  collection(topicKind, name, options, { value: options.value })
+
+/** Declares a `DJobs`. */
+export const jobs = <const O extends OfValues & { readonly result?: Schema.Constraint | undefined }>(
+  name: string,
+  options: O
+): Declaration<DJobs<Value<O>, TypeAt<O, "result", unknown>, any>, O> =>
+  collection(jobsKind, name, options, { value: options.value, result: options.result })
+
+/** Declares a `ServerQuery`. The server adds `run` to the options. */
+export const query = <const O extends OfCalls>(
+  name: string,
+  options: O
+): Declaration<ServerQuery<Schema.Struct.Type<O["payload"]>, TypeAt<O, "success">, TypeAt<O, "error">, any>, O> =>
+  declaration(queryMember({ ...options, name, store: storeOf(options) }), options)
+
+/** Declares a `ServerFunction`. The server adds `run` to the options. */
+export const fn = <const O extends OfCalls>(
+  name: string,
+  options: O
+): Declaration<ServerFunction<Schema.Struct.Type<O["payload"]>, TypeAt<O, "success">, TypeAt<O, "error">, any>, O> =>
+  declaration(functionMember({ ...options, name, store: storeOf(options) }), options)

@@ -1,0 +1,83 @@
+/** A page in Chromium that uses two servers of one store over WebSockets. */
+import { execFileSync } from "node:child_process"
+import { once } from "node:events"
+import { createServer } from "node:http"
+import type { AddressInfo } from "node:net"
+import { Effect, Layer, ManagedRuntime, Redacted } from "effect"
+import { SocketServer } from "effect/socket"
+import { type Browser, chromium } from "playwright-core"
+import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
+import { Backend } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { describeUnless } from "../packages/backends/test/services/describeUnless.ts"
+import { missing } from "../packages/backends/test/services/kit.ts"
+import * as StoreServer from "../packages/server/src/StoreServer.ts"
+import { bundlePage } from "../packages/server/test/browser/bundle.ts"
+import { game } from "../packages/server/test/browser/server.ts"
+
+const token = "secret"
+
+/** Serves the game from a store until the test ends. */
+const serveGame = async (backend: Backend["Service"]) => {
+  const layer = StoreServer.layerWith(game, { port: 0, token: Redacted.make(token) })
+  const runtime = ManagedRuntime.make(Layer.provide(layer, Layer.succeed(Backend, backend)))
+  onTestFinished(() => runtime.dispose())
+  const address = await runtime.runPromise(Effect.map(SocketServer.SocketServer, ({ address }) => address))
+  return { url: `ws://127.0.0.1:${"port" in address ? address.port : 0}`, stop: () => runtime.dispose() }
+}
+
+describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a client in Chromium", () => {
+  let browser: Browser
+  let site: string
+  const files = createServer()
+  beforeAll(async () => {
+    const { code } = await bundlePage()
+    files.on("request", ({ url }, response) =>
+      url === "/page.js"
+        ? response.setHeader("content-type", "text/javascript").end(code)
+        : response.setHeader("content-type", "text/html").end("<p></p>")
+    )
+    await once(files.listen(0, "127.0.0.1"), "listening")
+    site = `http://127.0.0.1:${(files.address() as AddressInfo).port}`
+    const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
+    browser = await chromium.launch({ executablePath })
+  })
+  afterAll(async () => {
+    await browser.close()
+    files.close().closeAllConnections()
+  })
+
+  /** Opens the page. `run` evaluates a call of what `start` has returned. */
+  const open = async (urls: ReadonlyArray<string>, given = token) => {
+    const page = await browser.newPage()
+    page.setDefaultTimeout(120_000)
+    await page.goto(site)
+    await page.evaluate(`import("/page.js").then(({ start }) => {
+      globalThis.app = start(${JSON.stringify(urls)}, "${given}", (text) => (document.querySelector("p").textContent = text))
+    })`)
+    return {
+      run: (call: string) => page.evaluate(`app.${call}`),
+      shows: (text: string) => page.getByText(text, { exact: true }).waitFor(),
+      close: () => page.close()
+    }
+  }
+
+  it("follows a live query, also after its server has stopped", async () => {
+    const backend = MemoryBackend.make()
+    const [first, second] = [await serveGame(backend), await serveGame(backend)]
+    const [reader, writer] = [await open([first.url, second.url]), await open([second.url])]
+    await reader.shows("leaders:")
+    await writer.run(`score("ada", 3)`)
+    await reader.shows("leaders: ada")
+    await first.stop()
+    await writer.run(`score("bob", 4)`)
+    await reader.shows("leaders: bob, ada")
+    expect(await reader.run(`score("cy", 5)`)).toBeUndefined()
+    await writer.shows("leaders: cy, bob")
+  })
+
+  it("is told that its token is wrong, and does not try for ever", async () => {
+    const { url } = await serveGame(MemoryBackend.make())
+    await (await open([url], "wrong")).shows("Denied")
+  })
+})
