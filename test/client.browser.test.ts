@@ -53,7 +53,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
     page.setDefaultTimeout(120_000)
     await page.goto(site)
     await page.evaluate(`import("/page.js").then(({ start }) => {
-      globalThis.app = start(${JSON.stringify(urls)}, "${given}", (text) => (document.querySelector("p").textContent = text))
+      window.app = start(${JSON.stringify(urls)}, "${given}", (text) => (document.querySelector("p").textContent = text))
     })`)
     return {
       run: (call: string) => page.evaluate(`app.${call}`),
