@@ -6,7 +6,8 @@
  * conflict with every change of the length.
  *
  * Cost, whatever the length: an operation at an end or on one item reads and writes up to three cells. `insert` and
- * `remove` also move the items on the shorter side. docs/internals/COLLECTIONS.md shows the layout.
+ * `remove` also move the items on the shorter side. A search by value reads the items up to the one that it finds,
+ * and conflicts with their writers. docs/internals/COLLECTIONS.md shows the layout.
  *
  * To hand out work, use a `DQueue`: takers of a list conflict, and an interrupted `removeFirst` may have removed an
  * item.
@@ -14,10 +15,10 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import type * as Schema from "effect/Schema"
+import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
-import { type Key, prefixEnd } from "../core/keys/Key.ts"
+import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
@@ -29,6 +30,7 @@ import * as Changes from "./Changes.ts"
 import { codecOf, Collection } from "./Collection.ts"
 import { withDescription } from "./Description.ts"
 import { clearItems } from "./Items.ts"
+import { nextPageLength } from "./scan.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
 
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
@@ -69,6 +71,15 @@ export interface DList<in out A, out R = Store> {
   readonly insert: (index: number, value: A) => Effect.Effect<boolean, StoreError, R>
   /** Removes an item and returns it. Moves the items on the shorter side, at most 10,000. */
   readonly remove: (index: number) => Effect.Effect<Option.Option<A>, StoreError, R>
+  /**
+   * Returns the index of the first item that equals a value, by the equivalence of the list's Schema. Reads the list from
+   * its start. Fails with `Undecodable` if it meets an item that this process cannot read.
+   */
+  readonly indexOf: (value: A) => Effect.Effect<Option.Option<number>, StoreError, R>
+  /** Returns how many items equal a value. Reads the whole list. */
+  readonly count: (value: A) => Effect.Effect<number, StoreError, R>
+  /** Removes the first item that equals a value, as `indexOf` and `remove` do. Returns whether there was one. */
+  readonly removeValue: (value: A) => Effect.Effect<boolean, StoreError, R>
   /** Removes the first item and returns it. */
   readonly removeFirst: Effect.Effect<Option.Option<A>, StoreError, R>
   /** Removes the last item and returns it. */
@@ -99,11 +110,14 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 ): DList<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
   const { store, value } = options
   const base = new Collection<S["Type"]>({ ...options, name, kind: "DList", value: codecOf(value) })
-  return withDescription(new Impl<S["Type"]>(base), { kind: "DList", base, store, value })
+  return withDescription(new Impl<S["Type"]>(base, Schema.toType(value)), { kind: "DList", base, store, value })
 }
 
 /** Most items that `insert` and `remove` move. They must fit into one request. */
 const maxMovedItems = 10_000
+
+/** Items that a search reads at first. */
+const firstPageItems = 16
 
 /**
  * The items have consecutive positions. A counter has the position of the first item, another one the position after
@@ -114,8 +128,10 @@ class Impl<A> implements DList<A, any> {
   readonly #base: Collection<A>
   readonly #startKey: Key
   readonly #endKey: Key
+  readonly #schema: Schema.Schema<A>
 
-  constructor(base: Collection<A>) {
+  constructor(base: Collection<A>, schema: Schema.Schema<A>) {
+    this.#schema = schema
     this.name = base.name
     this.#base = base
     this.#startKey = base.meta + encodePart("start")
@@ -124,6 +140,11 @@ class Impl<A> implements DList<A, any> {
 
   #itemKey(position: number): Key {
     return this.#base.items + encodePart(position)
+  }
+
+  #positionOfKey(key: Key): number {
+    // `#itemKey` has made it.
+    return decodePart(key, this.#base.items.length).part as number
   }
 
   /** The position of an index. Reads only the counter of the end that it counts from. */
@@ -220,22 +241,60 @@ class Impl<A> implements DList<A, any> {
     })
   }
 
-  readonly remove = (index: number) => {
-    return this.#base.operation("remove", (tx) => {
-      const [start, end] = this.#bounds(tx)
-      const position = this.#positionOf(tx, index)
-      if (position < start || position >= end) return Option.none<A>()
-      const removed = this.#decode(tx, this.#itemAt(tx, position - start))
-      if (position - start < end - position) {
-        this.#move(tx, start, position, 1)
-        tx.delete(this.#itemKey(start))
-        tx.add(this.#startKey, 1)
-      } else {
-        this.#move(tx, position + 1, end, -1)
-        tx.delete(this.#itemKey(end - 1))
-        tx.add(this.#endKey, -1)
+  readonly remove = (index: number) => this.#base.operation("remove", (tx) => this.#remove(tx, index))
+
+  #remove(tx: TxView, index: number): Option.Option<A> {
+    const [start, end] = this.#bounds(tx)
+    const position = this.#positionOf(tx, index)
+    if (position < start || position >= end) return Option.none<A>()
+    const removed = this.#decode(tx, this.#itemAt(tx, position - start))
+    if (position - start < end - position) {
+      this.#move(tx, start, position, 1)
+      tx.delete(this.#itemKey(start))
+      tx.add(this.#startKey, 1)
+    } else {
+      this.#move(tx, position + 1, end, -1)
+      tx.delete(this.#itemKey(end - 1))
+      tx.add(this.#endKey, -1)
+    }
+    return removed
+  }
+
+  /** Yields the positions of the items that equal a value. Reads pages that grow, so an early one costs little. */
+  *#positionsOf(tx: TxView, value: A): Generator<number, undefined> {
+    const base = this.#base
+    if (!Schema.is(this.#schema)(value)) {
+      const message = `The value does not fit the Schema of list ${JSON.stringify(this.name)}, so no item can equal it. Nothing was written. Correct the value`
+      throw storeError(new InvalidInput({ message }))
+    }
+    const isEqual = Schema.toEquivalence(this.#schema)
+    for (let start = base.items, limit = firstPageItems; ;) {
+      const page = tx.range({ start, end: prefixEnd(base.items), limit })
+      const read = base.convertAll(page, (item) => base.tryDecode(tx, item.value, item.key))
+      for (const [i, item] of read.entries()) {
+        if (isEqual(Result.getOrThrow(item), value)) yield this.#positionOfKey(page[i]!.key)
       }
-      return removed
+      if (page.length < limit) return
+      start = successor(page.at(-1)!.key)
+      limit = nextPageLength(tx, page)
+    }
+  }
+
+  #indexOf(tx: TxView, value: A): number | undefined {
+    const [position] = this.#positionsOf(tx, value)
+    return position === undefined ? undefined : position - tx.counter(this.#startKey)
+  }
+
+  readonly indexOf = (value: A) => {
+    return this.#base.operation("indexOf", (tx) => Option.fromUndefinedOr(this.#indexOf(tx, value)))
+  }
+
+  readonly count = (value: A) => this.#base.operation("count", (tx) => Array.from(this.#positionsOf(tx, value)).length)
+
+  readonly removeValue = (value: A) => {
+    return this.#base.operation("removeValue", (tx) => {
+      const index = this.#indexOf(tx, value)
+      return index !== undefined && Option.isSome(this.#remove(tx, index))
     })
   }
 
@@ -311,7 +370,7 @@ class Impl<A> implements DList<A, any> {
   readonly changes = (options?: Changes.Options) => {
     return Changes.items<number, A>(
       this.#base,
-      (key) => decodePart(key, this.#base.items.length).part as number,
+      (key) => this.#positionOfKey(key),
       (tx, value, key) => this.#base.decode(tx, value, key),
       options
     )

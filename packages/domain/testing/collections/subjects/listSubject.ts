@@ -22,11 +22,12 @@ export const listSubject: Subject<DList.DList<number>, Model> = {
   make: () => DList.make("list", { value: Schema.Int }),
   model: () => [],
   step: (list, model, random): Step<Model> => {
-    const value = random.below(1000)
+    const value = random.below(20)
     const twoValues = [value, value + 1]
     const index = random.between(-model.length - 2, model.length + 2)
     const secondIndex = random.between(-model.length - 2, model.length + 2)
     const existingPosition = (m: Model): number | undefined => positionOf(m, index, m.length - 1)
+    const wanted = model.at(index) ?? value
     const steps: ReadonlyArray<() => Step<Model>> = [
       () => ({ text: `append(${value})`, effect: list.append(value), model: (m) => void m.push(value) }),
       () => ({
@@ -70,6 +71,21 @@ export const listSubject: Subject<DList.DList<number>, Model> = {
         text: `get(${index})`,
         effect: list.get(index),
         model: (m) => Option.fromUndefinedOr(m.at(index))
+      }),
+      () => ({
+        text: `indexOf(${wanted})`,
+        effect: list.indexOf(wanted),
+        model: (m) => Option.liftPredicate(m.indexOf(wanted), (found) => found >= 0)
+      }),
+      () => ({
+        text: `count(${wanted})`,
+        effect: list.count(wanted),
+        model: (m) => m.filter((item) => item === wanted).length
+      }),
+      () => ({
+        text: `removeValue(${wanted})`,
+        effect: list.removeValue(wanted),
+        model: (m) => m.includes(wanted) && m.splice(m.indexOf(wanted), 1).length > 0
       }),
       () => ({ text: "removeFirst", effect: list.removeFirst, model: (m) => Option.fromUndefinedOr(m.shift()) }),
       () => ({ text: "removeLast", effect: list.removeLast, model: (m) => Option.fromUndefinedOr(m.pop()) }),
