@@ -352,7 +352,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       return search()
     } catch (error) {
       if (error instanceof Template.PredicateFailed) return this.predicateFailed(error)
-      if (error instanceof Template.UnknownPredicate) return this.badTemplate(error.message)
+      if (error instanceof Template.InvalidField) return this.badTemplate(error.message)
       throw error
     }
   }

@@ -39,6 +39,7 @@ import { Indexes } from "./internal/Indexes.ts"
 import { SpaceCells } from "./internal/SpaceCells.ts"
 import { type Found, type Taken, tupleOf } from "./internal/SpaceTypes.ts"
 import * as blockingTakes from "./internal/blockingTakes.ts"
+import { byLength } from "./internal/byLength.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { prepareRewrite } from "./internal/rewriteTuples.ts"
 import type { Migration } from "@weft/domain/Migrations"
@@ -99,8 +100,8 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       kind: `TupleSpace(${Object.keys(this.predicates).sort().join(",")})`,
       store: definition.store ?? Store,
       // The constraint of `make` allows only tuples `T`.
-      value: codecOf(definition.tuple) as Codec<T>,
-      migrations: definition.migrations,
+      value: codecOf(byLength(definition.tuple)) as Codec<T>,
+      migrations: definition.migrations?.map((migration) => ({ ...migration, from: byLength(migration.from) })),
       migrates: "onRewrite"
     })
     this.limits = limitsOf(definition)
@@ -398,7 +399,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     try {
       return Template.compile(template, this.predicates)
     } catch (error) {
-      if (error instanceof Template.UnknownPredicate) return this.invalidTemplate(error.message)
+      if (error instanceof Template.InvalidField) return this.invalidTemplate(error.message)
       throw error
     }
   }

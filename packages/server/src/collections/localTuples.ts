@@ -7,6 +7,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { byLength } from "@weft/tuplespace/byLength"
 import { isLocal } from "@weft/tuplespace/LocalTupleSpace"
 import { fromData, toData } from "@weft/tuplespace/TemplateData"
 import type { LocalTupleSpace, TupleSpace } from "@weft/tuplespace/TupleSpace"
@@ -25,7 +26,7 @@ interface WithTemplate {
 const unguarded = { runs: "unguarded" } as const
 
 const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, any>) => {
-  const tuple = wire<T>(space.definition.tuple)
+  const tuple = wire<T>(byLength(space.definition.tuple))
   const template = { template: Schema.String }
   const notice = Schema.Union([
     Schema.TaggedStruct("Out", { tuple }),

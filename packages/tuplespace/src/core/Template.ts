@@ -96,12 +96,21 @@ export class PredicateFailed extends Error {
   }
 }
 
-/** A template uses a predicate that the space doesn't define. */
-export class UnknownPredicate extends Error {
-  constructor(predicate: string, known: ReadonlyArray<string>) {
-    super(`the space defines no predicate "${predicate}"; it defines ${known.length === 0 ? "none" : known.join(", ")}`)
-    this.name = "UnknownPredicate"
-  }
+/** A template has a field that can never match, such as a predicate that the space doesn't define. */
+export class InvalidField extends Error {
+  override readonly name = "InvalidField"
+}
+
+const unknownPredicate = (name: string, known: ReadonlyArray<string>) =>
+  new InvalidField(
+    `the space defines no predicate "${name}"; it defines ${known.length === 0 ? "none" : known.join(", ")}`
+  )
+
+/** Taken as a value, a bare Schema or function would equal nothing, and a take would wait for ever. */
+const whyBare = (field: unknown, i: number): string | undefined => {
+  if (Schema.isSchema(field)) return `field ${i} is a Schema. Write is(schema)`
+  if (typeof field !== "function") return undefined
+  return `field ${i} is a function, which other processes can't run. Add it to the \`predicates\` of the space, and write where("name")`
 }
 
 /** Fields below this can be indexed. */
@@ -110,7 +119,7 @@ const maxIndexedFields = 31
 const isIndexable = (value: unknown): boolean =>
   value === null || (typeof value !== "object" && typeof value !== "function" && typeof value !== "symbol")
 
-/** Compiles a template. Throws `UnknownPredicate`. Takes O(arity). */
+/** Compiles a template. Throws `InvalidField`. Takes O(arity). */
 export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates): Compiled => {
   let mask = 0
   const checks: Array<(tuple: ReadonlyArray<unknown>) => boolean> = []
@@ -120,7 +129,11 @@ export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates
     if (field instanceof Is) checks.push((tuple) => field.matches(tuple[i]))
     else if (field instanceof Where) checks.push(predicateAt(i, field.predicate, predicates))
     else if (i < maxIndexedFields && isIndexable(field)) mask |= 1 << i
-    else checks.push((tuple) => Equal.equals(field, tuple[i]))
+    else {
+      const why = whyBare(field, i)
+      if (why !== undefined) throw new InvalidField(why)
+      checks.push((tuple) => Equal.equals(field, tuple[i]))
+    }
   }
   const matchesRest =
     checks.length === 0
@@ -141,7 +154,7 @@ export const keyOfPlainTemplate = ({ arity, literals, mask, matchesRest }: Compi
 
 const predicateAt = (field: number, name: string, predicates: Predicates) => {
   const predicate = Object.hasOwn(predicates, name) ? predicates[name] : undefined
-  if (predicate === undefined) throw new UnknownPredicate(name, Object.keys(predicates))
+  if (predicate === undefined) throw unknownPredicate(name, Object.keys(predicates))
   return (tuple: ReadonlyArray<unknown>): boolean => {
     try {
       // The template's type guarantees that the predicate accepts this value. Untyped callers get an exception here.

@@ -3,7 +3,7 @@
  * between spaces. Also tests of invalid input.
  */
 import { assert, describe } from "@effect/vitest"
-import { Effect, Exit, Fiber, Option, Stream } from "effect"
+import { Effect, Exit, Fiber, Option, Schema, Stream } from "effect"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
 import { waitUntilWaiting, type Helpers, withClockAhead, reasonOf, waitUntil } from "./testHelpers.ts"
@@ -150,6 +150,9 @@ export const extensionTests = ({ test }: Helpers): void => {
           out: (t: unknown) => Effect.Effect<void, unknown>
         }
         assert.include(String(yield* Effect.flip(untyped.take(["done", where("isOdd")]))), `no predicate "isOdd"`)
+        for (const bare of [(n: number) => n > 0, Schema.Int]) {
+          assert.match(String(yield* Effect.flip(untyped.take(["done", bare]))), /InvalidInput.*(where|is)\(/)
+        }
         assert.strictEqual(
           reasonOf(yield* Effect.flip(untyped.out(["job", "x"]).pipe(Effect.andThen(untyped.out(["job", 1.5, 2]))))),
           "InvalidInput"
