@@ -111,6 +111,10 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     needs: [ruby],
     load: () => workloadsOf(import("./servers/remoteTuples.ts"))
   },
+  "remote-locks": {
+    title: "a lock over typed RPC, beside the same on a RemoteStore",
+    load: () => workloadsOf(import("./servers/remoteLocks.ts"))
+  },
   notifications: {
     title: "from a write to the fiber that waits for it",
     needs: [redis],

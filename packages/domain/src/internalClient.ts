@@ -1,7 +1,13 @@
 /** What only Weft's own clients need. Nothing here imports the engine. These names can change in any version. */
+export { mapClaims } from "./locks/internal/claims.ts"
 export { Guard } from "./locks/internal/Guard.ts"
 export { heldLocksOf, holdInScope, type Restore } from "./locks/internal/heldLocks.ts"
 export * as lockErrors from "./locks/internal/lockErrors.ts"
-export { lockDescriptionOf, type StoreOptions, type Tool } from "./locks/internal/LockDescription.ts"
+export {
+  type CoordinationDescription,
+  lockDescriptionOf,
+  type Tool,
+  type TreeDescription
+} from "./locks/internal/LockDescription.ts"
 export { Lease, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { inMillis } from "./transaction/run/durations.ts"

@@ -9,7 +9,7 @@
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { Coordination, NamedStatus } from "./CoordinationTypes.ts"
-import { mutexTree } from "../core/locks/CoordinationCells.ts"
+import { electionTree, mutexTree } from "../core/locks/CoordinationCells.ts"
 import { makeSemaphore } from "./internal/semaphore.ts"
 import { maxWaiters as defaultMaxWaiters } from "../locks/internal/lockErrors.ts"
 import { type Tool, withLockDescription } from "../locks/internal/LockDescription.ts"
@@ -37,9 +37,9 @@ export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> =>
   const store = options.store ?? (Store as StoreKey<any>)
   const maxWaiters = options.maxWaiters ?? defaultMaxWaiters
   const tree = StoreLock.make(mutexTree, { store, maxWaiters })
-  const elections = StoreLock.make("elections", { store, maxWaiters })
+  const elections = StoreLock.make(electionTree, { store, maxWaiters })
   const described = <A extends object>(handle: A, tool?: Tool): A =>
-    withLockDescription(handle, { kind: "coordination", options, tool })
+    withLockDescription(handle, { kind: "coordination", store, maxWaiters, tool })
   return described<Coordination<Id>>({
     mutex: (name, request) => described(tree.request({ write: [[name]] }, request), { kind: "mutex", name, request }),
     readWriteLock: (name, request) =>

@@ -13,7 +13,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
-import { type Key, KeyError, type Part } from "../core/keys/Key.ts"
+import type { Key, Part } from "../core/keys/Key.ts"
 import { recoverAbandoned } from "../sessions/recovery.ts"
 import type { Range } from "../core/commits/Commit.ts"
 import * as Cells from "../core/locks/LockCells.ts"
@@ -21,6 +21,7 @@ import * as Rules from "../core/locks/LockRules.ts"
 import type { NodeMode } from "../core/locks/LockRules.ts"
 import type { Unlock } from "../core/sessions/SessionCells.ts"
 import { treeLocksOf, HeldLock, type LockTarget, ownConflict } from "./internal/HeldLock.ts"
+import { mapClaims } from "./internal/claims.ts"
 import { heldIfGranted } from "./internal/HeldRecord.ts"
 import { withLockDescription } from "./internal/LockDescription.ts"
 import { ownerOf } from "../sessions/SessionEnd.ts"
@@ -51,7 +52,7 @@ export interface Options<P, Id = Store> {
 
 /** Makes a tree of locks in a store. All trees of one name in one store are the same tree. */
 export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P, Id> = {}): Lock.Tree<P, Id> =>
-  withLockDescription(new StoreTree(name, options), { kind: "tree", name, options })
+  withLockDescription(new StoreTree(name, options), { ...options, kind: "tree", name, store: options.store ?? Store })
 
 /** Returns the names of all trees in which somebody holds or waits for a lock. Reads one cell for each. */
 export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | undefined } = {}) =>
@@ -160,20 +161,10 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
     return Effect.suspend((): Effect.Effect<A, E | StoreError.StoreError, Id> => {
       const before = known?.()
       if (before !== undefined) return use(before)
-      const { read = [], write = [] } = claims
-      const refuse = (message: string) => Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
-      if (read.length + write.length === 0) {
-        return refuse(`A request for the lock tree "${this.name}" has no path. Nothing was locked`)
-      }
-      let nodes: ReadonlyArray<NodeMode>
-      try {
-        const chain = (path: P) => Lock.chain(this.encode(path))
-        nodes = Rules.expand(read.map(chain), write.map(chain))
-      } catch (cause) {
-        if (!(cause instanceof KeyError || Schema.isSchemaError(cause))) throw cause
-        return refuse(`A path for the lock tree "${this.name}" is invalid: ${cause.message}. Nothing was locked`)
-      }
-      return use(nodes)
+      const chains = mapClaims(this.name, claims, (path) => Lock.chain(this.encode(path)))
+      return chains instanceof StoreError.StoreError
+        ? Effect.fail(chains)
+        : use(Rules.expand(chains.read, chains.write))
     })
   }
 

@@ -1,5 +1,5 @@
 /**
- * Locks in a store need the service `Store`. This file provides it to them and to the coordination service, so that the
+ * Locks in a store need the service `Store`, or `Remote` at a client. This file provides it to them and to the coordination service, so that the
  * same tests run on them and on locks without a store.
  */
 import type * as Context from "effect/Context"
@@ -9,19 +9,18 @@ import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type { Coordination } from "../../src/coordination/CoordinationTypes.ts"
 import type * as Lock from "../../src/locks/LockTree.ts"
-import type { Store } from "../../src/transaction/Store.ts"
 import { withUnboundMethods } from "./withUnboundMethods.ts"
 
 /** Builds the store once, in the current scope, and provides it to every effect of the tree. */
-export const provideStore = <P, E>(
-  treeInStore: Lock.Tree<P, Store>,
-  layer: Layer.Layer<Store, E>
+export const provideStore = <P, E, Id>(
+  treeInStore: Lock.Tree<P, Id>,
+  layer: Layer.Layer<Id, E>
 ): Effect.Effect<Lock.Tree<P>, E, Scope.Scope> =>
   Effect.map(Layer.build(layer), (context): Lock.Tree<P> => {
     const provide = makeProvide(context)
     // The methods are called without their object, to check that users may do so.
     const tree = withUnboundMethods(treeInStore)
-    const provideToTreeLock = (lock: Lock.Lock<P, Store>): Lock.Lock<P> => ({
+    const provideToTreeLock = (lock: Lock.Lock<P, Id>): Lock.Lock<P> => ({
       withLock: (self) => provide(lock.withLock(self)) as never,
       withLockIfFree: (self) => provide(lock.withLockIfFree(self)) as never,
       scoped: Effect.map(provide(lock.scoped), (held) => {
@@ -46,9 +45,9 @@ export const provideStore = <P, E>(
   })
 
 /** The same for coordination. */
-export const provideCoordinationStore = <E>(
-  coordination: Coordination<Store>,
-  layer: Layer.Layer<Store, E>
+export const provideCoordinationStore = <E, Id>(
+  coordination: Coordination<Id>,
+  layer: Layer.Layer<Id, E>
 ): Effect.Effect<Coordination, E, Scope.Scope> =>
   Effect.map(Layer.build(layer), (context): Coordination => {
     const provide = makeProvide(context)
@@ -99,14 +98,14 @@ export const provideCoordinationStore = <E>(
     }
   })
 
-type Provide = <A, E, R>(self: Effect.Effect<A, E, R | Store>) => Effect.Effect<A, E, Exclude<R, Store>>
+type Provide<Id> = <A, E, R>(self: Effect.Effect<A, E, R | Id>) => Effect.Effect<A, E, Exclude<R, Id>>
 
 const makeProvide =
-  (context: Context.Context<Store>): Provide =>
+  <Id>(context: Context.Context<Id>): Provide<Id> =>
   (self) =>
     Effect.provideContext(self, context)
 
-const provideToLock = (lock: Lock.AnyLock<Store>, provide: Provide): Lock.AnyLock => ({
+const provideToLock = <Id>(lock: Lock.AnyLock<Id>, provide: Provide<Id>): Lock.AnyLock => ({
   withLock: (self) => provide(lock.withLock(self)) as never,
   withLockIfFree: (self) => provide(lock.withLockIfFree(self)) as never,
   scoped: Effect.map(provide(lock.scoped), ({ guard, token }) => ({

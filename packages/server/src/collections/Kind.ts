@@ -16,6 +16,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { Resume } from "../client/resume.ts"
+import type { Locks } from "../locks/lockHandlers.ts"
 import type { Sessions } from "../locks/sessionHandlers.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { Mode } from "../protocol/Mode.ts"
@@ -31,6 +32,8 @@ export interface ServerCall {
   readonly recentCalls: RecentCalls
   /** The sessions of the calling user in the store of the member. */
   readonly sessions: Sessions
+  /** Takes and releases locks in the store of the member, under the session of the call. */
+  readonly locks: Locks
   /** Inside a transaction: runs an operation, or returns `None` if it would have to wait. */
   orNone<A, E>(operation: Effect.Effect<A, E, any>): Effect.Effect<Option.Option<A>, E | StoreError, any>
   /** Inside a transaction: waits for a change unless the condition holds. */

@@ -7,6 +7,8 @@ import type * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcSchema from "effect/rpc/RpcSchema"
 import type { StoreError } from "@weft/domain/StoreError"
+import { coordinationKind } from "../locks/coordination.ts"
+import { treeKind } from "../locks/tree.ts"
 import type { Wire } from "../protocol/Wire.ts"
 import { bytesKind } from "./bytes.ts"
 import { counterKind } from "./counter.ts"
@@ -38,6 +40,8 @@ export const kinds = [
   bytesKind,
   docKind,
   localTuplesKind,
+  treeKind,
+  coordinationKind,
   queryKind,
   functionKind
 ] as const

@@ -1,8 +1,9 @@
 /** The calls that open, renew and close the session of a client (`client/ClientSession.ts`). Each store has them. */
 import * as Schema from "effect/Schema"
 import { type Member, rpc } from "../collections/Kind.ts"
-import { Name, sessionsTag } from "../protocol/sessionHeaders.ts"
+import { Name, RecordKind, sessionsTag } from "../protocol/sessionHeaders.ts"
 import { omittable } from "../protocol/Wire.ts"
+import { RequestId } from "./fields.ts"
 
 /** These calls and releases are idempotent, check rights by themselves, and are not refused under overload. */
 export const upkeep = { runs: "standalone", right: "own", isUpkeep: true } as const
@@ -27,6 +28,10 @@ const sessionTable = () => ({
   ),
   close: rpc("read", { session: Name }, Schema.Void, (p, { sessions }) => sessions.close(p.session), upkeep)
 })
+
+/** Ends a request, whether it holds, waits, or has not come yet. The client sends it after every request. */
+export const releaseCall = () =>
+  rpc("read", { kind: RecordKind, id: RequestId }, Schema.Void, (p, { locks }) => locks.release(p.kind, p.id), upkeep)
 
 /** Returns a member without a handle for each store of some members. */
 export const sessionMembers = (

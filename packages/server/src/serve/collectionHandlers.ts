@@ -13,6 +13,7 @@ import { User } from "../auth/Rights.ts"
 import type { Call, Member, Operation, ServerCall } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
+import { locksIn } from "../locks/lockHandlers.ts"
 import { sessionsIn, type Stores, streamUnderHeaders, underHeaders } from "../locks/sessionHandlers.ts"
 import { type CallId, fromHeaders } from "../protocol/callId.ts"
 import { waits, writes } from "../protocol/Mode.ts"
@@ -43,6 +44,10 @@ class MemberCall implements ServerCall {
     let calls = recentCalls.get(this.#member)
     if (calls === undefined) recentCalls.set(this.#member, (calls = new RecentCalls()))
     return calls
+  }
+
+  get locks() {
+    return locksIn(this.#member.store!)
   }
 
   get sessions() {

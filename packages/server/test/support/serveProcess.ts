@@ -7,13 +7,13 @@ import * as Effect from "effect/Effect"
 import { freePort } from "./freePort.ts"
 
 /** Runs `weft serve` on a port, or on any free one, and waits until it listens. */
-export const weftServe = (store: string, port?: number) =>
-  Effect.flatMap(port === undefined ? freePort : Effect.succeed(port), (port) => serveAt(store, port))
+export const weftServe = (store: string, port?: number, flags: ReadonlyArray<string> = []) =>
+  Effect.flatMap(port === undefined ? freePort : Effect.succeed(port), (port) => serveAt(store, port, flags))
 
-const serveAt = (store: string, port: number) =>
+const serveAt = (store: string, port: number, flags: ReadonlyArray<string>) =>
   Effect.callback<{ readonly port: number; readonly process: ChildProcess }>((resume) => {
     const program = path.join(import.meta.dirname, "../../src/weft.ts")
-    const args = ["--no-warnings", program, "serve", "--port", `${port}`, "--json"]
+    const args = ["--no-warnings", program, "serve", "--port", `${port}`, "--json", ...flags]
     // So the password of a store is not in the list of processes.
     const child = spawn(process.execPath, args, { env: { ...process.env, WEFT_STORE: store } })
     let said = ""

@@ -2,8 +2,6 @@
 import * as Effect from "effect/Effect"
 import type { Semaphore } from "../CoordinationTypes.ts"
 import type { Modes } from "../../core/locks/ModeRules.ts"
-import type * as Lock from "../../locks/LockTree.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { StoreModeLock } from "./StoreModeLock.ts"
@@ -32,7 +30,7 @@ export const makeSemaphore = <Id>(
       const invalidWeight = invalidPermits === "" ? lockErrors.whyInvalidCount(what, weight, permits) : invalidPermits
       return invalidWeight === ""
         ? lock.lock("permit", { ...options, weight })
-        : alwaysFailing(lockErrors.invalid(invalidWeight))
+        : lockErrors.alwaysFailing(lockErrors.invalid(invalidWeight))
     },
     available: Effect.map(lock.status, (status) =>
       // Processes with more permits may hold more than this one has.
@@ -43,10 +41,3 @@ export const makeSemaphore = <Id>(
     )
   }
 }
-
-/** A lock whose requests all fail. */
-const alwaysFailing = (error: StoreError): Lock.AnyLock => ({
-  withLock: () => Effect.fail(error),
-  withLockIfFree: () => Effect.fail(error),
-  scoped: Effect.fail(error)
-})

@@ -23,6 +23,9 @@ import * as SystemKeys from "../SystemKeys.ts"
 /** The tree of locks in which each mutex and read-write lock is a path of one step, its name. */
 export const mutexTree = "coordination"
 
+/** The lock tree of elections. */
+export const electionTree = "elections"
+
 /** The kinds of locks with modes. */
 export const modeKinds = ["semaphore", "lock with modes"] as const
 

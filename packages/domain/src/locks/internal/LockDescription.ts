@@ -13,19 +13,24 @@ export type Tool = { readonly name: string } & (
   | { readonly kind: "election" }
 )
 
-export interface StoreOptions {
-  readonly store?: StoreKey<any> | undefined
+interface InStore {
+  readonly store: StoreKey<any>
   readonly maxWaiters?: number | undefined
 }
 
-export type LockDescription =
-  | {
-      readonly kind: "tree"
-      readonly name: string
-      readonly options: StoreOptions & { readonly path?: PathSchema<any> | undefined }
-    }
-  // Without a `tool`, it describes the functions that make all of them.
-  | { readonly kind: "coordination"; readonly options: StoreOptions; readonly tool: Tool | undefined }
+export interface TreeDescription extends InStore {
+  readonly kind: "tree"
+  readonly name: string
+  readonly path?: PathSchema<any> | undefined
+}
+
+export interface CoordinationDescription extends InStore {
+  readonly kind: "coordination"
+  /** Without it, the handle has the functions that make all tools. */
+  readonly tool?: Tool | undefined
+}
+
+type LockDescription = TreeDescription | CoordinationDescription
 
 /** A property, not a `WeakMap`: programs make a mutex for each use. */
 const described = Symbol("@weft/domain/LockDescription")

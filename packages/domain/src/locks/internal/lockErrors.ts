@@ -49,6 +49,19 @@ export const nestedDeadlock = (what: string, owner: string): Lock.LockError => {
   return new Lock.LockError({ reason: new Lock.Deadlock({ message, cycle: [owner] }) })
 }
 
+export const timedOut = (what: string, timeoutMillis: number, heldUpBy?: string): Lock.LockError => {
+  const who = heldUpBy === undefined ? "" : `, because of ${heldUpBy}`
+  const message = `The ${what} was not free within ${timeoutMillis} ms${who}. Nothing was taken`
+  return new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis }) })
+}
+
+/** A lock whose requests all fail. */
+export const alwaysFailing = (error: StoreError.StoreError): Lock.Lock<unknown> => ({
+  withLock: () => Effect.fail(error),
+  withLockIfFree: () => Effect.fail(error),
+  scoped: Effect.fail(error)
+})
+
 /**
  * Fails with `LockTimeout` after a time. `heldUpBy` then names the blocking request. Waits without limit if there is no
  * time.
@@ -63,11 +76,7 @@ export const withTimeout = <A, E, R>(
   return Effect.flatMap(inMillis("The timeout of a lock", after), (timeoutMillis) =>
     Effect.timeoutOrElse(self, {
       duration: timeoutMillis,
-      orElse: () => {
-        const who = heldUpBy === undefined ? "" : `, because of ${heldUpBy()}`
-        const message = `The ${what} was not free within ${timeoutMillis} ms${who}. Nothing was taken`
-        return Effect.fail(new Lock.LockError({ reason: new Lock.LockTimeout({ message, timeoutMillis }) }))
-      }
+      orElse: () => Effect.fail(timedOut(what, timeoutMillis, heldUpBy?.()))
     })
   )
 }

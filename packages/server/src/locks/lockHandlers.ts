@@ -1,0 +1,27 @@
+/** What a server lends to the tables of locks (`ServerCall`). Browsers import the tables, but not this. */
+import type { StoreKey } from "@weft/domain/extension"
+import { ClientLocks } from "@weft/domain/internal"
+import type { CallId } from "../protocol/callId.ts"
+import { coordinationHandlers } from "./coordinationHandlers.ts"
+import { treeHandlers } from "./treeHandlers.ts"
+
+/** Calls `make` once for each description. */
+const memoized = <D extends object, A>(make: (description: D) => A): ((description: D) => A) => {
+  const made = new WeakMap<D, A>()
+  return (description) => {
+    if (!made.has(description)) made.set(description, make(description))
+    return made.get(description)!
+  }
+}
+
+const tree = memoized(treeHandlers)
+const tools = memoized(coordinationHandlers)
+
+export const locksIn = (store: StoreKey<any>) => ({
+  tree,
+  tools,
+  /** Needs no right: it reaches only the caller's own session. */
+  release: (kind: ClientLocks.RecordKind, id: CallId) => ClientLocks.release(store, kind, id)
+})
+
+export type Locks = ReturnType<typeof locksIn>
