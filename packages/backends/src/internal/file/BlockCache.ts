@@ -71,6 +71,11 @@ export class BlockCache {
     return block
   }
 
+  /** Keeps a block only until another one is used. That is enough for keys that come in order. */
+  keepAsLast(block: Block): void {
+    this.last = { block, entries: undefined, isScanned: false, bytes: 0 }
+  }
+
   /** Forgets the blocks of keys that have changed. */
   forget(key: Key): void {
     this.last = undefined

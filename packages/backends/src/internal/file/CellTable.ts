@@ -16,6 +16,12 @@ import type { Database } from "./Database.ts"
 /** The part of `cacheBytes` that is for blocks. */
 const blockShare = 1 / 4
 
+/**
+ * If a value has so many bytes, reading it by its key does not cache its block. The block would answer for few other
+ * keys, and keeping it costs more than that saves.
+ */
+const largeCellBytes = 512
+
 export class CellTable {
   private readonly database: Database
   private readonly cells: CellCache
@@ -29,25 +35,32 @@ export class CellTable {
 
   /** The cell of a key, if it is in memory whether there is one. */
   cachedCell(key: Key): Cell | "unknown" | undefined {
-    return this.cells.get(key) ?? this.cellIn(this.blocks.at(key), key)
+    const cell = this.cells.get(key)
+    if (cell !== undefined) return cell
+    const block = this.blocks.at(key)
+    return block === undefined ? "unknown" : this.cellIn(block, key)
   }
 
   /** Call it within a transaction. */
   cell(key: Key): Cell | undefined {
     const cached = this.cachedCell(key)
-    return cached === "unknown" ? this.cellIn(this.blocks.add(this.database.blockAt(key)), key) : cached
+    return cached === "unknown" ? this.cellInLoaded(this.database.blockAt(key), key) : cached
   }
 
   /** Reads an uncached cell with one statement, if `seq` is the last batch. Needs no transaction. */
   cellIfLast(seq: number, key: Key): Cell | "unknown" | undefined {
     const block = this.database.blockIfLast(seq, key)
-    return this.cellIn(block && this.blocks.add(block), key)
+    return block === undefined ? "unknown" : this.cellInLoaded(block, key)
   }
 
-  private cellIn(block: Block, key: Key): Cell | undefined
-  private cellIn(block: Block | undefined, key: Key): Cell | "unknown" | undefined
-  private cellIn(block: Block | undefined, key: Key): Cell | "unknown" | undefined {
-    if (block === undefined) return "unknown"
+  private cellInLoaded(block: Block, key: Key): Cell | undefined {
+    const cell = this.cellIn(block, key)
+    if (cell !== undefined && cell.value.size >= largeCellBytes) this.blocks.keepAsLast(block)
+    else this.blocks.add(block)
+    return cell
+  }
+
+  private cellIn(block: Block, key: Key): Cell | undefined {
     const cell = block.find(key)
     if (cell !== undefined) this.cells.set(key, cell)
     return cell
