@@ -1,4 +1,5 @@
 /** No secret of an address reaches an error or a log, and nobody else can read the files that Weft makes. */
+import { spawnSync } from "node:child_process"
 import * as fs from "node:fs"
 import { join } from "node:path"
 import { inspect } from "node:util"
@@ -48,10 +49,14 @@ const addresses = [
   `wefts://$@127.0.0.1:1?timeot=1`,
   `wefts://127.0.0.1:1?timeout=1&tls.key=$`,
   `weft://127.0.0.1:1?token=$`,
+  `ws://$@127.0.0.1:1/weft?timeout=1`,
   `memory://:$@host`,
   `mongo://ada:$@host`,
   `$@127.0.0.1:7411`
 ]
+
+const layerOf = (address: string) =>
+  address.startsWith("ws:") ? RemoteStore.layer({ url: address }) : registry.layer(address)
 
 const registry = RemoteStore.plugins.reduce((all, plugin) => all.with(plugin), builtIn)
 
@@ -61,11 +66,18 @@ it.concurrent.each(addresses)("no secret reaches an error or a log: %s", { timeo
   const logger = Logger.layer([Logger.make(({ cause, message }) => logs.push(message, cause))])
   const given = Array.from({ length: count }, () => pattern.replace("$", () => secret()))
   const open = (address: string) =>
-    Effect.map(Effect.flip(Effect.scoped(Layer.build(registry.layer(address)))), (error) => {
+    Effect.map(Effect.flip(Effect.scoped(Layer.build(layerOf(address)))), (error) => {
       const shown = [error.message, inspect([error, logs], { depth: 10 }), Backends.withoutPassword(address)]
       expect(shown.join("\n"), `${JSON.stringify(address)}, ${replay}`).not.toMatch(/zq/i)
     })
   await Effect.runPromise(Effect.provide(Effect.forEach(given, open, { concurrency: 100 }), logger))
+})
+
+it("the command line does not repeat the password of an address that it did not expect", () => {
+  const weft = join(import.meta.dirname, "../packages/server/src/weft.ts")
+  const { stderr } = spawnSync(process.execPath, [weft, "list", 'redis://:zq"zq@host'], { encoding: "utf8" })
+  expect(stderr).toContain("redis://host")
+  expect(stderr).not.toContain("zq")
 })
 
 it("a password in an address needs no encoding, unless it could be a setting", async () => {

@@ -26,7 +26,7 @@ import { withLimits } from "./serve/withLimits.ts"
 import { type WorkLimits, Workload } from "./serve/Workload.ts"
 import { watchStore } from "./serve/storeWatch.ts"
 import { checkFailover } from "./protocol/pings.ts"
-import { withAuditLog, openAudit } from "./auth/withAuditLog.ts"
+import { audited, openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withMetrics } from "./monitoring/withMetrics.ts"
 import { superviseUsers } from "./auth/superviseUsers.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
@@ -158,7 +158,9 @@ const storesOf = Effect.fnUntraced(function* ({ admin, audit, users }: Options) 
   const backend = yield* Backend
   const served = withMetrics(backend)
   if (admin === undefined && users === undefined && audit !== true) return () => served
-  const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend))), Store)
+  // The cleanup after users changes their collections, so the audit log has that, too.
+  const own = audit === true ? yield* audited : backend
+  const store = Context.get(yield* Layer.build(Store.layer(Layer.succeed(Backend, own))), Store)
   if (admin !== undefined || users !== undefined) yield* Effect.provideService(superviseUsers, Store, store)
   const schemaNumber = audit === true ? yield* Effect.provideService(openAudit, Store, store) : undefined
   const refused = refusals()

@@ -30,7 +30,7 @@ export const rights: DMap.DMap<string, typeof Entry.Type> = DMap.make(`${reserve
 })
 
 export const Commit = Schema.Struct({
-  /** `undefined`: an administrator. */
+  /** `undefined`: an administrator, or the server itself. */
   user: Schema.optionalKey(Schema.String),
   /** The client id and the number of the transaction, as in `Store.changes`. */
   session: Schema.String,
@@ -38,7 +38,9 @@ export const Commit = Schema.Struct({
   /** When the server got the commit, by its own clock, in milliseconds since 1970. */
   atMillis: Schema.Finite,
   /** Names of all collections whose data or Schemas it has written. `*`: it has deleted a range of keys of several. */
-  collections: Schema.Array(Schema.String)
+  collections: Schema.Array(Schema.String),
+  /** The users after whose ended sessions it has cleaned up, for example by requeuing their items. */
+  cleanupOf: Schema.optionalKey(Schema.Array(Schema.String))
 })
 
 /** Every commit of a client that has changed a collection, if the server has `audit`. Kept for 90 days. */

@@ -14,6 +14,7 @@ import { rangesOfTake } from "@weft/domain/core/commits/Writes"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { typeBytes } from "@weft/domain/core/keys/KeyCodec"
+import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { perCollection } from "@weft/domain/core/SystemKeys"
 import { withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { Description } from "@weft/domain/internal"
@@ -40,11 +41,13 @@ export const withAuditLog = (
     const collections = namesOf(request.writes)
     // A store refuses writes without an id.
     if (request.id === undefined || collections.length === 0) return request
+    const cleanupOf = cleanedUp(request.writes).filter((owner) => owner !== user)
     const commit: typeof Commit.Type = {
       ...request.id,
       ...(user !== undefined && { user }),
       atMillis: nowMillis,
-      collections
+      collections,
+      ...(cleanupOf.length > 0 && { cleanupOf })
     }
     const value = withExpiry(base.codec!.encode(commit, schemaNumber, base.items), nowMillis + base.timeToLiveMillis)
     return {
@@ -62,6 +65,18 @@ export const withAuditLog = (
     recentKeys: backend.recentKeys,
     outcome: (id) => backend.outcome(id)
   }
+}
+
+/** The users whose cleanup actions some writes finish. */
+const cleanedUp = (writes: ReadonlyArray<Write>): ReadonlyArray<string> => {
+  const { cleanup } = Cells.prefixes
+  const owners = writes.flatMap((write) => {
+    const sid =
+      write._tag === "Delete" && write.key.startsWith(cleanup) ? Cells.trySidOf(write.key, cleanup) : undefined
+    // A session that a server holds for a user has a colon in place of the slash.
+    return (sid && Cells.userOf(sid.replace(":", "/"))) || []
+  })
+  return [...new Set(owners)]
 }
 
 /** The collections whose data or schemas some writes change. Other cells of Weft itself belong to none. */

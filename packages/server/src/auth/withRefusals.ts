@@ -3,17 +3,25 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
 import type { Reply } from "@weft/domain/core/commits/Commit"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import type { Refused } from "../serve/refusals.ts"
 
 type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
 const isDenial = (reply: Reply): reply is Denial => reply._tag === "Refused" && reply.reason === "Denied"
 
+/** Returns a function that reports an error if it is a denial. */
+export const reportDenial =
+  (refused: Refused) =>
+  (error: unknown): Effect.Effect<void> =>
+    error instanceof StoreError && error.reason._tag === "Denied"
+      ? refused({ what: "call", reason: "Denied", message: error.reason.message })
+      : Effect.void
+
 /** Returns the same store. The messages of denials name the user. */
 export const withRefusals = (backend: Backend["Service"], refused: Refused): Backend["Service"] => {
   const report = ({ message }: { readonly message: string }) => refused({ what: "call", reason: "Denied", message })
-  const reportError = ({ reason }: StoreError) => (reason._tag === "Denied" ? report(reason) : Effect.void)
+  const reportError = reportDenial(refused)
   return {
     ...backend,
     read: (request) => Effect.tapError(backend.read(request), reportError),

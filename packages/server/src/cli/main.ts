@@ -1,14 +1,30 @@
 /** Runs the command that the arguments name. */
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
+import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Runtime from "effect/Runtime"
 import * as Command from "effect/cli/Command"
+import { withoutPassword } from "@weft/backends/Backends"
 import { weft } from "./weft.ts"
+
+/** The parser repeats an argument that it does not expect. That may be an address with a password. */
+const hidePasswords = (part: unknown): unknown =>
+  process.argv
+    .flatMap((argument) => /\w+:\/\/.*/s.exec(argument) ?? [])
+    .reduce((text, address) => {
+      if (typeof text !== "string") return text
+      const hidden = () => withoutPassword(address)
+      return text.replaceAll(address, hidden).replaceAll(JSON.stringify(address).slice(1, -1), hidden)
+    }, part)
 
 const main = Command.run(weft, { version: "0.1.0" }).pipe(
   Effect.provide(NodeServices.layer),
+  Effect.provideService(Console.Console, {
+    ...console,
+    error: (...parts) => console.error(...parts.map(hidePasswords))
+  }),
   // Only results go to stdout.
   Effect.provideService(Logger.LogToStderr, true)
 )

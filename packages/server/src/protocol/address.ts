@@ -25,10 +25,12 @@ const defaultPorts = { weft: defaultPort, wefts: defaultPort, ws: 80, wss: 443 }
 
 const parseOne = (text: string): Addresses | undefined => {
   const [, given = "", token, list = "", path = "/"] =
-    /^(wefts?|wss?):\/\/(?:([^@/]+)@)?([^/?#@]+)(\/[^?#]*)?$/i.exec(text) ?? []
+    /^(wefts?|wss?):\/\/(?:(.+)@)?([^/?#@]+)(\/[^?#@]*)?$/is.exec(text) ?? []
   // Another scheme has no list, so no server is valid.
   const scheme = given.toLowerCase() as keyof typeof defaultPorts
   const isWebSocket = scheme === "ws" || scheme === "wss"
+  // The `@` may be part of a path, or the `/` part of a token.
+  if (isWebSocket && token?.includes("/") === true) return undefined
   const servers = list.split(",").map((server): Server | undefined => {
     const [, host, port] = /^(\[[0-9a-f:.]+\]|[^:[\]]+)(?::(\d{1,5}))?$/i.exec(server) ?? []
     return host === undefined || Number(port ?? 0) > 65_535 || (path !== "/" && !isWebSocket)

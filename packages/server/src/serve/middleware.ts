@@ -11,6 +11,8 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { User } from "../auth/Rights.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
 import { permitted, permittedStream, type Target } from "../auth/permitted.ts"
+import { reportDenial } from "../auth/withRefusals.ts"
+import { refusals } from "./refusals.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
 import { payloadBytes } from "./payloadBytes.ts"
 import { InFlight, type LaneName, type Work, type WorkLimits, Workload } from "./Workload.ts"
@@ -46,6 +48,7 @@ export const guards = (
   readonly stream: Guard<Stream.Stream<any, StoreError, any>>
 } => {
   const workload = new Workload(limits)
+  const reportError = reportDenial(refusals())
   const connections = new WeakMap<ServerClient, InFlight>()
   const workOf = (name: string, lane: LaneName, user: string | undefined, payload: unknown, call: Call): Work => {
     let connection = connections.get(call.client)
@@ -66,13 +69,14 @@ export const guards = (
       return (payload, call) => {
         const counted = Effect.withFiber((fiber) => {
           const user = fiber.getRef(User)
-          return workload.call(workOf(name, lane, user, payload, call), (yieldTurn) => {
+          const called = workload.call(workOf(name, lane, user, payload, call), (yieldTurn) => {
             const handled = handler(payload, call, (run) =>
               user === undefined || target === undefined ? run : permitted(user, target, run)
             )
             // Only the application knows whether its function waits.
             return target?.kind === "function" ? Effect.provideService(handled, OnWait, yieldTurn) : handled
           })
+          return user === undefined ? called : Effect.tapError(called, reportError)
         })
         return withoutDefects(name, answerWhenRead(counted))
       }
@@ -84,7 +88,10 @@ export const guards = (
             user === undefined || target === undefined ? run : permittedStream(user, target, run)
           )
         )
-        return workload.stream(workOf(name, "wait", user, payload, call), parts)
+        return workload.stream(
+          workOf(name, "wait", user, payload, call),
+          user === undefined ? parts : Stream.tapError(parts, reportError)
+        )
       })
       return streamWithoutDefects(name, partsWhenRead(Stream.unwrap(opened)))
     }

@@ -1,25 +1,33 @@
 /** What operators expect of a server and its command line. */
 import * as fs from "node:fs"
 import { join } from "node:path"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Metric from "effect/Metric"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
 import { DMap, DQueue, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
+import * as Cells from "@weft/domain/core/sessions/SessionCells"
 import { perCollection } from "@weft/domain/core/SystemKeys"
 import { Value } from "@weft/domain/core/values/Value"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { audit, rights } from "../../src/auth/Rights.ts"
 import * as Tokens from "../../src/auth/Tokens.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { authority, server } from "../support/certificates.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve, version } from "../support/served.ts"
-import { serveHere } from "../support/serveHere.ts"
+import { serveHere, until } from "../support/serveHere.ts"
 import { directory } from "../support/serveProcess.ts"
 
 const [admin, shop] = [Redacted.make("a".repeat(32)), Redacted.make("s".repeat(32))]
@@ -179,6 +187,44 @@ it("the audit log names every collection of a commit, also if only a Schema chan
         ["shop-0"],
         ["shop-x"]
       ])
+    })
+  ))
+
+it("a typed call that is denied is counted", () =>
+  run(
+    Effect.gen(function* () {
+      const collections = { wages: mapOf("wages") }
+      const layer = StoreServer.layerWith(collections, { port: 0, token: admin, users: { shop } })
+      const { address } = Context.get(yield* Layer.build(Layer.provide(layer, MemoryBackend.layer())), SocketServer)
+      const client = Client.layer(collections, `weft://127.0.0.1:${"port" in address ? address.port : 0}`, {
+        token: shop
+      })
+      const { wages } = Collections.remote(collections)
+      yield* Effect.provide(
+        Effect.all([Effect.flip(wages.get("ada")), Effect.flip(Stream.runDrain(wages.changes()))]),
+        client
+      )
+      const counted = (yield* Metric.snapshot).filter(({ id }) => id === "weft_server_refusals_total")
+      expect(counted).toMatchObject([{ attributes: { what: "call", reason: "Denied" }, state: { count: 2 } }])
+    }).pipe(Effect.provideService(Metric.MetricRegistry, new Map()))
+  ))
+
+it("the audit log has what the server changes when a user's session ends", () =>
+  run(
+    Effect.gen(function* () {
+      const { as, backendOf } = yield* served
+      yield* mapOf("shop-stock").set("tea", "3").pipe(as(admin))
+      const { commit } = yield* Effect.provide(Backend, yield* Layer.build(backendOf(shop)))
+      // Its session has never existed, so it counts as ended.
+      const value = Cells.cleanupValue({ kind: "remove", keys: [encode(["shop-stock", true, "tea"])] })
+      const writes = [{ _tag: "Set", key: Cells.cleanupPrefix("shop/x") + encode([0]), value }] as const
+      expect(yield* commit([{ ...request(), writes }])).toMatchObject([{ _tag: "Committed" }])
+      yield* rights.remove("shop").pipe(as(admin))
+      yield* until(Effect.map(mapOf("shop-stock").has("tea"), (has) => !has)).pipe(as(admin))
+      expect((yield* audit.values().pipe(as(admin))).at(-1)).toMatchObject({
+        collections: ["shop-stock"],
+        cleanupOf: ["shop"]
+      })
     })
   ))
 
