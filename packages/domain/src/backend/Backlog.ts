@@ -39,6 +39,8 @@ export class Backlog {
   /** How long the queue has grown, in units of `maxQueueMillis`. */
   #grown = 0
   #lastMillis = 0
+  /** An error costs as much as a call, and most calls may be refused. */
+  readonly #errors = new Map<string, StoreError>()
   #unloadedMillis: number | undefined
   /** The longest period since the queue was last short. Its work may wait longer by that, as after an outage. */
   stallMillis = 0
@@ -98,12 +100,16 @@ export class Backlog {
 
   /** Returns the error of work that has waited too long. `what` begins its message. */
   tooLate(what: string): StoreError {
-    return storeError(
+    const known = this.#errors.get(what)
+    if (known !== undefined) return known
+    const error = storeError(
       new Overloaded({
         message: `${what} has waited too long, because the store gets more work than it can do (maxQueueMillis is ${this.maxQueueMillis}). Nothing was changed. Retry later with a backoff, or send less`,
         limit: "maxQueueMillis",
         max: this.maxQueueMillis
       })
     )
+    this.#errors.set(what, error)
+    return error
   }
 }
