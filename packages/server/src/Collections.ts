@@ -21,6 +21,7 @@ import type { Check, Client, Rpcs } from "./collections/kinds.ts"
 import { planOf } from "./collections/plan.ts"
 
 export { Remote, type RemoteOptions } from "./client/Remote.ts"
+export type { RemoteRun } from "./collections/jobs.ts"
 export type { Client, Rpcs, Services } from "./collections/kinds.ts"
 export { layerHandlers, type ServerOptions } from "./serve/collectionHandlers.ts"
 

@@ -14,13 +14,20 @@
  */
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
+import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import type { DJobs, JobLost } from "@weft/domain/DJobs"
+import { ClientSessions, Description } from "@weft/domain/internal"
 import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Transaction } from "@weft/domain/Transaction"
 import * as Tx from "@weft/domain/Tx"
+import { User } from "./auth/Rights.ts"
+import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
 import type { ServerFunction } from "./collections/serverFunction.ts"
+import { hasNoSession } from "./protocol/sessionHeaders.ts"
 
+export { JobLease } from "./collections/jobs.ts"
 export type { ServerFunction } from "./collections/serverFunction.ts"
 
 export interface Options<
@@ -69,3 +76,24 @@ export const make = <
     )
   return Object.assign(call, { "~serverFunction": { name, store, payload, success, error } })
 }
+
+/**
+ * Completes a job whose handler runs in the calling client, as `Run.complete` does. The handler sends its `run.lease`.
+ * Call this in the function that stores what the job has done. Then both take effect, or neither does, and nothing is
+ * stored twice. Fails with `JobLost` if the job does not belong to that run any more.
+ */
+export const completeJob = <A, B, R>(
+  jobs: DJobs<A, B, R>,
+  { id, job, session }: typeof JobLease.Type,
+  ...[result]: unknown extends B ? [] : [result: B]
+): Effect.Effect<void, JobLost | StoreError, R> =>
+  Effect.flatMap(User, (user) =>
+    // `DJobs.make` has made it.
+    (jobs as LocalJobs<A, B>).forClients
+      .use(id, (run) => completeRun(run, result))
+      .pipe(
+        Effect.provideContext(ClientSessions.contextOf(Description.of(jobs)!.base.store, heldFor(user, session))),
+        Effect.catchIf(hasNoSession, () => Effect.succeed(false)),
+        Effect.flatMap((isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(jobs.name, job))))
+      )
+  )

@@ -27,7 +27,7 @@ import {
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import type { Key, Stamp } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
-import { recoverAbandoned } from "@weft/domain/internal"
+import { outsideTransactions, recoverAbandoned } from "@weft/domain/internal"
 import { transactWith } from "@weft/domain/Tx"
 import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
@@ -40,6 +40,8 @@ import { SpaceCells } from "./internal/SpaceCells.ts"
 import { type Found, type Taken, tupleOf } from "./internal/SpaceTypes.ts"
 import * as blockingTakes from "./internal/blockingTakes.ts"
 import { byLength } from "./internal/byLength.ts"
+import * as clientTakes from "./internal/clientTakes.ts"
+import type { PlacedNotice, SpaceForClients } from "./internal/SpaceForClients.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { prepareRewrite } from "./internal/rewriteTuples.ts"
 import type { Migration } from "@weft/domain/Migrations"
@@ -89,6 +91,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   private readonly isTuple: (value: unknown) => boolean
   private readonly watchers = new WeakMap<object, SpaceWatcher.SpaceWatcher<T>>()
   private readonly indexes: Indexes<T>
+  readonly "~spaceForClients": SpaceForClients<T>
 
   constructor(name: string, definition: StoreDefinition<Schema.Constraint, Ps, Id>) {
     this.name = name
@@ -111,6 +114,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     this.isBounded = definition.maxTuples !== undefined
     this.describe = describer(definition.tuple)
     this.isTuple = Schema.is(definition.tuple)
+    this["~spaceForClients"] = this.forClients(definition.tuple)
   }
 
   // Adding tuples ----------------------------------------------------------------------------------------------------
@@ -273,25 +277,30 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       }))
     })
 
-  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError.StoreError, Id> => {
+  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError.StoreError, Id> =>
+    // Notices carry tuples that matched the template.
+    Stream.map(this.notices(template, undefined), ({ notice }) => notice as Notice<Match<T, P>>)
+
+  private notices(template: unknown, options: Changes.Options | undefined) {
     const started = Effect.map(this.prepare(template), ({ compiled }) => {
       const stampOf = (key: Key) => decodePart(key, this.cells.keys.tuples.length).part as Stamp
       const decode = (tx: TxView, value: Found<T>["value"], key: Key) => this.base.decode(tx, value, key)
-      return Changes.items<Stamp, T>(this.base, stampOf, decode, undefined).pipe(
-        Stream.mapEffect((change): Effect.Effect<ReadonlyArray<Notice<T>>> => {
-          if (change._tag === "Gap") return Effect.succeed([{ _tag: "Missed", count: change.to - change.from }])
+      return Changes.items<Stamp, T>(this.base, stampOf, decode, options).pipe(
+        Stream.map((change): ReadonlyArray<PlacedNotice<T>> => {
+          if (change._tag === "Gap")
+            return [{ position: change.to, notice: { _tag: "Missed", count: change.to - change.from } }]
           // A tuple that was requeued keeps its old stamp. Listeners got it when it was added.
-          if (change._tag !== "Added" || change.key.version !== change.version) return Effect.succeed([])
-          return Effect.succeed(
-            Template.matchesSafely(compiled, change.value) ? [{ _tag: "Out", tuple: change.value }] : []
-          )
+          if (change._tag !== "Added" || change.key.version !== change.version) return []
+          const { index, origin, value: tuple, version } = change
+          return Template.matchesSafely(compiled, tuple)
+            ? [{ position: { index, origin, version }, notice: { _tag: "Out", tuple } }]
+            : []
         }),
         Stream.flattenIterable,
         Stream.buffer({ capacity: this.limits.listenerBuffer })
       )
     })
-    // Notices carry tuples that matched the template.
-    return Stream.unwrap(started) as Stream.Stream<Notice<Match<T, P>>, StoreError.StoreError, Id>
+    return Stream.unwrap(started)
   }
 
   // State of the space -----------------------------------------------------------------------------------------------
@@ -311,6 +320,33 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return inSmallSteps(maxDeadLetters, (limit) =>
       this.base.operation("takeDeadLetters", (tx) => this.cells.takeDead(tx, limit()))
     )
+  }
+
+  private forClients(tuple: Schema.Constraint): SpaceForClients<T> {
+    const { base, cells } = this
+    return {
+      space: this,
+      store: base.store,
+      tuple,
+      prepare: (template) => outsideTransactions(this.prepare(template)),
+      take: (template, which) =>
+        this.readOperation("take", template, (tx, compiled, { templates }) => {
+          if (which === "oldest") return clientTakes.removed(cells.takeOldest(tx, compiled, templates, 1))
+          const search = () =>
+            which === "all"
+              ? cells.allUnawaited(tx, compiled, templates, "removeExpired")
+              : Option.toArray(Option.fromUndefinedOr(cells.oldestUnawaited(tx, compiled, templates, "removeExpired")))
+          return clientTakes.removed(this.takeFound(tx, search))
+        }),
+      requeue: (undo) => clientTakes.requeue(cells, undo),
+      lease: (template, id) =>
+        Effect.flatMap(this.prepare(template), ({ compiled, watcher }) =>
+          clientTakes.lease(this.takeContext(compiled, watcher), id)
+        ),
+      receive: (id) => clientTakes.receive(cells, id),
+      end: (id, how) => clientTakes.end(cells, id, how),
+      notices: (template, from) => this.notices(template, { from })
+    }
   }
 
   // Helpers ----------------------------------------------------------------------------------------------------------

@@ -306,34 +306,38 @@ class Impl<A> implements DTopic<A, any> {
     return last === undefined ? cursor : this.#cursorOf(last.key)
   }
 
-  readonly messages = ({ from }: { readonly from?: From | undefined } = {}) => {
+  readonly messages = ({ from }: { readonly from?: From | undefined } = {}) =>
+    Stream.unwrap(Effect.map(this.messagesFrom(from), ({ messages }) => messages))
+
+  /** Also returns where the messages begin. For RPC, where a stream goes on from there after a lost connection. */
+  readonly messagesFrom = (from: From | undefined) => {
     const begin = this.#base.operation("messages", (tx) => {
       if (typeof from !== "object" || "last" in from) return { cursor: this.#startCursor(tx, from), epoch: epochIn(tx) }
       const cursor = this.#withTag(tx, from)
       this.#isLost(tx, cursor)
       return { cursor, epoch: epochOfCursor(cursor) }
     })
-    return Stream.unwrap(
-      Effect.map(begin, (first) => {
-        let { cursor, epoch } = first
-        const page = inSmallSteps(maxPageMessages, (limit) =>
-          this.#base.operation("messages", (tx) => {
-            const isLost = this.#isLost(tx, cursor)
-            return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit()) }
+    return Effect.map(begin, (first) => {
+      let { cursor, epoch } = first
+      const page = inSmallSteps(maxPageMessages, (limit) =>
+        this.#base.operation("messages", (tx) => {
+          const isLost = this.#isLost(tx, cursor)
+          return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit()) }
+        })
+      )
+      const messages = Stream.fromEffectRepeat(
+        Effect.map(page, ({ isLost, messages }) => {
+          cursor = this.#cursorAt(messages.at(-1)!.position)
+          return messages.map((message, i) => {
+            const before = epoch
+            epoch = Math.max(epoch, epochOf(message.position.version))
+            return epoch > before || (isLost && i === 0) ? { ...message, hasMissed: true } : message
           })
-        )
-        return Stream.fromEffectRepeat(
-          Effect.map(page, ({ isLost, messages }) => {
-            cursor = this.#cursorAt(messages.at(-1)!.position)
-            return messages.map((message, i) => {
-              const before = epoch
-              epoch = Math.max(epoch, epochOf(message.position.version))
-              return epoch > before || (isLost && i === 0) ? { ...message, hasMissed: true } : message
-            })
-          })
-        ).pipe(Stream.flattenIterable)
-      })
-    )
+        })
+      ).pipe(Stream.flattenIterable)
+      const start: From = cursor === "" ? "start" : positionOf(cursor)
+      return { start, messages }
+    })
   }
 
   readonly subscribe = (name: string, { from }: { readonly from?: From | undefined } = {}) => {

@@ -22,6 +22,9 @@ import type { CallId } from "../protocol/callId.ts"
 import type { Mode } from "../protocol/Mode.ts"
 import type { RecentCalls } from "../serve/RecentCalls.ts"
 
+/** Requeues what a call has taken. */
+export type Undo = (taken: string) => Effect.Effect<void, StoreError, any>
+
 /** What a server lends to an operation for one call. */
 export interface ServerCall {
   /** The id of a call that writes, if the client has sent one. */
@@ -38,8 +41,14 @@ export interface ServerCall {
   orNone<A, E>(operation: Effect.Effect<A, E, any>): Effect.Effect<Option.Option<A>, E | StoreError, any>
   /** Inside a transaction: waits for a change unless the condition holds. */
   check(condition: boolean): Effect.Effect<void, never, any>
-  /** Requeues what the call with this id has taken from the member's store. */
-  requeue(id: CallId): Effect.Effect<void, StoreError, any>
+  /** The present version of the member's store. */
+  readonly version: Effect.Effect<number, StoreError, any>
+  /** Requeues what the call with this id has taken from the member's store. `undo` is that of `undoBy`. */
+  requeue(id: CallId, undo?: Undo): Effect.Effect<void, StoreError, any>
+  /** For a take that does more than delete its items. `requeue` gives `taken` to `undo`, unless it is empty. */
+  undoBy(taken: string, undo: Undo): void
+  /** Returns the handles of the members with a name. Fails with `Denied` unless the user may write them. */
+  writable(name: string): Effect.Effect<ReadonlyArray<unknown>, StoreError, any>
 }
 
 /**
@@ -133,6 +142,8 @@ type NamesOf<T, O> = { [N in keyof T]: T[N] extends O ? N : never }[keyof T] & s
 export interface Caller<T> {
   /** The name of the member. */
   readonly name: string
+  /** The key of its store. */
+  readonly store: string | undefined
   /** Calls an operation with one result. The times of `options` join the payload, in milliseconds. */
   readonly send: <N extends NamesOf<T, { readonly mode: Call<any, any, any>["mode"] }>>(
     operation: N,

@@ -3,8 +3,8 @@ import * as Schema from "effect/Schema"
 import type { DBytes } from "@weft/domain/DBytes"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable } from "../protocol/Wire.ts"
-import { changesPayload } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const bytesTable = (h: DBytes<any>) => {
   const bytes = Schema.Uint8ArrayFromBase64
@@ -15,7 +15,7 @@ const bytesTable = (h: DBytes<any>) => {
     write: rpc("write", { offset: Schema.Int, bytes }, Schema.Void, (p) => h.write(p.offset, p.bytes)),
     append: rpc("write", { bytes }, Schema.Void, (p) => h.append(p.bytes)),
     resize: rpc("write", { size: Schema.Int }, Schema.Void, (p) => h.resize(p.size)),
-    changes: feed(changesPayload, changeOf(Schema.Int, bytes), (p) => h.changes(p))
+    changes: changesFeed(changeOf(Schema.Int, bytes), (p) => h.changes(p))
   }
 }
 
@@ -28,7 +28,7 @@ const bytesHandle = ({ listen, name, send }: Caller<BytesTable>): DBytes<Remote>
   write: (offset, bytes) => send("write", { offset, bytes }),
   append: (bytes) => send("append", { bytes }),
   resize: (size) => send("resize", { size }),
-  changes: (options = {}) => listen("changes", options)
+  changes: (options = {}) => withoutStart(listen("changes", options))
 })
 
 export interface BytesKind extends KindTypes {

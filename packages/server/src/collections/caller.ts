@@ -23,8 +23,9 @@ const timesInMillis = ({ delay, timeToLive }: OfferOptions): Effect.Effect<objec
   })
 
 /** Returns the caller of a member whose calls are tagged `tag.operation`. */
-const callerOf = (tag: string, { name, table }: Member): Caller<any> => ({
+const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => ({
   name,
+  store: store?.key,
   send: (operation, payload: any, options) => {
     const label = `${tag}.${operation}`
     const { isUpkeep, mode } = table[operation]!

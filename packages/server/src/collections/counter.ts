@@ -3,8 +3,8 @@ import * as Schema from "effect/Schema"
 import type { DCounter } from "@weft/domain/DCounter"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
-import { changesPayload } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const counterTable = (h: DCounter<any>) => ({
   get: rpc("read", {}, Schema.Number, () => h.get),
@@ -12,7 +12,7 @@ const counterTable = (h: DCounter<any>) => ({
   addAndGet: rpc("write", { delta: Schema.Number }, Schema.Number, (p) => h.addAndGet(p.delta)),
   set: rpc("write", { value: Schema.Number }, Schema.Void, (p) => h.set(p.value)),
   reset: rpc("write", {}, Schema.Void, () => h.reset),
-  changes: feed(changesPayload, changeOf(Schema.Void, Schema.Number), (p) => h.changes(p))
+  changes: changesFeed(changeOf(Schema.Void, Schema.Number), (p) => h.changes(p))
 })
 
 type CounterTable = ReturnType<typeof counterTable>
@@ -26,7 +26,7 @@ const counterHandle = ({ listen, name, send }: Caller<CounterTable>): DCounter<R
   addAndGet: (delta) => send("addAndGet", { delta }),
   set: (value) => send("set", { value }),
   reset: send("reset", {}),
-  changes: (options = {}) => listen("changes", options)
+  changes: (options = {}) => withoutStart(listen("changes", options))
 })
 
 export interface CounterKind extends KindTypes {

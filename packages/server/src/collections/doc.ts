@@ -12,8 +12,8 @@ import { DocNode, JsonCodec } from "@weft/domain/internal"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
-import { changesPayload } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 type Path = ReadonlyArray<string>
@@ -113,16 +113,19 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
         ),
       { runs: "transaction" }
     ),
-    changes: feed({ ...path, ...changesPayload }, changeOf(path.path, Schema.Struct(part)), ({ from, path: keys }) =>
-      Stream.unwrap(
-        withPart({ path: keys }, (doc) =>
-          Effect.succeed(
-            Stream.mapEffect(doc.changes({ from }), (change) =>
-              parts.change(change, (at, value) => parts.toJson(at, value))
+    changes: changesFeed(
+      changeOf(path.path, Schema.Struct(part)),
+      ({ from, path: keys }) =>
+        Stream.unwrap(
+          withPart({ path: keys }, (doc) =>
+            Effect.succeed(
+              Stream.mapEffect(doc.changes({ from }), (change) =>
+                parts.change(change, (at, value) => parts.toJson(at, value))
+              )
             )
           )
-        )
-      )
+        ),
+      path
     )
   }
 }
@@ -151,7 +154,7 @@ const docHandle = (caller: Caller<DocTable>, local: AnyDoc, parts: PartCodec): D
         })
       ),
     changes: (options) =>
-      Stream.mapEffect(listen("changes", { path: keys, ...options }), (change) =>
+      Stream.mapEffect(withoutStart(listen("changes", { path: keys, ...options })), (change) =>
         parts.change(change, (at, json) => parts.fromJson(at, json))
       )
   }

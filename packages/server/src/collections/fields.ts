@@ -1,7 +1,6 @@
 /** Fields of payloads, and operations, that several kinds share. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { Origin } from "../protocol/Wire.ts"
 import { rpc } from "./Kind.ts"
 
 /** A `CallId`. */
@@ -9,11 +8,6 @@ export const callIdFields = { series: Schema.String, sequence: Schema.Int }
 export const limitField = { limit: Schema.optionalKey(Schema.Int) }
 export const Version = Schema.Int
 export const Expected = Schema.Union([Schema.Literal("empty"), Version])
-export const changesPayload = {
-  from: Schema.optional(
-    Schema.Union([Version, Schema.Struct({ version: Version, index: Schema.Int, origin: Schema.optional(Origin) })])
-  )
-}
 
 /** The payload of a call with an optional limit. */
 export const limitPayload = (limit: number | undefined) => (limit === undefined ? {} : { limit })

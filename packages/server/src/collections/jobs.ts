@@ -1,19 +1,24 @@
 /**
- * Job queues (`DJobs`) over RPC: the operations of the server, and the handle of a client. Clients can add and manage
- * jobs, but not run workers: a worker needs a session in the process that has the store.
+ * Job queues (`DJobs`) over RPC. The handlers of a worker run in the client, which holds their jobs under its session.
+ * The server decides all else: limits, retries and schedules.
  */
 import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import type { AddOptions, DJobs } from "@weft/domain/DJobs"
+import * as SchemaGetter from "effect/SchemaGetter"
+import type { AddOptions, DJobs, Run, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
-import { cronOf, storedCron, StoredCron } from "@weft/domain/internal"
-import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
+import { JobLost, runWorker } from "@weft/domain/internal/client"
+import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
+import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
+import { upkeep } from "../locks/sessionTable.ts"
+import { Name } from "../protocol/sessionHeaders.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { limitPayload } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { endOf, type Lease, LeaseId, leasing, remoteHandlers, toExit } from "./leases.ts"
 
 const State = Schema.Literals(["waiting", "delayed", "active", "completed", "dead"])
 const maybeNumber = Schema.optional(Schema.Number)
@@ -36,10 +41,65 @@ const jobOf = <A, B>(value: Wire<A>, result: Wire<B>) =>
     session: Schema.UndefinedOr(Schema.String)
   })
 
-const jobsTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>, result: Wire<B>) => {
+/** A result that the queue does not keep is not sent. */
+const Dropped = Schema.Null.pipe(
+  Schema.decodeTo(Schema.Unknown, {
+    decode: SchemaGetter.succeed(undefined),
+    encode: SchemaGetter.transform(() => null)
+  })
+)
+
+/** The handle of a job queue where its store is. */
+export type LocalJobs<A, B> = DJobs<A, B, any> & { readonly forClients: JobsForClients<A, B> }
+
+const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>) => {
+  const id = { id: LeaseId }
+  const own = { right: "own" } as const
+  return {
+    lease: rpc(
+      "wait",
+      id,
+      Schema.Option(Schema.Struct({ id: Schema.String, value, attempts: Schema.Int })),
+      (p) => h.forClients.take(p.id),
+      leasing
+    ),
+    end: rpc(
+      "read",
+      { ...id, end: endOf(result) },
+      Schema.Boolean,
+      (p) => h.forClients.end(p.id, toExit(p.end)),
+      upkeep
+    ),
+    complete: rpc(
+      "write",
+      { ...id, result },
+      Schema.Boolean,
+      (p) => h.forClients.use(p.id, (run) => completeRun(run, p.result)),
+      own
+    ),
+    progress: rpc(
+      "write",
+      { ...id, progress: Schema.Json },
+      Schema.Boolean,
+      (p) => h.forClients.use(p.id, (run) => run.progress(p.progress)),
+      own
+    ),
+    /** Makes delayed jobs ready and adds those of schedules, for as long as a worker runs. */
+    schedule: rpc("wait", {}, Schema.Void, () => h.forClients.schedule, leasing)
+  }
+}
+
+/** `complete` ignores the result if the queue keeps none. */
+export const completeRun = <B>(run: Run<any, any>, result: B) =>
+  (run.complete as (result: B) => ReturnType<typeof run.complete>)(result) // its type hides the parameter then
+
+/** `result` is `undefined` if the queue keeps no results. */
+export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B> | undefined) => {
+  const result = kept ?? wire<B>(Dropped)
   const job = jobOf(value, result)
   const id = { id: Schema.String }
   return {
+    ...workerTable(h, value, result),
     add: rpc(
       "write",
       {
@@ -99,9 +159,73 @@ const timesOf = ({ at, delay, uniqueFor }: AddOptions) =>
     }
   })
 
-type RemoteJobs<A, B> = Omit<DJobs<A, B, Remote>, "worker" | "process">
+/** Names a run of a job. A function of the server can complete the job by it (`ServerFunction.completeJob`). */
+export const JobLease = Schema.Struct({ job: Schema.String, session: Name, id: LeaseId })
 
-const jobsHandle = <A, B>({ name, send }: Caller<JobsTable<A, B>>): RemoteJobs<A, B> => ({
+/** One run of a job, for a handler in a client. */
+export interface RemoteRun<in out B> extends Run<B, Remote> {
+  readonly lease: typeof JobLease.Type
+}
+
+type Handler<A, B, C, E, R> = (value: A, run: RemoteRun<B>) => Effect.Effect<C, E, R>
+
+export interface RemoteJobs<in out A, in out B> extends Omit<DJobs<A, B, Remote>, "process" | "worker"> {
+  /** As `DJobs.worker`. The handlers run here. */
+  readonly worker: <E, R>(
+    handler: Handler<A, B, B, E, R>,
+    options?: WorkerOptions
+  ) => Effect.Effect<never, StoreError, Remote | R>
+  /** As `DJobs.process`. The handler runs here. */
+  readonly process: <C extends B, E, R>(handler: Handler<A, B, C, E, R>) => Effect.Effect<C, E | StoreError, Remote | R>
+}
+
+export const jobLost = (queue: string, id: string): JobLost => {
+  const message = `Job queue ${JSON.stringify(queue)}: job ${JSON.stringify(id)} does not belong to this handler any more. It was completed or removed, or its client lost its lease. Nothing was done`
+  return new JobLost({ id, message })
+}
+
+const workersOf = <A, B>({
+  name,
+  send,
+  store
+}: Caller<JobsTable<A, B>>): Pick<RemoteJobs<A, B>, "process" | "worker"> => {
+  type Taken = { readonly id: string; readonly value: A; readonly attempts: number }
+  const label = `Job queue ${JSON.stringify(name)}`
+  const { handle, handleNext } = remoteHandlers<Taken, B>(
+    { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
+    ({ id }) => `${label}: job ${JSON.stringify(id)}`
+  )
+  const withRun =
+    <C, E, R>(handler: Handler<A, B, C, E, R>) =>
+    ({ call, id, item, session }: Lease<Taken, B>) => {
+      const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
+        Effect.flatMap(call(step), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
+      return handler(item.value, {
+        id: item.id,
+        attempts: item.attempts,
+        lease: { job: item.id, session: session.id, id },
+        complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
+        progress: (progress) => orLost(send("progress", { id, progress }))
+      })
+    }
+  return {
+    process: (handler) => handle(withRun(handler)),
+    worker: (handler, options) =>
+      runWorker({
+        label,
+        options,
+        isClosing: Effect.succeed(false),
+        scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
+        start: (length, running) => ({
+          loops: Array.from({ length }, () => handleNext(withRun(handler), running)),
+          stop: Effect.void
+        })
+      })
+  }
+}
+
+export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable<A, B>>): RemoteJobs<A, B> => ({
+  ...workersOf({ listen, name, send, store }),
   name,
   add: (value, options: AddOptions = {}) => {
     const { id, priority } = options
@@ -123,6 +247,6 @@ export interface JobsKind extends KindTypes {
 }
 
 export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { result, value }) => ({
-  table: jobsTable(handle, wire(value!), wire(result ?? Schema.Unknown)),
+  table: jobsTable(handle, wire(value!), result && wire(result)),
   client: jobsHandle
 }))

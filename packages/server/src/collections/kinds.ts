@@ -16,7 +16,6 @@ import { docKind } from "./doc.ts"
 import { jobsKind } from "./jobs.ts"
 import type { Call, Declaration, Feed, Kind, Member, Types } from "./Kind.ts"
 import { listKind } from "./list.ts"
-import { localTuplesKind } from "./localTuples.ts"
 import { mapKind } from "./map.ts"
 import { queryKind } from "./query.ts"
 import { queueKind } from "./queue.ts"
@@ -25,6 +24,8 @@ import { functionKind } from "./serverFunction.ts"
 import { setKind } from "./set.ts"
 import { structKind } from "./struct.ts"
 import { topicKind } from "./topic.ts"
+import { localTuplesKind } from "./tuples/local.ts"
+import { storedTuplesKind } from "./tuples/stored.ts"
 
 /** A handle is of the first kind that accepts it. */
 export const kinds = [
@@ -40,6 +41,7 @@ export const kinds = [
   bytesKind,
   docKind,
   localTuplesKind,
+  storedTuplesKind,
   treeKind,
   coordinationKind,
   queryKind,

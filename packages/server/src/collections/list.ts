@@ -4,8 +4,8 @@ import * as Schema from "effect/Schema"
 import type { DList } from "@weft/domain/DList"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
-import { changesPayload } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const at = { index: Schema.Int }
@@ -24,7 +24,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
     values: rpc("read", { from: bound, until: bound }, Schema.Array(value), (p) => h.values(p)),
     size: rpc("read", {}, Schema.Int, () => h.size),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
-    changes: feed(changesPayload, changeOf(Schema.Int, value), (p) => h.changes(p))
+    changes: changesFeed(changeOf(Schema.Int, value), (p) => h.changes(p))
   }
 }
 
@@ -54,7 +54,7 @@ const listHandle = <A>({ listen, name, send }: Caller<ListTable<A>>): DList<A, R
     size,
     isEmpty: Effect.map(size, (count) => count === 0),
     clear: send("clear", {}),
-    changes: (options = {}) => listen("changes", options)
+    changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }
 

@@ -17,8 +17,8 @@ import {
   wire,
   type Wire
 } from "../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
 import {
-  changesPayload,
   Expected,
   fromStart,
   limitField,
@@ -104,7 +104,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue,
-    changes: feed(changesPayload, changeOf(k, v), (p) => h.changes(p)),
+    changes: changesFeed(changeOf(k, v), (p) => h.changes(p)),
     stream: feed(range, entry, (p) => h.stream(p.range)),
     follow: feed(range, followedOf(k, v), (p) => h.follow(p.range), fromStart)
   }
@@ -165,7 +165,7 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
     isEmpty: Effect.map(send("first", {}), Option.isNone),
     clear: send("clear", {}),
     evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
-    changes: (options = {}) => listen("changes", options),
+    changes: (options = {}) => withoutStart(listen("changes", options)),
     stream: (range) => listen("stream", rangePayload(range)),
     follow: (range) => listen("follow", rangePayload(range))
   }

@@ -10,12 +10,16 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DPriorityQueue, PriorityOptions } from "@weft/domain/DPriorityQueue"
-import type { DQueue } from "@weft/domain/DQueue"
+import type { Delivery, DQueue } from "@weft/domain/DQueue"
+import type { QueueForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
+import { upkeep } from "../locks/sessionTable.ts"
 import { changeOf, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
-import { changesPayload, limitField, limitPayload, optionsOf, requeue } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { limitField, limitPayload, optionsOf, requeue } from "./fields.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { endOf, LeaseId, leasing, remoteHandlers, toExit } from "./leases.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
 const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({
@@ -23,8 +27,32 @@ const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly pr
   priority: payload.priority
 })
 
+type LocalQueue<A> = DPriorityQueue<A, any> & { readonly forClients: QueueForClients<A> }
+
+/** Acknowledged takes (`leases.ts`). */
+const leaseTable = <A>(h: LocalQueue<A>, value: Wire<A>) => ({
+  lease: rpc(
+    "wait",
+    { id: LeaseId },
+    Schema.Option(Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })),
+    (p) =>
+      Effect.map(
+        h.forClients.take(p.id),
+        Option.map(({ delivery }) => delivery)
+      ),
+    leasing
+  ),
+  end: rpc(
+    "read",
+    { id: LeaseId, end: endOf(Schema.Null) },
+    Schema.Boolean,
+    (p) => h.forClients.end(p.id, toExit(p.end)),
+    upkeep
+  )
+})
+
 /** Also for priority queues. Others ignore the priority. */
-const queueTable = <A>(h: DPriorityQueue<A, any>, value: Wire<A>) => {
+const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
   const values = Schema.Array(value)
   const offering = {
     delayMillis: Schema.optionalKey(Schema.Number),
@@ -87,8 +115,9 @@ const queueTable = <A>(h: DPriorityQueue<A, any>, value: Wire<A>) => {
     ),
     reviveDeadLetters: rpc("write", which, Schema.Int, (p) => h.reviveDeadLetters(p.which)),
     clearDeadLetters: rpc("write", which, Schema.Int, (p) => h.clearDeadLetters(p.which)),
+    ...leaseTable(h, value),
     requeue,
-    changes: feed(changesPayload, changeOf(StampWire, value), (p) => h.changes(p))
+    changes: changesFeed(changeOf(StampWire, value), (p) => h.changes(p))
   }
 }
 
@@ -110,13 +139,16 @@ const untilDone = <A>(
 const priorityOf = (options: PriorityOptions | undefined) =>
   options?.priority === undefined ? {} : { priority: options.priority }
 
-type AcknowledgedTakes = "process" | "takeAcknowledged"
-
-const queueHandle = <A>({
-  listen,
-  name,
-  send
-}: Caller<QueueTable<A>>): Omit<DPriorityQueue<A, Remote>, AcknowledgedTakes> => {
+const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): DPriorityQueue<A, Remote> => {
+  const { handle, scoped } = remoteHandlers<Delivery<A>, unknown>(
+    {
+      store,
+      take: (id) => send("lease", { id }),
+      // The result of a handler stays here.
+      end: (id, end) => send("end", { id, end: end._tag === "Succeeded" ? { ...end, result: null } : end })
+    },
+    ({ stamp }) => `Queue ${JSON.stringify(name)}: item ${stamp.version}.${stamp.index}`
+  )
   const takeBetween = (min: number, max: number) =>
     untilDone(send("takeBetween", { min, max }), send("takeBetweenReady", { min, max }))
   const take = Effect.map(takeBetween(1, 1), (taken) => taken[0]!)
@@ -141,12 +173,14 @@ const queueHandle = <A>({
     isFull: send("isFull", {}),
     clear: send("clear", {}),
     stream: Stream.fromEffectRepeat(take),
+    process: (handler) => handle(({ item }) => handler(item.value, item)),
+    takeAcknowledged: Effect.map(scoped(undefined), ({ item }) => item),
     delayed: (limit) => send("delayed", limitPayload(limit)),
     deadLetters: ({ after, limit } = {}) =>
       send("deadLetters", { ...limitPayload(limit), ...(after === undefined ? {} : { after }) }),
     reviveDeadLetters: (which) => send("reviveDeadLetters", which === undefined ? {} : { which }),
     clearDeadLetters: (which) => send("clearDeadLetters", which === undefined ? {} : { which }),
-    changes: (options = {}) => listen("changes", options)
+    changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }
 
@@ -161,10 +195,7 @@ export interface QueueKind extends KindTypes {
   readonly types: this["handle"] extends DQueue<infer A, infer R>
     ? Types<
         QueueTable<A>,
-        Omit<
-          HasPriorities<this["handle"]> extends true ? DPriorityQueue<A, Remote> : DQueue<A, Remote>,
-          AcknowledgedTakes
-        >,
+        HasPriorities<this["handle"]> extends true ? DPriorityQueue<A, Remote> : DQueue<A, Remote>,
         R
       >
     : never

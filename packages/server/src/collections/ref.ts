@@ -5,8 +5,9 @@ import type { SetOptions } from "@weft/domain/DMap"
 import type { DRef } from "@weft/domain/DRef"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
-import { changesPayload, Expected, onlyIf, optionsOf, Version } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
@@ -28,7 +29,7 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
       { runs: "transaction" }
     ),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
-    changes: feed(changesPayload, changeOf(Schema.Void, value), (p) => h.changes(p))
+    changes: changesFeed(changeOf(Schema.Void, value), (p) => h.changes(p))
   }
 }
 
@@ -59,7 +60,7 @@ const refHandle = <A>({ listen, name, send }: Caller<RefTable<A>>): DRef<A, Remo
     modify: update,
     compareAndSet: (expected, value, options) => send("compareAndSet", { expected, value }, options),
     reset: send("reset", {}),
-    changes: (options = {}) => listen("changes", options)
+    changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }
 

@@ -6,7 +6,8 @@ import type { SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
-import { changesPayload, fromStart, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { fromStart, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
@@ -25,7 +26,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     clear: rpc("write", {}, Schema.Void, () => h.clear),
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue,
-    changes: feed(changesPayload, changeOf(value, Schema.Void), (p) => h.changes(p)),
+    changes: changesFeed(changeOf(value, Schema.Void), (p) => h.changes(p)),
     follow: feed(range, followedOf(value, Schema.Void), (p) => h.follow(p.range), fromStart)
   }
 }
@@ -46,7 +47,7 @@ const setHandle = <A>({ listen, name, send }: Caller<SetTable<A>>): DSet<A, Remo
   isEmpty: Effect.map(send("first", {}), Option.isNone),
   clear: send("clear", {}),
   evictExpired: (limit) => send("evictExpired", limitPayload(limit)),
-  changes: (options = {}) => listen("changes", options),
+  changes: (options = {}) => withoutStart(listen("changes", options)),
   follow: (range) => listen("follow", rangePayload(range))
 })
 

@@ -5,8 +5,9 @@ import * as Stream from "effect/Stream"
 import type { DStruct } from "@weft/domain/DStruct"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, mapValues, wire } from "../protocol/Wire.ts"
-import { changesPayload, onlyIf } from "./fields.ts"
-import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
+import { onlyIf } from "./fields.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { ifWritten, retryUntilWritten } from "./retryUntilWritten.ts"
 
 /** A part of a struct with one field. */
@@ -34,7 +35,7 @@ const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct
     ),
     reset: rpc("write", {}, Schema.Void, () => h.reset),
     /** Each value has the name of its field with it, which decides how it is decoded. */
-    changes: feed(changesPayload, changeOf(wire<keyof A & string>(Schema.String), some), (p) =>
+    changes: changesFeed(changeOf(wire<keyof A & string>(Schema.String), some), (p) =>
       Stream.map(h.changes(p), (change) => mapValues(change, partWith<A>))
     )
   }
@@ -63,7 +64,9 @@ const structHandle = <A extends object>({ listen, name, send }: Caller<StructTab
       ),
     reset: send("reset", {}),
     changes: (options = {}) =>
-      Stream.map(listen("changes", options), (change) => mapValues(change, (field, part): any => part[field]))
+      Stream.map(withoutStart(listen("changes", options)), (change) =>
+        mapValues(change, (field, part): any => part[field])
+      )
   }
 }
 

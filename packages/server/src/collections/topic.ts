@@ -2,7 +2,8 @@
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import * as Schema from "effect/Schema"
-import type { DTopic, Subscription } from "@weft/domain/DTopic"
+import * as Stream from "effect/Stream"
+import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
@@ -12,9 +13,16 @@ import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } fr
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
-/** The local handle also gives a subscription by its name. */
+/** What the handle has where its store is. */
 interface LocalTopic<A> extends DTopic<A, any> {
   readonly subscription: (name: string) => Subscription<A, any>
+  readonly messagesFrom: (
+    from: Start | undefined
+  ) => Effect.Effect<
+    { readonly start: Start; readonly messages: Stream.Stream<Message<A>, StoreError, any> },
+    StoreError,
+    any
+  >
 }
 
 const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
@@ -23,7 +31,21 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
   const from = { from: Schema.optional(From) }
   return {
     publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values)),
-    messages: feed(from, message, (p) => h.messages(p)),
+    /** The first element tells where the stream begins. So it keeps its place across a reconnect. */
+    messages: feed(
+      from,
+      Schema.Union([Schema.TaggedStruct("Start", { start: From }), Schema.TaggedStruct("Message", { message })]),
+      (p) =>
+        Stream.unwrap(
+          Effect.map(h.messagesFrom(p.from), ({ messages, start }) =>
+            Stream.concat(
+              Stream.succeed({ _tag: "Start" as const, start }),
+              Stream.map(messages, (message) => ({ _tag: "Message" as const, message }))
+            )
+          )
+        ),
+      { resume: (_, last) => ({ from: last._tag === "Start" ? last.start : last.message.position }) }
+    ),
     subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) => Effect.asVoid(h.subscribe(p.name, p))),
     next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
     // Moves on only if the message is still the next one.
@@ -77,7 +99,11 @@ const topicHandle = <A>({ listen, name, send }: Caller<TopicTable<A>>): RemoteTo
     name,
     publish: (value) => publishAll([value]),
     publishAll,
-    messages: (options = {}) => listen("messages", options),
+    messages: (options = {}) =>
+      Stream.map(
+        Stream.filter(listen("messages", options), (each) => each._tag === "Message"),
+        ({ message }) => message
+      ),
     subscribe: (name, options) => Effect.as(send("subscribe", { name, ...options }), subscription(name)),
     subscriptions: send("subscriptions", {}),
     values: (limit) => send("values", limitPayload(limit)),

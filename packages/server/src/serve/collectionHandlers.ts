@@ -6,11 +6,13 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
+import { outsideTransactions } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { type Permit, permitted } from "../auth/permitted.ts"
+import { type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
-import type { Call, Member, Operation, ServerCall } from "../collections/Kind.ts"
+import type { Call, Member, Operation, ServerCall, Undo } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
 import { planOf } from "../collections/plan.ts"
 import { locksIn } from "../locks/lockHandlers.ts"
@@ -29,13 +31,22 @@ export type ServerOptions = WorkLimits
 /** All servers of a member in this process share them. */
 const recentCalls = new WeakMap<Member, RecentCalls>()
 
+/** What a call may need of the other members. */
+interface Others {
+  readonly stores: Stores
+  readonly named: (name: string) => ReadonlyArray<unknown>
+}
+
 class MemberCall implements ServerCall {
   readonly #member: Member
+  readonly #others: Others
   readonly id: CallId | undefined
   readonly permit: Permit
+  took: { readonly taken: string; readonly undo: Undo } | undefined
 
-  constructor(member: Member, id: CallId | undefined, permit: Permit) {
+  constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit) {
     this.#member = member
+    this.#others = others
     this.id = id
     this.permit = permit
   }
@@ -62,8 +73,23 @@ class MemberCall implements ServerCall {
     return Tx.check(condition)
   }
 
-  requeue(id: CallId) {
-    return idempotency.requeue(this.#member.store!, id, this.permit)
+  get version() {
+    return Effect.flatMap(this.#member.store!, ({ engine }) =>
+      Effect.map(engine.backend.read({ keys: [], ranges: [] }), ({ version }) => version)
+    )
+  }
+
+  requeue(id: CallId, undo?: Undo) {
+    return idempotency.requeue(this.#member.store!, id, this.permit, undo)
+  }
+
+  undoBy(taken: string, undo: Undo) {
+    this.took = { taken, undo }
+  }
+
+  writable(name: string) {
+    const check = requireRights([{ kind: "collection", name, isWrite: true }])
+    return Effect.as(this.#member.store === Store ? check : outsideTransactions(check), this.#others.named(name))
   }
 }
 
@@ -96,7 +122,7 @@ const wrapperOf = (
   label: string,
   store: StoreKey<any> | undefined,
   { error, mode, runs, success }: Call<any, any, any>
-): ((id: CallId | undefined, run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>) => {
+): ((id: CallId | undefined, run: Effect.Effect<any, any, any>, call: MemberCall) => Effect.Effect<any, any, any>) => {
   if (store === undefined) return (_, run) => run
   const transact = runs === "transaction"
   if (writes(mode) && error !== undefined) {
@@ -113,12 +139,13 @@ const wrapperOf = (
 
 const handlerOf = (
   guard: ReturnType<typeof guards>,
-  stores: Stores,
+  others: Others,
   label: string,
   member: Member,
   operation: Operation
 ) => {
   const { isUpkeep, mode, right = writes(mode) ? "write" : "read", runs } = operation
+  const { stores } = others
   const store = storeOf(member, operation)
   const target = {
     kind: member.need,
@@ -132,7 +159,11 @@ const handlerOf = (
     const permitPart: Permit = (run) =>
       Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
     return guard.stream(label, target, (payload, { headers }, permit) =>
-      streamUnderHeaders(stores, headers, permit(operation.run(payload, new MemberCall(member, undefined, permitPart))))
+      streamUnderHeaders(
+        stores,
+        headers,
+        permit(operation.run(payload, new MemberCall(member, others, undefined, permitPart)))
+      )
     )
   }
   const around = wrapperOf(label, store, operation)
@@ -140,9 +171,10 @@ const handlerOf = (
     const id = writes(mode) ? fromHeaders(headers) : undefined
     if (id instanceof StoreError) return Effect.fail(id)
     // The guard passes the errors of the operation on.
-    const run = operation.run(payload, new MemberCall(member, id, permit as Permit))
+    const call = new MemberCall(member, others, id, permit as Permit)
+    const run = operation.run(payload, call)
     if (runs === "unguarded") return underHeaders(stores, headers, run)
-    return underHeaders(stores, headers, around(id, right === "own" ? run : permit(run)))
+    return underHeaders(stores, headers, around(id, right === "own" ? run : permit(run), call))
   })
 }
 
@@ -156,11 +188,12 @@ export const layerHandlers = <const C extends Readonly<Record<string, unknown>>>
 ): Layer.Layer<Rpc.ToHandler<Rpcs<C>>, never, Services<C>> => {
   const { group, served } = planOf(collections)
   const stores = new Map(served.flatMap(([, { store }]) => (store === undefined ? [] : [[store.key, store] as const])))
+  const named = (name: string) => served.flatMap(([tag, member]) => (member.name === name ? [collections[tag]] : []))
   const guard = guards(limits)
   const handlers = served.flatMap(([tag, member]) =>
     Object.entries(member.table).map(([name, operation]) => {
       const label = `${tag}.${name}`
-      return [label, handlerOf(guard, stores, label, member, operation)] as const
+      return [label, handlerOf(guard, { stores, named }, label, member, operation)] as const
     })
   )
   // A group of any RPCs accepts any handlers. `Rpcs<C>` and `Services<C>` have the exact types.

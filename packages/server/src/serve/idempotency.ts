@@ -27,6 +27,7 @@ import { CommitUnknown, LimitExceeded, make as storeError, type StoreError } fro
 import * as Tx from "@weft/domain/Tx"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
+import type { Undo } from "../collections/Kind.ts"
 import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
 import { type Done, RecentCalls } from "./RecentCalls.ts"
 
@@ -145,6 +146,8 @@ const takenHere: Effect.Effect<string> = Effect.withFiber((fiber) => {
   return Effect.orDie(Schema.encodeEffect(TakenJson)({ ...taken, cells }))
 })
 
+const takenBy = ({ took }: Taker) => (took === undefined ? takenHere : Effect.succeed(took.taken))
+
 const nothingTaken = Effect.succeed("")
 
 const takenOf = (text: string): Effect.Effect<TakenItems> =>
@@ -156,8 +159,7 @@ const takenOf = (text: string): Effect.Effect<TakenItems> =>
   )
 
 /** Fails before the commit if the taken items are too long for another commit, which would requeue them. */
-const canBeRequeued = (taken: TakenItems | undefined, max: number): Effect.Effect<void, StoreError> => {
-  const bytes = taken?.cells.reduce((sum, { key, value }) => sum + key.length + value.size, 0) ?? 0
+const canBeRequeued = (bytes: number, max: number): Effect.Effect<void, StoreError> => {
   if (bytes <= max) return Effect.void
   const message = `The items have ${bytes} bytes, more than the ${max} that one call may take. Nothing was taken. Take less at once`
   return Effect.fail(storeError(new LimitExceeded({ message, limit: "requestBytes", max, actual: bytes })))
@@ -196,8 +198,13 @@ const recentOf = (
  * Requeues what a call has taken. If the call has not arrived yet, it will do nothing. Only recording that needs the
  * right. Idempotent.
  */
-export const requeue = (store: StoreKey<any>, id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> =>
-  Effect.withFiber((fiber) => recentOf(fiber, store, id)?.requeue(id, permit) ?? requeueStored(store, id, permit))
+export const requeue = (
+  store: StoreKey<any>,
+  id: CallId,
+  permit: Permit,
+  undo?: Undo
+): Effect.Effect<void, StoreError, any> =>
+  Effect.withFiber((fiber) => recentOf(fiber, store, id)?.requeue(id, permit) ?? requeueStored(store, id, permit, undo))
 
 const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
   Operation.make(store, "requeue", (tx) => void requeueTaken(tx, taken))
@@ -205,19 +212,31 @@ const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<voi
 const requeueStored = (
   store: StoreKey<any>,
   { sequence, series }: CallId,
-  permit: Permit
+  permit: Permit,
+  undo: Undo = (text) => Effect.flatMap(takenOf(text), (taken) => requeueInto(store, taken))
 ): Effect.Effect<void, StoreError, any> =>
   Effect.gen(function* () {
     const calls = lastCallsOf(store)
     const last = yield* lastOf(calls, series)
     if (last !== undefined && last.sequence > sequence) return
-    if (last?.sequence === sequence && last.taken !== "") {
-      const taken = yield* takenOf(last.taken)
-      yield* requeueInto(store, taken)
-    }
+    if (last?.sequence === sequence && last.taken !== "") yield* undo(last.taken)
     const stored = storeResult(store, series, last, { sequence, result: left, taken: "" })
     yield* last === undefined ? ifPermitted(permit, stored) : stored
   }).pipe(Tx.transactWith({ label: "calls.requeue", store }))
+
+/** A call that may say by itself what it has taken (`ServerCall.undoBy`). Otherwise that is what it has deleted. */
+interface Taker {
+  readonly took?: { readonly taken: string; readonly undo: Undo } | undefined
+}
+
+/** What the transaction has taken so far: its size, and what requeues it. */
+const takenNow = (fiber: Fiber.Fiber<unknown, unknown>, store: StoreKey<any>, { took }: Taker) => {
+  if (took !== undefined)
+    return { bytes: took.taken.length, undo: took.taken === "" ? undefined : took.undo(took.taken) }
+  const taken = itemsTakenBy(attemptOf(fiber)!)
+  const bytes = taken?.cells.reduce((sum, { key, value }) => sum + key.length + value.size, 0) ?? 0
+  return { bytes, undo: taken && requeueInto(store, taken) }
+}
 
 interface Options<A> {
   readonly label: string
@@ -250,7 +269,7 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
   const calls = lastCallsOf(store)
   const options = { label, store }
   /** Runs a call, and stores its result in the same transaction. */
-  const inside = ({ sequence, series }: CallId, run: Effect.Effect<A, StoreError, any>) => {
+  const inside = ({ sequence, series }: CallId, run: Effect.Effect<A, StoreError, any>, call: Taker) => {
     // Combinators take a third less time here than a generator.
     const body = Effect.flatMap(lastOf(calls, series), (last) => {
       if (last !== undefined && last.sequence >= sequence) {
@@ -259,7 +278,7 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
       }
       return Effect.flatMap(run, (value) =>
         Effect.flatMap(Effect.orDie(encode(value)), (result) =>
-          Effect.flatMap(takes ? takenHere : nothingTaken, (taken) =>
+          Effect.flatMap(takes ? takenBy(call) : nothingTaken, (taken) =>
             Effect.as(storeResult(store, series, last, { sequence, result, taken }), value)
           )
         )
@@ -269,7 +288,7 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
   }
   /** Runs a call on a store in memory. No interruption comes between its commit and `done`. */
   const outside =
-    (run: Effect.Effect<A, StoreError, any>) =>
+    (run: Effect.Effect<A, StoreError, any>, call: Taker) =>
     (done: Done<A>): Effect.Effect<A, StoreError, any> => {
       if (!takes)
         return Effect.uninterruptible(
@@ -277,22 +296,22 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
         )
       const taking = Effect.flatMap(run, (value) =>
         Effect.withFiber((fiber) => {
-          const taken = itemsTakenBy(attemptOf(fiber)!)
+          const { bytes, undo } = takenNow(fiber, store, call)
           const { limits } = Context.getUnsafe(fiber.context, store).capabilities
-          return Effect.as(canBeRequeued(taken, limits.requestBytes), [value, taken] as const)
+          return Effect.as(canBeRequeued(bytes, limits.requestBytes), [value, undo] as const)
         })
       )
-      return Effect.uninterruptible(
-        Effect.map(Tx.transactWith(taking, options), ([value, taken]) =>
-          done(value, taken && requeueInto(store, taken))
-        )
-      )
+      return Effect.uninterruptible(Effect.map(Tx.transactWith(taking, options), ([value, undo]) => done(value, undo)))
     }
-  return (id: CallId | undefined, run: Effect.Effect<A, StoreError, any>): Effect.Effect<A, StoreError, any> => {
+  return (
+    id: CallId | undefined,
+    run: Effect.Effect<A, StoreError, any>,
+    call: Taker = {}
+  ): Effect.Effect<A, StoreError, any> => {
     if (id === undefined) return transact ? Tx.transactWith(run, options) : run
     return Effect.withFiber((fiber) => {
       const recent = recentOf(fiber, store, id)
-      return recent === undefined ? inside(id, run) : recent.once(id, outside(run))
+      return recent === undefined ? inside(id, run, call) : recent.once(id, outside(run, call))
     })
   }
 }

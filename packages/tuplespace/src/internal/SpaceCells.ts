@@ -239,13 +239,25 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   /** Moves a tuple to the tuples in flight, until `cleanupKey` is settled. */
   handOver(tx: TxView, found: Found<T>, cleanupKey: Key, nonce: string): void {
+    tx.set(cleanupKey, cleanupValue(this.#putInFlight(tx, found, nonce)))
+  }
+
+  /** As `handOver`, with a key that ends in a new stamp. Returns the index of that. */
+  handOverAt(tx: TxView, found: Found<T>, prefix: Key, nonce: string): number {
+    const restore = this.#putInFlight(tx, found, nonce)
+    const index = tx.nextIndex()
+    tx.append(prefix, index, "", cleanupValue(restore))
+    return index
+  }
+
+  #putInFlight(tx: TxView, found: Found<T>, nonce: string): Restore {
     const { restore } = this.#takeOut(tx, found, nonce, this.#registry.read(tx, found.tuple.length))
     tx.set(restore.inFlight, found.value)
-    tx.set(cleanupKey, cleanupValue(restore))
+    return restore
   }
 
   /** Requeues a tuple that did not reach its taker, even if the space is full. */
-  requeue(tx: TxView, { restore, value }: Taken<T>): void {
+  requeue(tx: TxView, { restore, value }: Omit<Taken<T>, "tuple">): void {
     this.#capacity.reserveBeyondLimit(tx)
     tx.set(restore.inFlight, value)
     requeueTuple(tx, restore, false)

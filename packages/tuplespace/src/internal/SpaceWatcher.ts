@@ -62,6 +62,8 @@ interface WaitingTake {
   key: Key | undefined
   /** Called if a predicate of its template throws. */
   readonly fail: (error: PredicateFailed) => void
+  /** More than 1 if a client has asked again, and this process has not noticed that its old connection is lost. */
+  copies: number
 }
 
 export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
@@ -161,12 +163,18 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
     return this.waitingTakes.size + this.readers.size
   }
 
-  /** Registers a waiting take. Returns its nonce. */
-  addTake(template: Compiled, fail: WaitingTake["fail"]): string {
-    const nonce = `${this.store.engine.clientId}:${this.takeCount++}`
-    this.waitingTakes.set(nonce, { key: undefined, fail })
+  /** Registers a waiting take. Returns its nonce. The take of a client has its own, and may come in several copies. */
+  addTake(template: Compiled, fail: WaitingTake["fail"], ofClient?: string): string {
+    const number = this.takeCount++
+    const nonce = ofClient ?? `${this.store.engine.clientId}:${number}`
+    const earlier = this.waitingTakes.get(nonce)
+    this.waitingTakes.set(nonce, { key: earlier?.key, fail, copies: (earlier?.copies ?? 0) + 1 })
     this.templates.add(nonce, template)
     return nonce
+  }
+
+  hasTake(nonce: string): boolean {
+    return this.waitingTakes.has(nonce)
   }
 
   /** Records the key of a take's ticket, so that it can be matched. */
@@ -180,6 +188,8 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   /** Forgets a take that has its tuple or was cancelled. */
   dropTake(nonce: string): void {
+    const take = this.waitingTakes.get(nonce)
+    if (take !== undefined && --take.copies > 0) return
     this.waitingTakes.delete(nonce)
     this.templates.remove(nonce)
   }

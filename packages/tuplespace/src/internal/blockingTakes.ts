@@ -372,7 +372,7 @@ const doesTupleMatch = <T extends ReadonlyArray<unknown>>(
 
 // Errors ---------------------------------------------------------------------------------------------------------------
 
-const limitExceeded = ({ name, maxWaiters }: TakeContext<any>): Failure =>
+export const limitExceeded = ({ name, maxWaiters }: TakeContext<any>): Failure =>
   StoreError.make(
     new StoreError.LimitExceeded({
       message: `Space "${name}" is at its limit of ${maxWaiters} waiting takes and reads in this process (maxWaiters). This one was refused. Retry later, or raise maxWaiters`,
@@ -391,7 +391,7 @@ export const catchPredicateErrors = <A>(space: string, look: () => A): A => {
   }
 }
 
-const predicateFailed = (space: string, error: PredicateFailed): Failure =>
+export const predicateFailed = (space: string, error: PredicateFailed): Failure =>
   StoreError.make(
     new StoreError.InvalidInput({
       message: `Invalid template for "${space}": ${error.message}. No tuple was taken`

@@ -1,7 +1,7 @@
 /** What a process remembers of a job while one of its handlers runs it. */
 import type { Cell } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { LeasedItem } from "../LeasedHandlers.ts"
+import type { LeasedItem } from "../leases/LeasedHandlers.ts"
 import type { JobRecord } from "./JobValue.ts"
 
 /** A job that a handler of this process runs. */

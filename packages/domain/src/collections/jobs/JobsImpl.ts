@@ -11,12 +11,15 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import type { RequestId } from "../../sessions/ClientRequests.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
-import { type ItemProvider, messageOf, LeasedHandlers, type Unreadable } from "../LeasedHandlers.ts"
+import { type ItemProvider, LeasedHandlers, type Unreadable } from "../leases/LeasedHandlers.ts"
+import { messageOf } from "../leases/leasedRuns.ts"
+import { ClientLeases } from "../leases/ClientLeases.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 import { Dispatcher } from "./Dispatcher.ts"
 import {
@@ -57,6 +60,25 @@ export interface Settings<B> {
   readonly result: ResultCodec<B> | undefined
 }
 
+/** What a server does for the workers of its clients (`ClientLeases.ts`). */
+export interface JobsForClients<A, B> {
+  readonly take: (
+    id: RequestId
+  ) => Effect.Effect<
+    Option.Option<{ readonly id: string; readonly value: A; readonly attempts: number }>,
+    StoreError,
+    any
+  >
+  readonly end: ClientLeases<ActiveJob<A>, B>["end"]
+  /** Runs a method of the run. Returns `false` if the job does not belong to it any more. */
+  readonly use: (
+    id: RequestId,
+    step: (run: Run<B, any>) => Effect.Effect<void, JobLost | StoreError, any>
+  ) => Effect.Effect<boolean, StoreError, any>
+  /** Does what is due, as a part of each worker does. */
+  readonly schedule: Effect.Effect<never, StoreError, any>
+}
+
 export class JobsImpl<A, B> implements DJobs<A, B, any> {
   readonly name: string
   readonly #base: Collection<A>
@@ -68,6 +90,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   /** What it is called in messages. */
   readonly #label: string
   readonly #maintenance: Maintenance
+  readonly forClients: JobsForClients<A, B>
 
   constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobCells, limits: JobLimits, settings: Settings<B>) {
     this.name = base.name
@@ -85,6 +108,34 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     }
     this.#handlers = new LeasedHandlers(provider)
     this.#maintenance = new Maintenance(base, cells, settings.keepMillis)
+    const leases = new ClientLeases<ActiveJob<A>, B>({
+      provider,
+      handlers: this.#handlers,
+      referenceOf: ({ key }) => key,
+      heldAt: (tx, key, session) => {
+        const stored = cells.activeJob(tx, key)
+        return stored && this.#activeJob(tx, stored, Result.getOrThrow(this.#decode(tx, stored)), session, undefined)
+      },
+      end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause))
+    })
+    this.forClients = {
+      take: (id) =>
+        Effect.map(
+          Effect.andThen(this.#maintenance.runAtTimes, leases.take(id)),
+          Option.map((job) => ({ id: job.id, value: job.value, attempts: attemptsOf(job.record) }))
+        ),
+      end: (id, exit) => leases.end(id, exit),
+      use: (id, step) =>
+        Effect.catchTag(
+          leases.use(id, (job) => step(this.#runOf(job))),
+          "JobLost",
+          () => Effect.succeed(false)
+        ),
+      schedule: Effect.suspend(() => {
+        const { begin, loops, stop } = this.#maintenance.scheduler()
+        return Effect.ensuring(Effect.andThen(begin, Effect.forever(Effect.all(loops))), stop)
+      })
+    }
   }
 
   // Adding -----------------------------------------------------------------------------------------------------------
@@ -281,7 +332,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   ) => {
     return runWorker({
       label: this.#label,
-      store: this.#base.store,
+      isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
       options,
       scheduler: () => this.#maintenance.scheduler(),
       start: (concurrency, running, context) => {

@@ -9,7 +9,6 @@ import * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
-import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { WorkerOptions } from "./JobTypes.ts"
 
 /** Backoff after the store did not answer, or was busy. */
@@ -41,7 +40,8 @@ export interface WorkerPart {
 interface WorkerSteps {
   /** Name of the job queue in messages. */
   readonly label: string
-  readonly store: StoreKey<any>
+  /** Whether the store, or the connection to it, is being closed. */
+  readonly isClosing: Effect.Effect<boolean, never, any>
   readonly options: WorkerOptions | undefined
   /** Makes the part that runs jobs. */
   readonly start: (concurrency: number, running: Running, context: Context.Context<any>) => WorkerPart
@@ -58,7 +58,7 @@ export const runWorker = ({
   scheduler,
   start,
   options,
-  store
+  isClosing
 }: WorkerSteps): Effect.Effect<never, StoreError, any> =>
   Effect.gen(function* () {
     // It throws a `StoreError`.
@@ -70,8 +70,8 @@ export const runWorker = ({
     const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
       Effect.forever(
         Effect.catch(self, (error) =>
-          Effect.flatMap(store, ({ engine }: StoreShape) =>
-            isTemporary(error) && !error.endsWaits && !engine.isClosing
+          Effect.flatMap(isClosing, (ends) =>
+            isTemporary(error) && !error.endsWaits && !ends
               ? Effect.andThen(
                   Effect.logWarning(
                     `${label}: the store does not answer, or is busy. The worker tries again. ${error.message}`

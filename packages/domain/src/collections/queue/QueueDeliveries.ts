@@ -16,7 +16,8 @@ import type { QueueClaims } from "./QueueClaims.ts"
 import type { Delivery } from "./QueueTypes.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { type LeasedItem, type ItemProvider, messageOf, type Unreadable } from "../LeasedHandlers.ts"
+import type { LeasedItem, ItemProvider, Unreadable } from "../leases/LeasedHandlers.ts"
+import { messageOf } from "../leases/leasedRuns.ts"
 
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {
@@ -80,6 +81,22 @@ const startDelivery = <A>(
     cleanup,
     cleanupKey
   }
+}
+
+/** Returns the item that a session has in flight under a slot. */
+export const inFlightAt = <A>(
+  { base, cells }: Queue<A>,
+  tx: TxView,
+  cleanupKey: Key,
+  session: Sessions.Session
+): InFlight<A> | undefined => {
+  const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)
+  if (cleanup?.kind !== "giveBack") return undefined
+  const stored = tx.get(cleanup.inFlight)
+  if (stored === undefined) return undefined
+  const stamp = cells.stampOf(cleanup.inFlight)
+  const delivery = { value: base.decode(tx, stored, cleanup.inFlight), deliveries: deliveriesOf(stored), stamp }
+  return { delivery, session, label: labelOf(stamp), sinceMillis: tx.nowMillis(), cleanup, cleanupKey }
 }
 
 /**

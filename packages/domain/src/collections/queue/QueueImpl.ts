@@ -30,7 +30,8 @@ import * as Deliveries from "./QueueDeliveries.ts"
 import type { Delivery, DPriorityQueue, PriorityOptions, Undelivered } from "./QueueTypes.ts"
 import { inSmallSteps } from "../scan.ts"
 import { encodeStamp } from "../schema/Key.ts"
-import { LeasedHandlers } from "../LeasedHandlers.ts"
+import { ClientLeases } from "../leases/ClientLeases.ts"
+import { LeasedHandlers } from "../leases/LeasedHandlers.ts"
 import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
@@ -53,6 +54,9 @@ interface TakenItem<A> {
 
 const valuesOf = <A>(taken: ReadonlyArray<TakenItem<A>>): ReadonlyArray<A> => taken.map(({ value }) => value)
 
+/** What a server does for the acknowledged takes of its clients. */
+export type QueueForClients<A> = ClientLeases<Deliveries.InFlight<A>, unknown>
+
 export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly name: string
   readonly base: Collection<A>
@@ -61,6 +65,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   readonly take: Effect.Effect<A, StoreError, any>
   readonly #claims: QueueClaims
   readonly #handlers: LeasedHandlers<Deliveries.InFlight<A>>
+  #clientLeases: QueueForClients<A> | undefined
 
   constructor(base: Collection<A>, cells: QueueCells, strategy: "suspend" | "dropping" | "sliding") {
     this.name = base.name
@@ -332,6 +337,16 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     exit: Exit.Exit<unknown, unknown>
   ): Effect.Effect<boolean, StoreError, any> =>
     Exit.isSuccess(exit) ? Deliveries.acknowledge(this, held) : Deliveries.requeue(this, held, exit.cause)
+
+  get forClients(): QueueForClients<A> {
+    return (this.#clientLeases ??= new ClientLeases({
+      provider: Deliveries.itemProviderOf(this, this.#claims),
+      handlers: this.#handlers,
+      referenceOf: ({ cleanupKey }) => cleanupKey,
+      heldAt: (tx, slot, session) => Deliveries.inFlightAt(this, tx, slot, session),
+      end: this.#endDelivery
+    }))
+  }
 
   get takeAcknowledged() {
     return Effect.uninterruptibleMask((restore) =>

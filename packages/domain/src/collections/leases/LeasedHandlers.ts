@@ -11,17 +11,17 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import * as Inspectable from "effect/Inspectable"
-import type { StoreError } from "../backend/StoreError.ts"
-import { releaseInBackground } from "../transaction/run/eventually.ts"
-import * as Sessions from "../sessions/Sessions.ts"
-import type { StoreShape } from "../transaction/engine/StoreKey.ts"
-import { GroupTakes, type Source } from "../transaction/run/GroupTake.ts"
-import type { Item, TxView } from "../transaction/run/TxView.ts"
-import { withoutYield } from "../transaction/run/withoutYield.ts"
-import { Transaction } from "../transaction/Transaction.ts"
-import type { Collection } from "./Collection.ts"
-import type { QueueClaims } from "./queue/QueueClaims.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { releaseInBackground } from "../../transaction/run/eventually.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { GroupTakes, type Source } from "../../transaction/run/GroupTake.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { withoutYield } from "../../transaction/run/withoutYield.ts"
+import { Transaction } from "../../transaction/Transaction.ts"
+import type { Collection } from "../Collection.ts"
+import type { QueueClaims } from "../queue/QueueClaims.ts"
+import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -121,19 +121,6 @@ const dieInsideTransaction = Effect.die(
     "`process`, `worker` and `takeAcknowledged` can't run inside a transaction, because they are transactions of their own. Use `take` of a queue there. If the transaction fails, the item stays in the queue"
   )
 )
-
-/** The error of a handler as a string. */
-export const messageOf = (cause: Cause.Cause<unknown>): string => {
-  const error = Cause.squash(cause)
-  if (typeof error !== "object" || error === null) return String(error)
-  try {
-    if (error instanceof Error) return error.message === "" ? error.name : `${error.name}: ${error.message}`
-    return Inspectable.toStringUnknown(error)
-  } catch {
-    // A message may be computed when it is read. If that failed here, the item would never be requeued.
-    return "Error without a readable message"
-  }
-}
 
 /** Least time between two warnings about items that this process cannot read, in milliseconds. */
 const unreadableIntervalMillis = 10_000
@@ -273,38 +260,3 @@ export class LeasedHandlers<H extends LeasedItem> {
     })
   }
 }
-
-/** How a run ends whose handler has interrupted itself. */
-export const interruptedByItself = Exit.die(new Error("the handler was interrupted, but not by its caller or worker"))
-
-/**
- * Returns how a run has ended. If nobody outside has interrupted the handler, the interruption is a failure. Otherwise
- * the item would return at once, and the next run would probably end in the same way. `restore` is that of the calling
- * fiber, which is interrupted together with its handler.
- */
-const failIfInterruptedByItself = <B, E>(
-  { session }: LeasedItem,
-  exit: Exit.Exit<B, E>,
-  restore: (self: Effect.Effect<void>) => Effect.Effect<void>
-): Effect.Effect<Exit.Exit<B, E>> =>
-  Exit.isSuccess(exit) || !Cause.hasInterruptsOnly(exit.cause) || session.isLost()
-    ? Effect.succeed(exit)
-    : Effect.map(Effect.exit(restore(Effect.void)), (caller) => (Exit.isFailure(caller) ? exit : interruptedByItself))
-
-/** Runs a handler in a fiber of its own, which is interrupted if the session ends. */
-const runWhileLeased = <H extends LeasedItem, A, E, R>(
-  held: H,
-  handler: (held: H) => Effect.Effect<A, E, R>,
-  running?: Set<Fiber.Fiber<unknown, unknown>>
-): Effect.Effect<A, E, R> =>
-  Effect.raceAllFirst([
-    Effect.withFiber((fiber) => {
-      running?.add(fiber)
-      const unsubscribe = held.session.whenLost(() => fiber.interruptUnsafe())
-      fiber.addObserver(() => {
-        unsubscribe()
-        running?.delete(fiber)
-      })
-      return handler(held)
-    })
-  ])

@@ -1,42 +1,23 @@
-/**
- * Tuple spaces in the memory of a server, over RPC: the operations of the server, and the handle of a client. A
- * template, which says which tuples match, is sent as JSON.
- */
+/** Tuple spaces in the memory of a server, over RPC. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/byLength"
 import { isLocal } from "@weft/tuplespace/LocalTupleSpace"
-import { fromData, toData } from "@weft/tuplespace/TemplateData"
 import type { LocalTupleSpace, TupleSpace } from "@weft/tuplespace/TupleSpace"
-import type { Remote } from "../client/Remote.ts"
-import { timeToLive, wire } from "../protocol/Wire.ts"
-import { callIdFields, optionsOf } from "./fields.ts"
-import { type Caller, feed, kind, type KindTypes, rpc, type Types } from "./Kind.ts"
-
-const invalid = (name: string, detail: string): StoreError =>
-  storeError(new InvalidInput({ message: `Invalid template for "${name}": ${detail}. No tuple was taken` }))
-
-interface WithTemplate {
-  readonly template: string
-}
+import type { Remote } from "../../client/Remote.ts"
+import { timeToLive, wire } from "../../protocol/Wire.ts"
+import { callIdFields, optionsOf } from "../fields.ts"
+import { type Caller, feed, kind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { methodsOf, noticeOf, templateField, templateOf as decode, type WithTemplate } from "./templates.ts"
 
 const unguarded = { runs: "unguarded" } as const
 
 const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, any>) => {
   const tuple = wire<T>(byLength(space.definition.tuple))
-  const template = { template: Schema.String }
-  const notice = Schema.Union([
-    Schema.TaggedStruct("Out", { tuple }),
-    Schema.TaggedStruct("Missed", { count: Schema.Int })
-  ])
-  const templateOf = (payload: WithTemplate): Effect.Effect<any, StoreError> =>
-    Effect.try({
-      try: () => fromData(JSON.parse(payload.template)),
-      catch: (error) => invalid(space.name, String(error))
-    })
+  const template = templateField
+  const templateOf = (payload: WithTemplate) => decode(space.name, payload)
   return {
     out: rpc(
       "write",
@@ -82,7 +63,7 @@ const tupleTable = <T extends ReadonlyArray<unknown>>(space: LocalTupleSpace<T, 
     ),
     readAll: rpc("read", template, Schema.Array(tuple), (p) => Effect.flatMap(templateOf(p), space.readAll)),
     count: rpc("read", template, Schema.Int, (p) => Effect.flatMap(templateOf(p), space.count)),
-    notify: feed(template, notice, (p) => Stream.unwrap(Effect.map(templateOf(p), space.notify))),
+    notify: feed(template, noticeOf(tuple), (p) => Stream.unwrap(Effect.map(templateOf(p), space.notify))),
     requeue: rpc("read", callIdFields, Schema.Void, (p, { permit, recentCalls }) => recentCalls.requeue(p, permit), {
       ...unguarded,
       right: "write",
@@ -100,18 +81,7 @@ export type RemoteTupleSpace<T extends ReadonlyArray<unknown>, Ps> = Omit<
 type TupleTable<T extends ReadonlyArray<unknown>> = ReturnType<typeof tupleTable<T>>
 
 const tupleHandle = ({ listen, name, send }: Caller<TupleTable<any>>): RemoteTupleSpace<any, any> => {
-  const encoded = (template: unknown): WithTemplate | StoreError => {
-    const data = Array.isArray(template) ? toData(template) : undefined
-    return data === undefined
-      ? invalid(name, "it is no array, or has a Schema that the server does not know. Use where(predicate)")
-      : { template: JSON.stringify(data) }
-  }
-  const ask =
-    (call: (payload: WithTemplate) => Effect.Effect<any, StoreError, Remote>) =>
-    (template: unknown): Effect.Effect<any, StoreError, Remote> => {
-      const payload = encoded(template)
-      return "template" in payload ? call(payload) : Effect.fail(payload)
-    }
+  const ask = methodsOf(name)
   const takeIfPresent = ask((p) => send("takeUpTo", { ...p, max: 1 }))
   return {
     name,
@@ -123,10 +93,7 @@ const tupleHandle = ({ listen, name, send }: Caller<TupleTable<any>>): RemoteTup
     takeAll: ask((p) => send("takeUpTo", { ...p, max: Number.MAX_SAFE_INTEGER })),
     readAll: ask((p) => send("readAll", p)),
     count: ask((p) => send("count", p)),
-    notify: (template) => {
-      const payload = encoded(template)
-      return "template" in payload ? listen("notify", payload) : Stream.fail(payload)
-    }
+    notify: (template) => Stream.unwrap(ask((p) => Effect.succeed(listen("notify", p)))(template))
   }
 }
 

@@ -1,0 +1,65 @@
+/**
+ * Streams of changes that keep their place across a reconnect, to whichever server. The first element tells where the
+ * stream begins. So a client misses nothing, even if its connection breaks before the first change.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import type { Change, Options } from "@weft/domain/Changes"
+import type { StoreError } from "@weft/domain/StoreError"
+import { Origin, type Wire } from "../protocol/Wire.ts"
+import type { Feed, ServerCall } from "./Kind.ts"
+
+/** After the commit of a version, or after one change of it. */
+export const Position = Schema.Union([
+  Schema.Int,
+  Schema.Struct({ version: Schema.Int, index: Schema.Int, origin: Schema.optional(Origin) })
+])
+
+type Position = typeof Position.Type
+
+export const positionField = { from: Schema.optional(Position) }
+
+const Start = Schema.TaggedStruct("Start", { from: Position })
+
+/** Begins a stream at a position, or else at the present version, and emits that first. */
+export const afterStart = <S, A>(
+  given: Position | undefined,
+  server: ServerCall,
+  start: (from: Position) => S,
+  rest: (from: Position) => Stream.Stream<A, StoreError, any>
+): Stream.Stream<S | A, StoreError, any> =>
+  Stream.unwrap(
+    Effect.map(given === undefined ? server.version : Effect.succeed<Position>(given), (from) =>
+      Stream.concat(Stream.succeed(start(from)), rest(from))
+    )
+  )
+
+const positionAfter = (last: typeof Start.Type | Change<unknown, unknown>): Position => {
+  if (last._tag === "Start") return last.from
+  return last._tag === "Gap" ? last.to : { version: last.version, index: last.index, origin: last.origin }
+}
+
+/** The operation `changes` of a collection. `fields` are further ones of its payload. */
+export const changesFeed = <K, V, const F extends Schema.Struct.Fields = {}>(
+  change: Wire<Change<K, V>>,
+  changes: (options: Options & Schema.Struct.Type<F>) => Stream.Stream<Change<K, V>, StoreError, any>,
+  fields?: F
+): Feed<Options & Schema.Struct.Type<F>, typeof Start.Type | Change<K, V>, never> => ({
+  mode: "feed",
+  payload: { ...fields, ...positionField },
+  success: Schema.Union([Start, change]),
+  run: (p, server) =>
+    afterStart(
+      p.from,
+      server,
+      (from) => Start.make({ from }),
+      (from) => changes({ ...p, from })
+    ),
+  resume: (p, last) => ({ ...p, from: positionAfter(last) })
+})
+
+/** For the handle of a client. */
+export const withoutStart = <K, V, E, R>(
+  changes: Stream.Stream<typeof Start.Type | Change<K, V>, E, R>
+): Stream.Stream<Change<K, V>, E, R> => Stream.filter(changes, (change) => change._tag !== "Start")

@@ -1,0 +1,184 @@
+/**
+ * The client's side of leases: tuples, items of queues and jobs that it holds under its session. The client names each
+ * lease by an id, asks for it until a server answers, and tells a server how it has ended.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Schema from "effect/Schema"
+import { failIfInterruptedByItself, messageOf, runWhileLeased, type SessionLost } from "@weft/domain/internal/client"
+import type { StoreError } from "@weft/domain/StoreError"
+import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
+import { Remote } from "../client/Remote.ts"
+import type { CallId } from "../protocol/callId.ts"
+import { hasNoSession, Name } from "../protocol/sessionHeaders.ts"
+import { omittable } from "../protocol/Wire.ts"
+
+type Calling<A> = Effect.Effect<A, StoreError, Remote>
+type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+
+export const LeaseId = Schema.Struct({ series: Name, sequence: Schema.Int })
+
+/** The call that waits for a lease. A copy of it gets the same item. */
+export const leasing = { runs: "standalone", right: "write" } as const
+
+/** The error of a handler. A schedule of retries sees an `Error` with its `_tag` and message, or a string. */
+const Failure = Schema.Struct({ name: omittable(Schema.String), tag: omittable(Schema.String), message: Schema.String })
+
+/** How a handler has ended. `Cancelled`: it never got the item. */
+export const endOf = <S extends Schema.Constraint>(result: S) =>
+  Schema.Union([
+    Schema.TaggedStruct("Succeeded", { result }),
+    Schema.TaggedStruct("Failed", Failure.fields),
+    Schema.TaggedStruct("Interrupted", {}),
+    Schema.TaggedStruct("Cancelled", {})
+  ])
+
+type End<B> = ReturnType<typeof endOf<Schema.Codec<B>>>["Type"]
+
+/** Stores cut the error of a handler to less. */
+const maxMessageLength = 1_000
+
+const toEnd = <B>(exit: Exit.Exit<B, unknown>): End<B> => {
+  if (Exit.isSuccess(exit)) return { _tag: "Succeeded", result: exit.value }
+  if (Cause.hasInterruptsOnly(exit.cause)) return { _tag: "Interrupted" }
+  const error = Cause.squash(exit.cause)
+  const text = messageOf(exit.cause).slice(0, maxMessageLength).toWellFormed()
+  const tag = Predicate.hasProperty(error, "_tag") ? String(error._tag) : undefined
+  return error instanceof Error && text.startsWith(error.name)
+    ? { _tag: "Failed", tag, name: error.name, message: text.slice(error.name.length + 2) }
+    : { _tag: "Failed", tag, message: text }
+}
+
+/** For the server. `undefined` if the handler never got the item. */
+export const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
+  if (end._tag === "Cancelled") return undefined
+  if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
+  const { message, tag, name = tag } = end
+  return Exit.fail(name === undefined ? message : Object.assign(new Error(message), { name, _tag: tag }))
+}
+
+/** The calls of a member that leases its items. */
+export interface LeaseCalls<A, B> {
+  /** Key of the member's store. */
+  readonly store: string | undefined
+  /** Waits for an item. `None`: the request has ended without one. */
+  readonly take: (id: CallId) => Calling<Option.Option<A>>
+  /** Returns whether the item still belonged to the lease. Idempotent. */
+  readonly end: (id: CallId, end: End<B>) => Calling<boolean>
+}
+
+export interface Lease<A, B> {
+  readonly item: A
+  readonly id: CallId
+  readonly session: ClientSession
+  /** Runs a call under the session. Returns `false` if that has ended. */
+  readonly call: (call: Calling<boolean>) => Effect.Effect<boolean, StoreError>
+  /**
+   * Ends the lease. Returns `false` if it was lost. If no server answers for some seconds, it returns `true`, and goes on
+   * in the background.
+   */
+  readonly end: (end: End<B>) => Effect.Effect<boolean>
+}
+
+const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, result: A) =>
+  Effect.catchTag(call, "SessionLost", () => Effect.succeed(result))
+
+/** A result that can't be sent or stored makes the run a failure. */
+const isRefusedResult = (error: StoreError) => !error.isRetryable && error.reason._tag !== "CommitUnknown"
+
+/** Waits for an item. Call it in an uninterruptible region, whose `restore` this is. The caller must end the lease. */
+export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
+  Effect.gen(function* () {
+    const remote = yield* Remote
+    const provided = <C>(call: Calling<C>) => Effect.provideService(call, Remote, remote)
+    for (;;) {
+      const session = yield* remote.session(calls.store)
+      const id = session.requests.next()
+      const end = (how: End<B>): Effect.Effect<boolean> =>
+        Effect.suspend(() => {
+          if (session.isLost()) return Effect.succeed(false)
+          const sent = Effect.catchIf(
+            calls.end(id, how),
+            (error) => how._tag === "Succeeded" && isRefusedResult(error) && !hasNoSession(error),
+            (error) => calls.end(id, toEnd<B>(Exit.fail(error)))
+          )
+          const ending = session.settle(
+            Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id)))
+          )
+          return Effect.map(withinGrace(ending), () => {
+            const exit = ending.pollUnsafe()
+            return exit === undefined || (Exit.isSuccess(exit) && exit.value)
+          })
+        })
+      const taken = yield* Effect.exit(restore(orIfLost(session.run(calls.take(id)), Option.none())))
+      if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
+        const call = (call: Calling<boolean>) => orIfLost(session.run(provided(call)), false)
+        return { item: taken.value.value, id, session, call, end }
+      }
+      yield* end({ _tag: "Cancelled" })
+      yield* taken
+    }
+  })
+
+/** Runs handlers with the items of a queue or a job queue, as `LeasedHandlers` does where the store is. */
+export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A) => string) => {
+  /** Returns `false` if the item will be delivered again, although its handler has not failed. */
+  const finish = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>): Effect.Effect<boolean> =>
+    Effect.flatMap(lease.end(toEnd(exit)), (isOurs) => {
+      if (isOurs) return Effect.succeed(true)
+      const { item, session } = lease
+      const isLost = session.isLost()
+      const warning = isLost
+        ? `${labelOf(item)} lost its lease of ${session.leaseMillis} ms. What its handler did is not acknowledged, and it will be delivered again. If this happens often, set a longer Sessions.Lease`
+        : `${labelOf(item)} was removed while its handler ran. What the handler did is not acknowledged`
+      return Effect.as(Effect.logWarning(warning), !isLost || (Exit.isFailure(exit) && !Exit.hasInterrupts(exit)))
+    })
+
+  /** Takes an item and runs `handler`. Ends like the handler. If the lease was lost, takes the next item. */
+  const handle = <C extends B, E, R>(
+    handler: (lease: Lease<A, B>) => Effect.Effect<C, E, R>
+  ): Effect.Effect<C, E | StoreError, R | Remote> =>
+    Effect.uninterruptibleMask(
+      Effect.fnUntraced(function* (restore) {
+        for (;;) {
+          const lease = yield* acquire(calls, restore)
+          const exit = yield* Effect.exit(restore(runWhileLeased(lease, handler)))
+          if (yield* finish(lease, yield* failIfInterruptedByItself(lease, exit, restore))) return yield* exit
+        }
+      })
+    )
+
+  /** For a worker that repeats this. If you interrupt it, the handler continues. `running` has the fibers of all handlers. */
+  const handleNext = <E, R>(
+    handler: (lease: Lease<A, B>) => Effect.Effect<B, E, R>,
+    running: Set<Fiber.Fiber<unknown, unknown>>
+  ): Effect.Effect<void, StoreError, R | Remote> =>
+    Effect.uninterruptibleMask(
+      Effect.fnUntraced(function* (restore) {
+        const lease = yield* acquire(calls, restore)
+        const exit = yield* Effect.exit(runWhileLeased(lease, handler, running))
+        // The end travels with the next take. The worker waits for it when it ends.
+        const ending = finish(lease, yield* failIfInterruptedByItself(lease, exit, restore))
+        yield* Effect.forkChild(ending, { startImmediately: true, uninterruptible: true })
+      })
+    )
+
+  /** Takes an item until the scope closes. If that succeeds, the run has this result. */
+  const scoped = (result: B) =>
+    Effect.uninterruptibleMask((restore) =>
+      Effect.tap(acquire(calls, restore), (lease) =>
+        Effect.addFinalizer((exit) =>
+          finish(
+            lease,
+            Exit.map(exit, () => result)
+          )
+        )
+      )
+    )
+
+  return { handle, handleNext, scoped }
+}

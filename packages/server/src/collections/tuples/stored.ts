@@ -1,0 +1,272 @@
+/**
+ * Tuple spaces in a store, over RPC.
+ *
+ * A take that finds a tuple is one call. Otherwise it waits for a lease under the client's session, which keeps its
+ * position, and then removes the leased tuple.
+ */
+import * as Array from "effect/Array"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { byLength } from "@weft/tuplespace/byLength"
+import { forClients, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
+import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
+import { UnderSession } from "../../client/ClientSession.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { upkeep } from "../../locks/sessionTable.ts"
+import { hasNoSession } from "../../protocol/sessionHeaders.ts"
+import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
+import { afterStart, Position, positionField } from "../changes.ts"
+import { callIdFields, optionsOf } from "../fields.ts"
+import { type Caller, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
+import { acquire, type LeaseCalls, LeaseId, leasing } from "../leases.ts"
+import { methodsOf, noticeOf, templateField, templateOf, type WithTemplate } from "./templates.ts"
+
+type Tuple = ReadonlyArray<unknown>
+
+const Interest = Schema.Struct({ takes: Schema.Boolean, template: Schema.Array(Schema.Json), stamp: Schema.Number })
+
+/** JSON has no bigints and no `undefined`. */
+const shown = (template: Tuple): ReadonlyArray<Schema.Json> =>
+  JSON.parse(
+    JSON.stringify(template, (_, field) => (typeof field === "bigint" || field === undefined ? String(field) : field))
+  )
+
+/** Calls run in transactions, where the space would not index its tuples for a new template. */
+const usingTemplate =
+  (h: SpaceForClients<any>) =>
+  <P extends WithTemplate, A>(run: (template: any, p: P, server: ServerCall) => Effect.Effect<A, StoreError, any>) =>
+  (p: P, server: ServerCall) =>
+    Effect.flatMap(Effect.tap(templateOf(h.space.name, p), h.prepare), (fields) => run(fields, p, server))
+
+const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
+  const template = templateField
+  const tuples = Schema.Array(tuple)
+  const id = { id: LeaseId }
+  const using = usingTemplate(h)
+  const undoable = (server: ServerCall, taking: Effect.Effect<Removed<T>, StoreError, any>) =>
+    Effect.map(taking, ({ tuples, undo }) => (server.undoBy(undo, h.requeue), tuples))
+  return {
+    /** `oldest` takes nothing if a taker waits for the oldest match. `first` and `all` pass over such tuples. */
+    take: rpc(
+      "take",
+      { ...template, which: Schema.Literals(["oldest", "first", "all"]) },
+      tuples,
+      using((fields, p, server) => undoable(server, h.take(fields, p.which))),
+      { runs: "transaction" }
+    ),
+    lease: rpc(
+      "wait",
+      { ...template, ...id },
+      Schema.Option(Schema.Struct({ tuple, returns: Schema.Int })),
+      using((fields, p) => h.lease(fields, p.id)),
+      leasing
+    ),
+    /** Ends a take that has waited. */
+    receive: rpc("take", id, Schema.Boolean, (p, server) =>
+      Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
+    ),
+    done: rpc("write", id, Schema.Boolean, (p) => Effect.map(h.receive(p.id), ({ tuples }) => tuples.length > 0), {
+      right: "own"
+    }),
+    release: rpc(
+      "read",
+      { ...id, how: Schema.Literals(["cancelled", "released"]) },
+      Schema.Void,
+      (p) => h.end(p.id, p.how),
+      upkeep
+    ),
+    requeue: rpc("read", callIdFields, Schema.Void, (p, server) => server.requeue(p, h.requeue), {
+      runs: "unguarded",
+      right: "write",
+      isUpkeep: true
+    })
+  }
+}
+
+/** Returns the space that tuples are moved to. */
+const target = (name: string, server: ServerCall) =>
+  Effect.flatMap(server.writable(name), (handles) => {
+    const found = handles.map(forClients).find((each) => each !== undefined)
+    const message = `The server has no space "${name}" in a store. Nothing was moved or copied. Take or read the tuples, then use out`
+    return found === undefined ? Effect.fail(storeError(new InvalidInput({ message }))) : Effect.succeed(found.space)
+  })
+
+export const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
+  const template = templateField
+  const tuples = Schema.Array(tuple)
+  const using = usingTemplate(h)
+  const into = { ...template, into: Schema.String }
+  return {
+    out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p))),
+    ...takeTable(h, tuple),
+    read: rpc(
+      "wait",
+      template,
+      tuple,
+      using((fields): Effect.Effect<any, StoreError, any> => h.space.read(fields)),
+      { runs: "standalone" }
+    ),
+    readIfPresent: rpc(
+      "read",
+      template,
+      Schema.Option(tuple),
+      using((fields): Effect.Effect<any, StoreError, any> => h.space.readIfPresent(fields))
+    ),
+    readAll: rpc(
+      "read",
+      template,
+      tuples,
+      using((fields): Effect.Effect<any, StoreError, any> => h.space.readAll(fields))
+    ),
+    count: rpc(
+      "read",
+      template,
+      Schema.Int,
+      using((fields) => h.space.count(fields))
+    ),
+    collect: rpc(
+      "write",
+      into,
+      Schema.Int,
+      using((fields, p, server) => Effect.flatMap(target(p.into, server), (other) => h.space.collect(fields, other)))
+    ),
+    copyCollect: rpc(
+      "write",
+      into,
+      Schema.Int,
+      using((fields, p, server) =>
+        Effect.flatMap(target(p.into, server), (other) => h.space.copyCollect(fields, other))
+      ),
+      { right: "read" }
+    ),
+    interests: rpc("read", {}, Schema.Array(Interest), () =>
+      Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: shown(each.template) })))
+    ),
+    takeDeadLetters: rpc("write", {}, tuples, () => h.space.takeDeadLetters),
+    /** The first element has only the position. */
+    notify: feed(
+      { ...template, ...positionField },
+      Schema.Struct({ position: Position, notice: Schema.optionalKey(noticeOf(tuple)) }),
+      (p, server) =>
+        Stream.unwrap(
+          Effect.map(templateOf(h.space.name, p), (fields) =>
+            afterStart(
+              p.from,
+              server,
+              (position) => ({ position }),
+              (from) => h.notices(fields, from)
+            )
+          )
+        ),
+      { resume: (p, { position }) => ({ ...p, from: position }) }
+    )
+  }
+}
+
+type StoredTuplesTable<T extends Tuple> = ReturnType<typeof storedTuplesTable<T>>
+
+const leaseLost = (name: string): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
+    })
+  )
+
+const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => {
+  const leases = (p: WithTemplate): LeaseCalls<{ readonly tuple: Tuple; readonly returns: number }, never> => ({
+    store,
+    take: (id) => send("lease", { ...p, id }),
+    end: (id, { _tag }) =>
+      Effect.as(send("release", { id, how: _tag === "Cancelled" ? "cancelled" : "released" }), true)
+  })
+  const waitAndTake = (p: WithTemplate): Effect.Effect<Tuple, StoreError, Remote> =>
+    Effect.uninterruptibleMask(
+      Effect.fnUntraced(function* (restore) {
+        for (;;) {
+          const { end, id, item, session } = yield* acquire(leases(p), restore)
+          // The end of the session must not interrupt this: its response tells whether the tuple has gone back.
+          const receive = Effect.provideService(send("receive", { id }), UnderSession, session)
+          const received = yield* Effect.exit(
+            restore(Effect.catchIf(receive, hasNoSession, () => Effect.succeed(false)))
+          )
+          if (Exit.isSuccess(received) && received.value) {
+            session.requests.release(id)
+            return item.tuple
+          }
+          yield* end({ _tag: "Cancelled" })
+          yield* received
+        }
+      })
+    )
+  const takeLeased = (p: WithTemplate) =>
+    Effect.uninterruptibleMask(
+      Effect.fnUntraced(function* (restore) {
+        const { call, end, id, item, session } = yield* acquire(leases(p), restore)
+        let isDone = false
+        yield* Effect.addFinalizer(() =>
+          isDone ? Effect.sync(() => session.requests.release(id)) : end({ _tag: "Interrupted" })
+        )
+        const done = Effect.flatMap(call(send("done", { id })), (wasHeld) => {
+          isDone ||= wasHeld
+          return wasHeld ? Effect.void : Effect.fail(leaseLost(name))
+        })
+        return { ...item, done: Effect.uninterruptible(done) }
+      })
+    )
+  return { waitAndTake, takeLeased }
+}
+
+export const storedTuplesHandle = (caller: Caller<StoredTuplesTable<any>>): TupleSpace<any, any, Remote> => {
+  const { listen, name, send } = caller
+  const method = methodsOf(name)
+  const { takeLeased, waitAndTake } = waitingTakes(caller)
+  return {
+    name,
+    out: (tuple: any, options?: object) => send("out", { tuple }, options),
+    take: method((p) =>
+      Effect.flatMap(send("take", { ...p, which: "oldest" }), ([found]) =>
+        found === undefined ? waitAndTake(p) : Effect.succeed(found)
+      )
+    ),
+    read: method((p) => send("read", p)),
+    takeIfPresent: method((p) => Effect.map(send("take", { ...p, which: "first" }), Array.head)),
+    readIfPresent: method((p) => send("readIfPresent", p)),
+    takeAll: method((p) => send("take", { ...p, which: "all" })),
+    readAll: method((p) => send("readAll", p)),
+    count: method((p) => send("count", p)),
+    takeLeased: method(takeLeased),
+    collect: (template, into) => method((p) => send("collect", { ...p, into: into.name }))(template),
+    copyCollect: (template, into) => method((p) => send("copyCollect", { ...p, into: into.name }))(template),
+    notify: (template) =>
+      Stream.unwrap(
+        method((p) =>
+          Effect.succeed(
+            Stream.flattenIterable(Stream.map(listen("notify", p), ({ notice }) => Array.fromNullishOr(notice)))
+          )
+        )(template)
+      ),
+    interests: send("interests", {}),
+    takeDeadLetters: send("takeDeadLetters", {})
+  }
+}
+
+export interface StoredTuplesKind extends KindTypes {
+  readonly types: this["handle"] extends TupleSpace<infer T, infer Ps, infer R>
+    ? Types<StoredTuplesTable<T>, TupleSpace<T, Ps, Remote>, R>
+    : never
+}
+
+export const storedTuplesKind = kind<StoredTuplesKind>((handle) => {
+  const h = forClients(handle)
+  return (
+    h && {
+      name: h.space.name,
+      store: h.store,
+      table: storedTuplesTable(h, wire(byLength(h.tuple))),
+      client: storedTuplesHandle
+    }
+  )
+})

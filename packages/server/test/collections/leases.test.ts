@@ -1,0 +1,258 @@
+/** Clients hold tuples, items of queues and jobs under their own sessions, at whichever server they reach. */
+import * as Data from "effect/Data"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { describe, expect, it } from "vitest"
+import { DCounter, DJobs, DQueue } from "@weft/domain"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { any } from "@weft/tuplespace/TupleSpace"
+import * as Rights from "../../src/auth/Rights.ts"
+import { Remote } from "../../src/client/Remote.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import { run } from "../support/served.ts"
+import { twoServers, until } from "../support/twoServers.ts"
+
+class Hopeless extends Data.TaggedError("Hopeless")<{ readonly message: string }> {}
+
+const tuple = Schema.Tuple([Schema.String, Schema.Int])
+const paid = DCounter.make("paid")
+const jobs = DJobs.make("jobs", {
+  value: Schema.Int,
+  result: Schema.Int,
+  maxActive: 2,
+  retry: Schedule.while(Schedule.recurs(2), ({ input }) => (input as Partial<Hopeless>)._tag !== "Hopeless")
+})
+const all = {
+  space: StoreTupleSpace.make("space", { tuple }),
+  other: StoreTupleSpace.make("other", { tuple, maxTuples: 1 }),
+  queue: DQueue.make("queue", { value: Schema.Int, maxDeliveries: 2, redeliverAfter: 0 }),
+  chores: DJobs.make("chores", { value: Schema.Int }),
+  jobs,
+  pay: ServerFunction.make("pay", {
+    payload: { lease: ServerFunction.JobLease, amount: Schema.Int },
+    success: Schema.Void,
+    error: DJobs.JobLost,
+    run: ({ amount, lease }) => Effect.andThen(paid.add(amount), ServerFunction.completeJob(jobs, lease, amount))
+  })
+}
+const remote = Collections.remote(all)
+const { chores, other, queue, space } = remote
+const waiting = (count: number) => until(all.space.interests, ({ length }) => length === count)
+const jobIn = (id: string, state: DJobs.State) =>
+  Effect.map(
+    until(
+      jobs.get(id),
+      Option.exists((job) => job.state === state)
+    ),
+    Option.getOrThrow
+  )
+
+describe("a tuple space in a store", () => {
+  it("takers keep their positions when their clients go to another server", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const clients = [yield* client(), yield* client(), yield* client()]
+        const takers = []
+        for (const { use } of clients) {
+          takers.push(yield* Effect.forkChild(use(space.take(["n", any]))))
+          yield* local(waiting(takers.length))
+        }
+        yield* clients[0]!.disconnect
+        yield* clients[1]!.failOver
+        for (const n of [0, 1, 2]) yield* local(all.space.out(["n", n]))
+        expect(yield* Fiber.join(takers[2]!)).toEqual(["n", 2])
+        yield* clients[0]!.failOver
+        expect(yield* Fiber.joinAll(takers)).toEqual([0, 1, 2].map((n) => ["n", n]))
+        expect(yield* local(all.space.count([any, any]))).toBe(0)
+      })
+    ))
+
+  it("a user needs the right to both spaces of a move, and can't end a lease by another space", () =>
+    run(
+      Effect.gen(function* () {
+        const token = Redacted.make("ada")
+        const { client, local } = yield* twoServers(all, { users: { ada: token } })
+        const { use } = yield* client({ token })
+        yield* local(Rights.rights.set("ada", { read: ["other"], write: ["space"] }))
+        yield* local(all.other.out(["n", 1]))
+        const refused = [other.take([any, any]), other.takeLeased([any, any]), space.collect([any, any], other)]
+        for (const call of [...refused, queue.takeAcknowledged, chores.process(() => Effect.void)])
+          expect(yield* Effect.flip(use(Effect.asVoid(call)))).toMatchObject({ reason: { _tag: "Denied" } })
+        expect(yield* use(other.copyCollect([any, any], space))).toBe(1)
+
+        const { call, session: sessionOf } = yield* use(Effect.service(Remote))
+        const session = yield* sessionOf()
+        const id = { series: "a", sequence: 1 }
+        yield* session.run(call("space.lease", "wait", { template: '[{"a":1},{"a":1}]', id }))
+        const error = yield* Effect.flip(session.run(call("other.done", "write", { id })))
+        expect(error).toMatchObject({ reason: { _tag: "InvalidInput" } })
+        expect(yield* Effect.flip(local(all.other.out(["n", 2])))).toMatchObject({ reason: { limit: "maxTuples" } })
+      })
+    ))
+})
+
+/** Each kind adds a number, and runs a handler with one. `left` counts those that nobody holds. */
+const kinds = {
+  tuple: {
+    add: (n: number) => all.space.out(["n", n]),
+    process: (handler: (n: number) => Effect.Effect<void>) =>
+      Effect.scoped(
+        Effect.flatMap(space.takeLeased([any, any]), ({ done, tuple }) => Effect.andThen(handler(tuple[1]), done))
+      ),
+    left: all.space.count([any, any])
+  },
+  item: { add: all.queue.offer, process: queue.process, left: all.queue.size },
+  job: { add: all.chores.add, process: chores.process, left: Effect.map(all.chores.counts, ({ waiting }) => waiting) }
+}
+
+describe.each(Object.entries(kinds))("a leased %s", (_, kind) => {
+  const add = (n: number) => Effect.asVoid<unknown, unknown, Effect.Services<typeof kind.left>>(kind.add(n))
+  const process = (handler: (n: number) => Effect.Effect<void>): Effect.Effect<unknown, unknown, Remote> =>
+    kind.process(handler)
+
+  it("is taken once if the response is lost, and is acknowledged at another server", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { failOver, loseResponses, use } = yield* client()
+        const seen: Array<number> = []
+        const one = use(process((n) => Effect.sync(() => void seen.push(n))))
+        for (const n of [1, 2, 3]) yield* local(add(n))
+        yield* one
+        yield* loseResponses
+        const second = yield* Effect.forkChild(one)
+        yield* local(until(kind.left, (left) => left === 1))
+        yield* failOver
+        yield* Fiber.join(second)
+        expect([seen, yield* local(kind.left)]).toEqual([[1, 2], 1])
+      })
+    ))
+
+  it("goes back at once if its taker is interrupted before the response", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { failOver, loseResponses, use } = yield* client({ leaseMillis: 600_000 })
+        for (const n of [1, 2]) yield* local(add(n))
+        yield* use(process(() => Effect.void))
+        yield* loseResponses
+        const taker = yield* Effect.forkChild(use(process(() => Effect.never)))
+        yield* local(until(kind.left, (left) => left === 0))
+        taker.interruptUnsafe()
+        yield* failOver
+        yield* local(until(kind.left, (left) => left === 1))
+      })
+    ))
+
+  it("comes back after the lease of a client that is gone", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const [gone, next] = [yield* client({ leaseMillis: 500, timeout: 2_000 }), yield* client()]
+        const holds = yield* Deferred.make<void>()
+        yield* local(add(7))
+        const hold = Effect.andThen(gone.disconnect, Deferred.succeed(holds, undefined))
+        yield* Effect.forkChild(gone.use(process(() => Effect.andThen(hold, Effect.never))))
+        yield* Deferred.await(holds)
+        yield* next.use(process((n) => Effect.sync(() => expect(n).toBe(7))))
+      })
+    ))
+})
+
+it("a queue delivers the item of a failed handler again, and then makes it a dead letter", () =>
+  run(
+    Effect.gen(function* () {
+      const { use } = yield* (yield* twoServers(all)).client()
+      yield* Effect.gen(function* () {
+        yield* queue.offerAll([1, 2])
+        expect(yield* Effect.scoped(queue.takeAcknowledged)).toMatchObject({ value: 1, deliveries: 1 })
+        expect(yield* Effect.flip(queue.process((_, { deliveries }) => Effect.fail(deliveries)))).toBe(1)
+        yield* Effect.flip(Effect.scoped(Effect.andThen(queue.takeAcknowledged, new Hopeless({ message: "no" }))))
+        expect(yield* queue.deadLetters()).toMatchObject([
+          { value: Option.some(2), deliveries: 2, failure: "Hopeless: no" }
+        ])
+        expect(yield* queue.size).toBe(0)
+      }).pipe(use)
+    })
+  ))
+
+describe("a worker in a client", () => {
+  it("obeys the limit and the schedule of its queue, and reports progress and results", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { use } = yield* client()
+        let [active, most] = [0, 0]
+        const handler = Effect.fnUntraced(function* (n: number, { attempts, progress }: DJobs.Run<number, Remote>) {
+          most = Math.max(most, ++active)
+          yield* Effect.ensuring(
+            progress({ attempts }),
+            Effect.sync(() => active--)
+          )
+          if (n === 1) return yield* new Hopeless({ message: "no" })
+          if (n === 2 && attempts < 3) return yield* Effect.fail("later")
+          return n === 3 ? 0.5 : n * 10
+        })
+        for (const n of [1, 2, 3]) yield* local(jobs.add(n, { id: `${n}` }))
+        yield* Effect.forkChild(use(remote.jobs.worker(handler, { concurrency: 4 })))
+        yield* local(jobs.add(4, { id: "4", delay: "50 millis" }))
+        expect(yield* local(jobIn("1", "dead"))).toMatchObject({ attempts: 1, failure: "Hopeless: no" })
+        expect(yield* local(jobIn("2", "completed"))).toMatchObject({
+          result: Option.some(20),
+          progress: { attempts: 3 }
+        })
+        // Its result does not fit the Schema.
+        expect(yield* local(jobIn("3", "dead"))).toMatchObject({ attempts: 3 })
+        expect((yield* local(jobIn("4", "completed"))).result).toEqual(Option.some(40))
+        expect(most).toBe(2)
+      })
+    ))
+
+  it("completes a job in the function that stores its work, once", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { failOver, use } = yield* client()
+        const pay = (amount: number, { lease }: Collections.RemoteRun<number>) => remote.pay({ lease, amount })
+        yield* local(jobs.add(5, { id: "a" }))
+        yield* remote.jobs
+          .process(
+            Effect.fnUntraced(function* (amount, run) {
+              yield* failOver
+              yield* pay(amount, run)
+              expect((yield* Effect.flip(pay(amount, run)))._tag).toBe("JobLost")
+              expect((yield* Effect.flip(run.complete(1)))._tag).toBe("JobLost")
+              return 0
+            })
+          )
+          .pipe(use)
+        expect((yield* local(jobIn("a", "completed"))).result).toEqual(Option.some(5))
+        yield* local(jobs.add(7, { id: "b" }))
+        const removed = remote.jobs.process((amount, run) =>
+          Effect.as(Effect.andThen(remote.jobs.remove("b"), pay(amount, run)), 0)
+        )
+        expect((yield* Effect.flip(use(removed)))._tag).toBe("JobLost")
+        expect(yield* local(paid.get)).toBe(5)
+      })
+    ))
+
+  it("gives its jobs back after its grace, which is no attempt", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { use } = yield* client()
+        yield* local(jobs.add(1, { id: "a" }))
+        const worker = yield* Effect.forkChild(use(remote.jobs.worker(() => Effect.never, { grace: 10 })))
+        yield* local(jobIn("a", "active"))
+        yield* Fiber.interrupt(worker)
+        expect((yield* local(jobIn("a", "waiting"))).attempts).toBe(0)
+      })
+    ))
+})

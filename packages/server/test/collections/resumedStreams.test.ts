@@ -1,0 +1,65 @@
+/** Streams keep their place when their client goes to another server. */
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { expect, it } from "vitest"
+import { DMap, DTopic, type Store, Tx } from "@weft/domain"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { any } from "@weft/tuplespace/TupleSpace"
+import * as Collections from "../../src/Collections.ts"
+import { run } from "../support/served.ts"
+import { twoServers, until } from "../support/twoServers.ts"
+
+const all = {
+  map: DMap.make("map", { key: Schema.Int, value: Schema.Int }),
+  topic: DTopic.make("topic", { value: Schema.Int }),
+  space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.Int]) })
+}
+const { map, space, topic } = Collections.remote(all)
+
+interface Subject {
+  readonly add: (n: number) => Effect.Effect<unknown, unknown, Store>
+  readonly numbers: Stream.Stream<unknown, unknown, Collections.Remote>
+}
+
+const subjects: Record<string, Subject> = {
+  changes: { add: (n) => all.map.set(n, n), numbers: Stream.map(map.changes(), (each) => "key" in each && each.key) },
+  messages: { add: all.topic.publish, numbers: Stream.map(topic.messages(), ({ value }) => value) },
+  notify: {
+    add: (n) => all.space.out([n]),
+    numbers: Stream.map(space.notify([any]), (each) => each._tag === "Out" && each.tuple[0])
+  }
+}
+
+it.each(Object.entries(subjects))(
+  "%s misses and repeats nothing, also before its first element",
+  (_, { add, numbers }) =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { disconnect, failOver, use } = yield* client()
+        const seen: Array<unknown> = []
+        const count = (length: number) =>
+          until(
+            Effect.sync(() => seen.length),
+            (now) => now >= length
+          )
+        const addAll = (...ns: ReadonlyArray<number>) => local(Tx.transact(Effect.forEach(ns, (n) => add(n))))
+        yield* addAll(0)
+        const reading = yield* Effect.forkChild(use(Stream.runForEach(numbers, (n) => Effect.sync(() => seen.push(n)))))
+        // The stream has begun when later calls are answered.
+        yield* use(Effect.replicateEffect(map.size, 5))
+        yield* disconnect
+        yield* addAll(1, 2)
+        yield* failOver
+        yield* Effect.raceFirst(count(2), Fiber.join(reading))
+        yield* disconnect
+        yield* addAll(3)
+        yield* failOver
+        yield* addAll(4)
+        yield* Effect.raceFirst(count(4), Fiber.join(reading))
+        expect(seen).toEqual([1, 2, 3, 4])
+      })
+    )
+)

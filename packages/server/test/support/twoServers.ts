@@ -1,0 +1,46 @@
+/** Two servers of one store in memory, and clients whose first server can fail. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { SocketServer } from "effect/socket/SocketServer"
+import { Store } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Sessions from "@weft/domain/Sessions"
+import * as Client from "../../src/Client.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { proxy } from "./connection.ts"
+
+export const twoServers = Effect.fnUntraced(function* (collections: object, options: StoreServer.Options = {}) {
+  const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+  const start = Effect.gen(function* () {
+    const server = StoreServer.layerWith(collections as {}, { port: 0, ...options })
+    const { address } = Context.get(yield* Layer.build(Layer.fresh(Layer.provide(server, backend))), SocketServer)
+    return "port" in address ? address.port : 0
+  })
+  const ports = [yield* start, yield* start]
+  const client = Effect.fnUntraced(function* (given: Client.Options & { readonly leaseMillis?: number } = {}) {
+    let target = ports[0]!
+    const line = yield* proxy(() => target)
+    const layer = Client.layer(collections as {}, `weft://127.0.0.1:${line.port}`, given)
+    const context = yield* Layer.build(Layer.provide(layer, Layer.succeed(Sessions.Lease, given.leaseMillis)))
+    const cutAndGoTo = (port: number) =>
+      Effect.sync(() => {
+        target = port
+        line.cut()
+      })
+    return {
+      use: Effect.provideContext(context),
+      /** From now on, responses are lost. */
+      loseResponses: Effect.sync(line.swallowAnswers),
+      /** Breaks the connection. The next one goes to the other server. */
+      failOver: cutAndGoTo(ports[1]!),
+      /** The client reaches no server any more, until `failOver`. */
+      disconnect: cutAndGoTo(1)
+    }
+  })
+  return { client, local: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }
+})
+
+/** Waits until a condition holds. If it never does, the test fails by its time limit. */
+export const until = <A, E, R>(look: Effect.Effect<A, E, R>, holds: (value: A) => boolean): Effect.Effect<A, E, R> =>
+  Effect.flatMap(look, (value) => (holds(value) ? Effect.succeed(value) : Effect.delay(until(look, holds), 5)))

@@ -1,0 +1,41 @@
+/** What a server needs to offer a space in a store to its clients. `clientTakes.ts` has the takes. */
+import type * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import { hasProperty } from "effect/Predicate"
+import type * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
+import type * as Changes from "@weft/domain/Changes"
+import type { StoreKey } from "@weft/domain/extension"
+import type { ClientRequests } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Notice, TupleSpace } from "../TupleSpace.ts"
+import type { LeasedTuple, Removed } from "./clientTakes.ts"
+
+type StoreEffect<A> = Effect.Effect<A, StoreError, any>
+type Position = NonNullable<Changes.Options["from"]>
+
+/** A notice, and where a stream goes on after it. */
+export interface PlacedNotice<T> {
+  readonly position: Position
+  readonly notice: Notice<T>
+}
+
+export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
+  readonly space: TupleSpace<T, any, any>
+  readonly store: StoreKey<any>
+  readonly tuple: Schema.Constraint
+  /** Checks a template, and indexes the tuples for it, even within a transaction. */
+  readonly prepare: (template: unknown) => StoreEffect<unknown>
+  /** Takes without waiting: as `take` does before it waits, as `takeIfPresent`, or as `takeAll`. */
+  readonly take: (template: unknown, which: "oldest" | "first" | "all") => StoreEffect<Removed<T>>
+  readonly requeue: (undo: string) => StoreEffect<void>
+  readonly lease: (template: unknown, id: ClientRequests.RequestId) => StoreEffect<Option.Option<LeasedTuple<T>>>
+  readonly receive: (id: ClientRequests.RequestId) => StoreEffect<Removed<T>>
+  readonly end: (id: ClientRequests.RequestId, how: "cancelled" | "released") => StoreEffect<void>
+  readonly notices: (template: unknown, from: Position) => Stream.Stream<PlacedNotice<T>, StoreError, any>
+}
+
+/** Returns `undefined` for anything but a space in a store. */
+export const forClients = (handle: unknown): SpaceForClients<any> | undefined =>
+  // Only `StoreTupleSpace` has this property.
+  hasProperty(handle, "~spaceForClients") ? (handle["~spaceForClients"] as SpaceForClients<any>) : undefined

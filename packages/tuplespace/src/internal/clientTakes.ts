@@ -1,0 +1,191 @@
+/**
+ * Takes that a server makes for its clients. A take that waits has a ticket under the client's session, and the client
+ * names it by the id of a request. So the client finds its ticket or its tuple again at any server of the store. Unlike
+ * in `blockingTakes.ts`, an interruption undoes nothing: the connection may only have broken. The client ends each take.
+ */
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
+import { type CleanupAction, cleanupOf, type Restore } from "@weft/domain/core/sessions/SessionCells"
+import type { TakeEnd } from "@weft/domain/core/sessions/TupleRules"
+import { Value } from "@weft/domain/core/values/Value"
+import { deliveriesOf } from "@weft/domain/core/values/ValueMetadata"
+import { outsideLocks, retry, type TxView, versionedOf } from "@weft/domain/extension"
+import { ClientRequests } from "@weft/domain/internal"
+import * as Sessions from "@weft/domain/Sessions"
+import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { catchPredicateErrors, limitExceeded, predicateFailed, type TakeContext } from "./blockingTakes.ts"
+import type { SpaceCells } from "./SpaceCells.ts"
+import { stampOf, takesPrefix } from "./SpaceKeys.ts"
+import type { Taken } from "./SpaceTypes.ts"
+import { makeRecord } from "./TakerTickets.ts"
+
+type Tuple = ReadonlyArray<unknown>
+type RequestId = ClientRequests.RequestId
+type StoreEffect<A> = Effect.Effect<A, StoreError, any>
+
+export interface LeasedTuple<T> {
+  readonly tuple: T
+  readonly returns: number
+}
+
+/** Tuples that are removed permanently, and the string by which `requeue` undoes that. */
+export interface Removed<T> {
+  readonly tuples: ReadonlyArray<T>
+  readonly undo: string
+}
+
+const Undo = Schema.fromJsonString(
+  Schema.Array(Schema.Struct({ bytes: Schema.Uint8ArrayFromBase64, restore: Schema.Unknown }))
+)
+
+export const removed = <T>(taken: ReadonlyArray<Taken<T>>): Removed<T> => ({
+  tuples: taken.map(({ tuple }) => tuple),
+  undo:
+    taken.length === 0
+      ? ""
+      : Schema.encodeSync(Undo)(taken.map(({ restore, value }) => ({ restore, bytes: value.bytes })))
+})
+
+/** Returns removed tuples to their old positions. */
+export const requeue = <T extends Tuple>(cells: SpaceCells<T>, undo: string): StoreEffect<void> =>
+  cells.base.operation("requeue", (tx) => {
+    // Only `removed` makes such strings.
+    const all = Option.getOrUndefined(Schema.decodeOption(Undo)(undo)) as
+      | ReadonlyArray<{ readonly bytes: Uint8Array; readonly restore: Restore }>
+      | undefined
+    if (!all?.every(({ restore }) => isOfSpace(cells, restore))) throw ofOtherSpace(cells)
+    for (const { bytes, restore } of all) cells.requeue(tx, { restore, value: new Value(bytes) })
+  })
+
+/** The ids of a client are the same for all collections, and it may have no right to this one. */
+const isOfSpace = ({ keys }: SpaceCells<any>, cleanup: CleanupAction): boolean =>
+  cleanup.kind === "ticket"
+    ? cleanup.prefix.startsWith(keys.tickets)
+    : cleanup.kind === "restore" && cleanup.inFlight.startsWith(keys.inFlight)
+
+const ofOtherSpace = ({ base }: SpaceCells<any>): StoreError =>
+  storeError(new InvalidInput({ message: `This take was not one of space "${base.name}". Nothing was done` }))
+
+/** A take that its client has not ended. */
+interface OpenTake {
+  readonly cleanupKey: Key
+  readonly cleanup: CleanupAction
+}
+
+const takeAt = (tx: TxView, cells: SpaceCells<any>, session: Sessions.Session, stamp: Key): OpenTake | undefined => {
+  const cleanupKey = takesPrefix(session.id) + stamp
+  const value = tx.get(cleanupKey)
+  if (value === undefined) return undefined
+  const cleanup = cleanupOf(value)
+  if (!isOfSpace(cells, cleanup)) throw ofOtherSpace(cells)
+  return { cleanupKey, cleanup }
+}
+
+/** Returns the take of a request, `new` if no copy of it has come, or `ended`. */
+const find = (tx: TxView, cells: SpaceCells<any>, session: Sessions.Session, id: RequestId) => {
+  tx.prefetch([session.existsKey], [ClientRequests.rangeOf(session, id)])
+  const request = Sessions.exists(tx, session) ? ClientRequests.find(tx, session, id) : "late"
+  if (request === undefined) return "new"
+  return (request === "late" ? undefined : takeAt(tx, cells, session, request.stamp)) ?? "ended"
+}
+
+/** Returns `undefined` while the take waits. */
+const tupleAt = <T extends Tuple>(tx: TxView, cells: SpaceCells<T>, cleanupKey: Key) => {
+  const received = cells.receivedTuple(tx, cleanupKey)
+  if (received === "gone") return Option.none()
+  return received && Option.some<LeasedTuple<T>>({ tuple: received.tuple, returns: received.returns })
+}
+
+/** Takes the oldest match under a lease, and waits in the queue for one. Returns `None` if the request has ended. */
+export const lease = <T extends Tuple>(
+  context: TakeContext<T>,
+  id: RequestId
+): StoreEffect<Option.Option<LeasedTuple<T>>> =>
+  Effect.flatMap(Sessions.current(context.cells.base.store), (session) => {
+    const { cells, compiled, name, watcher } = context
+    const atOnce = cells.base.operation("takeLeased", (tx) => {
+      const take = find(tx, cells, session, id)
+      if (take !== "new") return take === "ended" ? Option.none() : tupleAt(tx, cells, take.cleanupKey)
+      const found = catchPredicateErrors(name, () => cells.oldestUnlessAwaited(tx, compiled, watcher.templates))
+      if (found === undefined) return undefined
+      const index = cells.handOverAt(tx, found, takesPrefix(session.id), nonceOf(session, id))
+      ClientRequests.record(tx, session, id, index)
+      return Option.some({ tuple: found.tuple, returns: deliveriesOf(found.value) })
+    })
+    return Effect.flatMap(atOnce, (leased) =>
+      leased === undefined ? outsideLocks(waitInQueue(context, session, id)) : Effect.succeed(leased)
+    )
+  })
+
+const nonceOf = (session: Sessions.Session, { sequence, series }: RequestId) => `${session.id}:${series}:${sequence}`
+
+const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions.Session, id: RequestId) => {
+  const { cells, compiled, name, watcher } = context
+  const { base } = cells
+  const nonce = nonceOf(session, id)
+  const failed = Deferred.makeUnsafe<never, StoreError>()
+  const enqueue = base.operation("wait", (tx) => {
+    const take = find(tx, cells, session, id)
+    if (take !== "new") return take
+    // `find` has seen the session.
+    const ticket = cells.addTicket(tx, session, compiled, makeRecord(session.id, nonce, compiled.fields))!
+    ClientRequests.record(tx, session, id, ticket.index)
+    return ticket
+  })
+  const wait = Effect.gen(function* () {
+    yield* watcher.waitUntilFollowing
+    const { value: take, version } = yield* versionedOf(base.store, `${name}.wait`, enqueue)
+    if (take === "ended") return Option.none()
+    const stamp = "index" in take ? stampBytes(version, take.index) : stampOf(take.cleanupKey)
+    const ticket = "index" in take ? take : take.cleanup
+    if ("prefix" in ticket) watcher.setTicketKey(nonce, ticket.prefix + stamp)
+    const delivery = base.operation("await", (tx) => {
+      const leased = tupleAt(tx, cells, takesPrefix(session.id) + stamp)
+      if (leased === undefined) throw retry
+      return leased
+    })
+    return yield* Effect.raceFirst(delivery, Deferred.await(failed))
+  })
+  // Check and count in one step, so that the limit is exact.
+  const register = Effect.suspend(() => {
+    if (watcher.waiting >= context.maxWaiters && !watcher.hasTake(nonce)) return Effect.fail(limitExceeded(context))
+    watcher.addTake(compiled, (error) => Deferred.doneUnsafe(failed, Effect.fail(predicateFailed(name, error))), nonce)
+    return Effect.void
+  })
+  return Effect.acquireUseRelease(
+    register,
+    () => wait,
+    () => Effect.sync(() => watcher.dropTake(nonce))
+  )
+}
+
+/** Removes a leased tuple permanently. Returns none if the lease has ended. */
+export const receive = <T extends Tuple>(cells: SpaceCells<T>, id: RequestId): StoreEffect<Removed<T>> =>
+  Effect.flatMap(Sessions.current(cells.base.store), (session) =>
+    cells.base.operation("receive", (tx) => {
+      const take = find(tx, cells, session, id)
+      if (typeof take === "string") return removed([])
+      const received = cells.receivedTuple(tx, take.cleanupKey)
+      if (typeof received !== "object") return removed([])
+      cells.settle(tx, take.cleanupKey, "received")
+      return removed([received])
+    })
+  )
+
+/** Gives up a ticket or a leased tuple. A request that has not come yet will do nothing. Idempotent. */
+export const end = (
+  cells: SpaceCells<any>,
+  id: RequestId,
+  how: Extract<TakeEnd, "cancelled" | "released">
+): StoreEffect<void> =>
+  Effect.flatMap(Sessions.current(cells.base.store), (session) =>
+    cells.base.operation("requeue", (tx) => {
+      const stamp = ClientRequests.end(tx, session, id)
+      const take = stamp === undefined ? undefined : takeAt(tx, cells, session, stamp)
+      if (take !== undefined) cells.settle(tx, take.cleanupKey, how)
+    })
+  )
