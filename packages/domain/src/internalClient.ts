@@ -11,6 +11,7 @@ export {
 } from "./locks/internal/LockDescription.ts"
 export { Lease, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { inMillis } from "./transaction/run/durations.ts"
+export * as JobSchemas from "./collections/jobs/JobSchemas.ts"
 export { JobLost } from "./collections/jobs/JobTypes.ts"
 export { runWorker } from "./collections/jobs/runWorker.ts"
 export { failIfInterruptedByItself, messageOf, runWhileLeased } from "./collections/leases/leasedRuns.ts"

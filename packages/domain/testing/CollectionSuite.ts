@@ -28,8 +28,10 @@ import { bulkLaws } from "./collections/bulkLaws.ts"
 import { copyLaws } from "./collections/copyLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
-import { jobLaws } from "./collections/jobLaws.ts"
-import { jobRunLaws } from "./collections/jobRunLaws.ts"
+import { jobLaws } from "./jobs/jobLaws.ts"
+import { flowLaws } from "./jobs/flowLaws.ts"
+import { groupLaws } from "./jobs/groupLaws.ts"
+import { jobRunLaws } from "./jobs/jobRunLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
 import { migrationLaws } from "./collections/migrationLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
@@ -114,7 +116,9 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...jobLaws,
       ...migrationLaws,
       ...newFieldLaws,
-      ...jobRunLaws
+      ...jobRunLaws,
+      ...groupLaws,
+      ...flowLaws
     ]) {
       const { run } = law
       it(law.name, { timeout }, () =>

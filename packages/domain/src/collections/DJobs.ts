@@ -30,7 +30,7 @@ import { wholeOption } from "../transaction/run/numbers.ts"
 import type { Store } from "../transaction/Store.ts"
 import { codecOf, Collection } from "./Collection.ts"
 import { withDescription } from "./Description.ts"
-import { JobCells } from "./jobs/JobCells.ts"
+import { JobStates } from "./jobs/JobStates.ts"
 import { prepareJobRewrite } from "./migrate/jobs.ts"
 import { JobLimits } from "./jobs/JobLimits.ts"
 import { JobsImpl } from "./jobs/JobsImpl.ts"
@@ -42,9 +42,12 @@ import type { Migration } from "./schema/SchemaRegistry.ts"
 
 export {
   type AddOptions,
+  type Child,
   type DJobs,
   type Job,
   JobLost,
+  type JobRef,
+  type OnChildFailure,
   type Run,
   type State,
   type WorkerOptions
@@ -89,7 +92,7 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
   const value = codecOf(options.value)
   const base = new Collection<S["Type"]>({ name, kind: "DJobs", key: ids, value, store, migrations })
   base.prepareRewrite = (tx, items) => prepareJobRewrite(base, tx, items)
-  const cells = new JobCells(name)
+  const cells = new JobStates(name)
   if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
   if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)
   const rate = rateLimit && { max: rateLimit.max, perMillis: millisOf(`The rateLimit of ${label}`, rateLimit.per) }

@@ -3,7 +3,7 @@
  * checks the actions of its users by this table. So `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
-import { fractionOf, JobCells } from "../collections/jobs/JobCells.ts"
+import { fractionOf, JobStates } from "../collections/jobs/JobStates.ts"
 import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
@@ -101,9 +101,10 @@ const kinds: Kinds = {
   },
   jobs: {
     schema: Schema.Struct({ kind: Schema.Literal("jobs"), name: Schema.String }),
+    // A job that dies also tells its parents in other queues. Only a cell in those queues can ask for that (`flows.ts`).
     prefixes: ({ name }) => [encodePart(name)],
     run: (tx, { name }, key, max) =>
-      new JobCells(name).endAbandoned(tx, Cells.sidOf(key, Cells.prefixes.cleanup), max) === max ? "more" : undefined
+      new JobStates(name).endAbandoned(tx, Cells.sidOf(key, Cells.prefixes.cleanup), max) === max ? "more" : undefined
   }
 }
 

@@ -4,11 +4,17 @@ import * as Option from "effect/Option"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import type { State } from "@weft/domain/DJobs"
+import { JobSchemas } from "@weft/domain/internal/client"
 import { dateOf } from "../admin/contents.ts"
 import { fromText, name, open, writable } from "./collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "./common.ts"
 import { printRows, printValue, type Row } from "./output.ts"
+
+/** Without a slash, the job is in `queue`. An id may have further slashes. */
+const refOf = (queue: string, text: string) => {
+  const slash = text.indexOf("/")
+  return slash < 0 ? { queue, id: text } : { queue: text.slice(0, slash), id: text.slice(slash + 1) }
+}
 
 const add = Command.make(
   "add",
@@ -26,20 +32,34 @@ const add = Command.make(
       Flag.withDescription("Jobs with a lower number start first"),
       Flag.withDefault(0)
     ),
-    delay: duration("delay", "Starts the job after this time, such as `5 minutes`")
+    delay: duration("delay", "Starts the job after this time, such as `5 minutes`"),
+    group: Flag.String("group").pipe(
+      Flag.withDescription("Runs the job after the others with this key"),
+      Flag.optional
+    ),
+    children: Flag.String("child").pipe(
+      Flag.withDescription("Starts the job after this one, given as QUEUE/ID. Repeat it for each child"),
+      Flag.atLeast(0)
+    )
   },
-  Effect.fnUntraced(function* ({ delay, id, json, name, priority, value, ...options }) {
+  Effect.fnUntraced(function* ({ children, delay, group, id, json, name, priority, value, ...options }) {
     const write = Effect.gen(function* () {
       const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
       const job: unknown = yield* fromText("value", schema, value)
       const [asked, delayBy] = [Option.getOrUndefined(id), Option.getOrUndefined(delay)]
-      return yield* handle.add(job, { id: asked, priority, delay: delayBy })
+      return yield* handle.add(job, {
+        id: asked,
+        priority,
+        delay: delayBy,
+        group: Option.getOrUndefined(group),
+        children: children.map((child) => refOf(name, child))
+      })
     })
     yield* Effect.flatMap(onStore(options, write), (id) => printValue(json, id))
   }, showStoreError)
 ).pipe(Command.withDescription("Adds a job and prints its id"))
 
-const states = ["waiting", "delayed", "active", "completed", "dead"] as const satisfies ReadonlyArray<State>
+const { states } = JobSchemas
 
 const list = Command.make(
   "list",
@@ -61,6 +81,7 @@ const list = Command.make(
       }
       return (yield* handle.list(state.value, { limit })).map((job): Row => ({
         id: job.id,
+        group: job.group?.key,
         attempts: job.attempts,
         since: dateOf(job.finishedMillis ?? job.startedMillis ?? job.readyMillis),
         failure: job.failure,

@@ -39,6 +39,8 @@ export interface ServerCall {
   readonly locks: Locks
   /** Inside a transaction: runs an operation, or returns `None` if it would have to wait. */
   orNone<A, E>(operation: Effect.Effect<A, E, any>): Effect.Effect<Option.Option<A>, E | StoreError, any>
+  /** Fails with `Denied` unless the calling user may also write these collections. */
+  requireWrite(names: ReadonlyArray<string>): Effect.Effect<void, StoreError>
   /** Inside a transaction: waits for a change unless the condition holds. */
   check(condition: boolean): Effect.Effect<void, never, any>
   /** The present version of the member's store. */

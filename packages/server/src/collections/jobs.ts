@@ -9,7 +9,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import type { AddOptions, DJobs, Run, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
-import { JobLost, runWorker } from "@weft/domain/internal/client"
+import { JobLost, JobSchemas, runWorker } from "@weft/domain/internal/client"
 import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
@@ -20,26 +20,7 @@ import { limitPayload } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { endOf, type Lease, LeaseId, leasing, remoteHandlers, toExit } from "./leases.ts"
 
-const State = Schema.Literals(["waiting", "delayed", "active", "completed", "dead"])
 const maybeNumber = Schema.optional(Schema.Number)
-
-const jobOf = <A, B>(value: Wire<A>, result: Wire<B>) =>
-  Schema.Struct({
-    id: Schema.String,
-    state: State,
-    value: Schema.Option(value),
-    result: Schema.Option(result),
-    priority: Schema.Number,
-    attempts: Schema.Int,
-    failure: Schema.UndefinedOr(Schema.String),
-    progress: Schema.Union([Schema.Undefined, Schema.Json]),
-    addedMillis: Schema.Number,
-    readyMillis: Schema.Number,
-    startedMillis: Schema.UndefinedOr(Schema.Number),
-    finishedMillis: Schema.UndefinedOr(Schema.Number),
-    repeats: Schema.Boolean,
-    session: Schema.UndefinedOr(Schema.String)
-  })
 
 /** A result that the queue does not keep is not sent. */
 const Dropped = Schema.Null.pipe(
@@ -96,7 +77,7 @@ export const completeRun = <B>(run: Run<any, any>, result: B) =>
 /** `result` is `undefined` if the queue keeps no results. */
 export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B> | undefined) => {
   const result = kept ?? wire<B>(Dropped)
-  const job = jobOf(value, result)
+  const job = JobSchemas.jobOf(value, result)
   const id = { id: Schema.String }
   return {
     ...workerTable(h, value, result),
@@ -108,11 +89,17 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
         priority: maybeNumber,
         delayMillis: maybeNumber,
         atMillis: maybeNumber,
-        uniqueForMillis: maybeNumber
+        uniqueForMillis: maybeNumber,
+        group: Schema.optional(Schema.Struct({ key: Schema.String, concurrency: maybeNumber })),
+        children: Schema.optional(Schema.Array(JobSchemas.JobRef)),
+        onChildFailure: Schema.optional(JobSchemas.OnChildFailure)
       },
       Schema.String,
-      ({ atMillis, delayMillis, id, priority, uniqueForMillis, value }) =>
-        h.add(value, { id, priority, delay: delayMillis, at: atMillis, uniqueFor: uniqueForMillis })
+      ({ atMillis, delayMillis, uniqueForMillis, value, ...options }, server) =>
+        Effect.andThen(
+          server.requireWrite(options.children?.map(({ queue }) => queue) ?? []),
+          h.add(value, { ...options, delay: delayMillis, at: atMillis, uniqueFor: uniqueForMillis })
+        )
     ),
     repeat: rpc("write", { ...id, cron: StoredCron, value, priority: maybeNumber }, Schema.Void, (p) =>
       h.repeat(p.id, cronOf(p.cron), p.value, { priority: p.priority })
@@ -120,22 +107,12 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
     get: rpc("read", id, Schema.Option(job), (p) => h.get(p.id)),
     list: rpc(
       "read",
-      { state: State, after: Schema.optional(job), limit: Schema.optionalKey(Schema.Int) },
+      { state: JobSchemas.State, after: Schema.optional(job), limit: Schema.optionalKey(Schema.Int) },
       Schema.Array(job),
       ({ state, ...page }) => h.list(state, page)
     ),
-    counts: rpc(
-      "read",
-      {},
-      Schema.Struct({
-        waiting: Schema.Int,
-        delayed: Schema.Int,
-        active: Schema.Int,
-        completed: Schema.Int,
-        dead: Schema.Int
-      }),
-      () => h.counts
-    ),
+    counts: rpc("read", {}, JobSchemas.Counts, () => h.counts),
+    childrenOf: rpc("read", JobSchemas.JobRef.fields, Schema.Array(JobSchemas.childOf(result)), (p) => h.childrenOf(p)),
     remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
     retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id))
   }
@@ -201,6 +178,7 @@ const workersOf = <A, B>({
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
       return handler(item.value, {
+        queue: name,
         id: item.id,
         attempts: item.attempts,
         lease: { job: item.id, session: session.id, id },
@@ -228,14 +206,18 @@ export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable
   ...workersOf({ listen, name, send, store }),
   name,
   add: (value, options: AddOptions = {}) => {
-    const { id, priority } = options
-    return Effect.flatMap(timesOf(options), (times) => send("add", { value, id, priority, ...times }))
+    const { children, id, onChildFailure, priority } = options
+    const group = typeof options.group === "string" ? { key: options.group } : options.group
+    const given = { value, id, priority, group, children, onChildFailure }
+    return Effect.flatMap(timesOf(options), (times) => send("add", { ...given, ...times }))
   },
   repeat: (id, cron, value, options) =>
     send("repeat", { id, cron: storedCron(cron), value, priority: options?.priority }),
   get: (id) => send("get", { id }),
   list: (state, { after, limit } = {}) => send("list", { state, after, ...limitPayload(limit) }),
   counts: send("counts", {}),
+  ref: (id) => ({ queue: name, id }),
+  childrenOf: ({ id, queue }) => send("childrenOf", { queue, id }),
   remove: (id) => send("remove", { id }),
   retry: (id) => send("retry", { id })
 })

@@ -69,6 +69,11 @@ class MemberCall implements ServerCall {
     return Tx.orElse(Effect.asSome(operation), () => Effect.succeedNone)
   }
 
+  requireWrite(names: ReadonlyArray<string>) {
+    const needs = Array.from(new Set(names), (name) => ({ kind: "collection", name, isWrite: true }) as const)
+    return needs.length === 0 ? Effect.void : requireRights(needs)
+  }
+
   check(condition: boolean) {
     return Tx.check(condition)
   }

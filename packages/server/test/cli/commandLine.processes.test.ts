@@ -142,6 +142,15 @@ describe("the command line", () => {
     expect((await run("job", "remove", "mails", "waits")).exitCode).toBe(0)
   })
 
+  it("adds jobs that wait for their group or for a child", async () => {
+    await run("job", "add", "mails", "a", "--id", "first", "--group", "g")
+    await run("job", "add", "mails", "b", "--id", "second", "--group", "g")
+    await run("job", "add", "mails", "c", "--id", "parent", "--child", "mails/second")
+    const { printed } = await run("job", "list", "mails", "--state", "blocked", "--json")
+    expect(printed).toMatch(/^\{"id":"parent".*\n\{"id":"second","group":"g"/)
+    expect((await run("job", "remove", "mails", "parent", "first", "second")).exitCode).toBe(0)
+  })
+
   it("lists jobs that never start", async () => {
     await run("job", "add", "mails", "hello", "--id", "never", "--delay", "Infinity")
     expect(await run("job", "list", "mails", "--state", "delayed", "--json")).toEqual({

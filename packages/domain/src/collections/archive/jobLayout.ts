@@ -4,9 +4,12 @@
  */
 import * as Schema from "effect/Schema"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { decode, decodePart } from "../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Collection } from "../Collection.ts"
+import { childKey, StoredChild } from "../jobs/flows.ts"
 import { JobCells, withoutRun } from "../jobs/JobCells.ts"
+import { Group, JobRef } from "../jobs/JobSchemas.ts"
 import { decodeJob, encodeJob, type JobRecord } from "../jobs/JobValue.ts"
 import { StoredCron } from "../jobs/StoredCron.ts"
 import { KeyOf } from "../schema/Key.ts"
@@ -31,10 +34,15 @@ const record = {
   /** Only of a completed job. */
   started: optionalMillis,
   cron: Schema.optionalKey(StoredCron),
-  hasNext: Schema.optionalKey(Schema.Literal(true))
+  hasNext: Schema.optionalKey(Schema.Literal(true)),
+  group: Schema.optionalKey(Group),
+  slot: optionalCount,
+  position: optionalCount,
+  children: optionalCount,
+  parents: Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
 }
 
-const unfinished = Schema.Literals(["waiting", "delayed"])
+const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead"])
 
 export const jobLayout = (base: Collection<any>): Layout => {
@@ -46,14 +54,24 @@ export const jobLayout = (base: Collection<any>): Layout => {
     Schema.Struct({ id, isNext: Schema.optionalKey(Schema.Literal(true)), state: unfinished, value, ...record }),
     Schema.Struct({ id, state: finished, value, ...record, finished: Schema.Finite }),
     // The job is gone, but its id is still taken.
-    Schema.Struct({ id, state: Schema.Literal("used"), ...record, uniqueUntil: Schema.Finite })
+    Schema.Struct({ id, state: Schema.Literal("used"), ...record, uniqueUntil: Schema.Finite }),
+    // A child of the job with this id.
+    Schema.Struct({ id, index: Schema.Int, child: StoredChild })
   ])
-  const cellOf = ({ id, isNext }: Line) => (isNext === true ? cells.next + encodePart(id) : ids.encode(cells.jobs, id))
+  const cellOf = ({ child, id, index, isNext }: Line) => {
+    const key = ids.encode(cells.jobs, id)
+    if (child !== undefined) return childKey({ queue: base.name, id }, child.state !== "pending", index)
+    return isNext === true ? cells.next + encodePart(id) : key
+  }
   return {
-    ranges: [keysWithin(cells.jobs), keysWithin(cells.next)],
+    ranges: [keysWithin(cells.jobs), keysWithin(cells.next), keysWithin(cells.children)],
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: ({ key, value: stored }) => {
+      if (key.startsWith(cells.children)) {
+        const [id, , index] = decode(key.slice(cells.children.length))
+        return { id, index, child: jsonOf(stored) }
+      }
       const { record, value } = decodeJob(stored)
       const { state, ...rest } = record.state === "active" ? { ...withoutRun(record), state: "waiting" } : record
       const isNext = key.startsWith(cells.next)
@@ -68,7 +86,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
     },
     cellOf,
     write: (tx, { id, isNext, schema: _, value, ...line }) => {
-      const cellKey = cellOf({ id, isNext })
+      const cellKey = cellOf({ id, isNext, ...line })
+      if (line["child"] !== undefined) return tx.set(cellKey, jsonValue(line["child"]))
       // The Schema has checked the fields.
       const record = line as JobRecord
       const job = { id, value, record }

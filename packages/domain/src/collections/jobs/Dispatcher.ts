@@ -21,7 +21,8 @@ import { versionedOf } from "../../transaction/run/withVersion.ts"
 import type { Collection } from "../Collection.ts"
 import type { LeasedHandlers, Unreadable } from "../leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../leases/leasedRuns.ts"
-import { type JobCells, maxTakenJobs, runSuffix } from "./JobCells.ts"
+import { maxTakenJobs, runSuffix } from "./JobCells.ts"
+import type { JobStates } from "./JobStates.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 import { startMillis } from "./newJob.ts"
 import { isTemporary, type Running, storeBackoff } from "./runWorker.ts"
@@ -29,7 +30,7 @@ import { isTemporary, type Running, storeBackoff } from "./runWorker.ts"
 /** What a dispatcher needs of its queue. */
 export interface Dispatched<A, B> {
   readonly base: Collection<A>
-  readonly cells: JobCells
+  readonly cells: JobStates
   readonly handlers: LeasedHandlers<ActiveJob<A>>
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
@@ -163,6 +164,10 @@ export class Dispatcher<A, B> {
     if (isKnown && count > 0) tx.assume(session.existsKey, this.#known!.exists)
     for (const { job } of succeeded) if (job.entry !== undefined) tx.assume(job.key, job.entry)
     tx.prefetch([session.existsKey, ...succeeded.map(({ job }) => job.key)].slice(count > 0 ? 0 : 1), [])
+    cells.prefetchEnds(
+      tx,
+      succeeded.map(({ job }) => job.record)
+    )
     const value = count > 0 ? tx.get(session.existsKey) : undefined
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
     if (exists !== undefined) {

@@ -10,12 +10,37 @@ import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
+import type * as JobSchemas from "./JobSchemas.ts"
 
 /**
- * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `active`: a handler runs. `completed`: its
- * handler has succeeded. `dead`: it has failed too often.
+ * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, or for
+ * other jobs of its group. `active`: a handler runs. `completed`: its handler has succeeded. `dead`: it has failed too often.
  */
-export type State = "waiting" | "delayed" | "active" | "completed" | "dead"
+export type State = typeof JobSchemas.State.Type
+
+/** Names a job among all queues of a store. `DJobs.ref` makes one, and a `Run` is one. */
+export interface JobRef {
+  readonly queue: string
+  readonly id: string
+}
+
+/**
+ * What a parent does if a child has no result. `wait`: while the child is dead, the parent stays blocked, so `retry` of the
+ * child continues the flow. If the child is cancelled or removed, the parent is dead. `continue`: the parent starts in
+ * any case, and sees what has happened.
+ */
+export type OnChildFailure = typeof JobSchemas.OnChildFailure.Type
+
+/** A child as its parent sees it. The parent keeps this, even if the child is gone. */
+export interface Child<out B = unknown> {
+  readonly id: string
+  /** `pending`: the parent still waits for it. */
+  readonly state: typeof JobSchemas.ChildState.Type
+  /** The result of a completed child, if its queue has a Schema for results. */
+  readonly result: Option.Option<B>
+  /** The last error of a dead child. */
+  readonly failure: string | undefined
+}
 
 export interface AddOptions {
   /**
@@ -35,6 +60,20 @@ export interface AddOptions {
   readonly delay?: Duration.Input | undefined
   /** Starts the job at this time. Give either `at` or `delay`. */
   readonly at?: DateTime.DateTime.Input | undefined
+  /**
+   * Jobs of one group run one after the other, in the order in which they were added or became due, or `concurrency` (1 to
+   * 1,000) at a time. A job that waits for its next attempt holds up its group, and a dead one does not. Groups take turns,
+   * however many jobs each has. The key has at most 200 characters. `add` then reads the last job of the group, so it
+   * conflicts with other additions to that group.
+   */
+  readonly group?: string | { readonly key: string; readonly concurrency?: number | undefined } | undefined
+  /**
+   * Starts the job after these have completed: at most 10,000, of any queues of the store. They must exist, so add them in
+   * the same transaction. A job may be the child of up to 64 others. `DJobs.childrenOf` returns their results.
+   */
+  readonly children?: ReadonlyArray<JobRef> | undefined
+  /** Default: `wait`. */
+  readonly onChildFailure?: OnChildFailure | undefined
 }
 
 /** A job as others see it. Times are in milliseconds since 1970. */
@@ -62,6 +101,14 @@ export interface Job<out A, out B = unknown> {
   readonly repeats: boolean
   /** The session of the process that runs the job. */
   readonly session: string | undefined
+  /** `position` orders the jobs that are blocked by their group. It is `undefined` for all others. */
+  readonly group:
+    | { readonly key: string; readonly concurrency: number; readonly position: number | undefined }
+    | undefined
+  /** How many children it has. */
+  readonly children: number
+  /** The jobs that wait for it. One that was removed may still be named. */
+  readonly parents: ReadonlyArray<JobRef>
 }
 
 /** The job does not belong to this handler any more: it was completed or removed, or its process lost its lease. */
@@ -71,8 +118,7 @@ export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
 }) {}
 
 /** One run of a job, for its handler. */
-export interface Run<in out B = unknown, out R = Store> {
-  readonly id: string
+export interface Run<in out B = unknown, out R = Store> extends JobRef {
   /** How often a handler has started, including this run. */
   readonly attempts: number
   /**
@@ -143,6 +189,13 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> {
     state: State,
     page?: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined }
   ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, R>
+  /** Names a job of this queue, as a child of another one. */
+  readonly ref: (id: string) => JobRef
+  /**
+   * Returns the jobs of this queue that are children of `parent`, in the order in which they were given. In a handler, pass
+   * its `run`. Fails with `Undecodable` if a result was written under a Schema that `result` can't read. Reads one range.
+   */
+  readonly childrenOf: (parent: JobRef) => Effect.Effect<ReadonlyArray<Child<B>>, StoreError, R>
   /** Returns how many jobs are in each state. */
   readonly counts: Effect.Effect<Readonly<Record<State, number>>, StoreError, R>
   /**

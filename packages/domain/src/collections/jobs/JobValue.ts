@@ -14,7 +14,7 @@ import type * as Schema from "effect/Schema"
 import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii, withSchemaNumber } from "../../core/values/ValueCodec.ts"
-import type { State } from "./JobTypes.ts"
+import type { JobRef, State } from "./JobTypes.ts"
 import type { StoredCron } from "./StoredCron.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
@@ -43,12 +43,29 @@ export interface JobRecord {
   readonly cron?: StoredCron | undefined
   /** Whether a job with this id was added during a run. It has a cell of its own, and starts when this one is done. */
   readonly hasNext?: boolean | undefined
+  readonly group?: Group | undefined
+  /** Its slot in its group, or else its position in the group's wait queue. Neither before it could start (`groups.ts`). */
+  readonly slot?: number | undefined
+  readonly position?: number | undefined
+  /** How many children it has, and the jobs that wait for it (`flows.ts`). */
+  readonly children?: number | undefined
+  readonly parents?: ReadonlyArray<ParentLink> | undefined
+}
+
+export interface Group {
+  readonly key: string
+  readonly concurrency: number
+}
+
+/** A parent of a job, and the index of that job among its children. */
+export interface ParentLink extends JobRef {
+  readonly index: number
 }
 
 /** What determines the position of a job in a list. */
 export type ListPosition = Pick<
   JobRecord,
-  "state" | "priority" | "ready" | "session" | "started" | "finished" | "uniqueUntil"
+  "state" | "priority" | "ready" | "session" | "started" | "finished" | "uniqueUntil" | "group" | "position"
 >
 
 /** The content of a stored job. */

@@ -22,18 +22,22 @@ import { messageOf } from "../leases/leasedRuns.ts"
 import { ClientLeases } from "../leases/ClientLeases.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 import { Dispatcher } from "./Dispatcher.ts"
-import {
-  attemptsOf,
-  canRunAgain,
-  isCopy,
-  isDone,
-  isReplaceable,
-  listPositionOf,
-  type JobCells,
-  type StoredJob
-} from "./JobCells.ts"
+import { attemptsOf, canRunAgain, isCopy, isDone, isReplaceable, listPositionOf, type StoredJob } from "./JobCells.ts"
+import * as Flows from "./flows.ts"
+import { states } from "./JobSchemas.ts"
+import type { JobStates } from "./JobStates.ts"
 import type { JobLimits } from "./JobLimits.ts"
-import { type AddOptions, type DJobs, type Job, JobLost, type Run, type State, type WorkerOptions } from "./JobTypes.ts"
+import {
+  type AddOptions,
+  type Child,
+  type DJobs,
+  type Job,
+  JobLost,
+  type JobRef,
+  type Run,
+  type State,
+  type WorkerOptions
+} from "./JobTypes.ts"
 import type { JobRecord } from "./JobValue.ts"
 import { decodeProgress, encodeProgress, type ResultCodec } from "./reportCodec.ts"
 import { invalidInput, newJob, startMillis } from "./newJob.ts"
@@ -41,8 +45,6 @@ import { backoffAfter } from "./backoffAfter.ts"
 import { nextTime, storedCron, timeAfterReplacing } from "./StoredCron.ts"
 import { isTemporary, runWorker } from "./runWorker.ts"
 import { Maintenance } from "./Maintenance.ts"
-
-const states: ReadonlyArray<State> = ["waiting", "delayed", "active", "completed", "dead"]
 
 /** Default length of a list. */
 const defaultPageJobs = 100
@@ -83,7 +85,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   readonly name: string
   readonly #base: Collection<A>
   readonly #ids: KeyOf<string>
-  readonly #cells: JobCells
+  readonly #cells: JobStates
   readonly #limits: JobLimits
   readonly #settings: Settings<B>
   readonly #handlers: LeasedHandlers<ActiveJob<A>>
@@ -92,7 +94,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   readonly #maintenance: Maintenance
   readonly forClients: JobsForClients<A, B>
 
-  constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobCells, limits: JobLimits, settings: Settings<B>) {
+  constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<B>) {
     this.name = base.name
     this.#base = base
     this.#ids = ids
@@ -150,8 +152,14 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
           `The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`
         )
       }
-      if (before === undefined || isReplaceable(before.record, tx.nowMillis())) this.#put(tx, id, value, before, record)
-      else if (canRunAgain(before.record, tx.nowMillis()))
+      const children = this.#childrenOf(options)
+      if (before === undefined || isReplaceable(before.record, tx.nowMillis()))
+        this.#put(tx, id, value, before, record, children)
+      else if (children !== undefined) {
+        Flows.refuseCycle(tx, this.ref(id), children.jobs)
+        if (canRunAgain(before.record, tx.nowMillis()))
+          throw invalidInput(`The ${labelOf(id)} runs, and a job with children cannot follow it. Give that another id`)
+      } else if (canRunAgain(before.record, tx.nowMillis()))
         this.#cells.putNext(tx, before, { value: this.#base.encode(tx, value, this.#cells.next), record })
       return id
     })
@@ -175,9 +183,45 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     })
   }
 
-  #put(tx: TxView, id: string, value: A, before: StoredJob | undefined, record: JobRecord): void {
+  #put(
+    tx: TxView,
+    id: string,
+    value: A,
+    before: StoredJob | undefined,
+    record: JobRecord,
+    children?: Flows.Children
+  ): void {
     const encoded = this.#base.encode(tx, value, this.#cells.jobs)
-    this.#cells.put(tx, before, { id, value: encoded, record })
+    this.#cells.put(tx, before, { id, value: encoded, record }, children)
+  }
+
+  #childrenOf({ children = [], onChildFailure: onFailure = "wait" }: AddOptions = {}): Flows.Children | undefined {
+    if (onFailure !== "wait" && onFailure !== "continue")
+      throw invalidInput(`onChildFailure must be "wait" or "continue", not ${JSON.stringify(onFailure)}`)
+    for (const child of children) this.#checkRef(child)
+    return children.length === 0 ? undefined : { jobs: children, onFailure }
+  }
+
+  /** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
+  #checkRef({ id, queue }: JobRef): void {
+    for (const part of [queue, id]) this.#ids.encode(this.#cells.jobs, part)
+  }
+
+  readonly ref = (id: string): JobRef => ({ queue: this.name, id })
+
+  readonly childrenOf = (parent: JobRef) => {
+    return this.#base.operation("childrenOf", (tx): ReadonlyArray<Child<B>> => {
+      this.#checkRef(parent)
+      return Flows.list(tx, parent)
+        .filter(({ queue }) => queue === this.name)
+        .map((child) => ({
+          id: child.id,
+          state: child.state,
+          // A shape is JSON.
+          result: this.#settings.result?.decode(child.id, child as Pick<JobRecord, "result">) ?? Option.none(),
+          failure: child.failure
+        }))
+    })
   }
 
   /** The job with an id that comes from a caller. Throws `StoreError` (`InvalidInput`) if it can't be one. */
@@ -283,12 +327,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     const stored = this.#cells.activeJob(tx, job.key)
     // A new epoch may lack the commits of the handler, so the job must run again. The read may show that epoch.
     if (stored === undefined || job.session.isOutdated()) return false
-    if (this.#settings.keepMillis.completed === 0) this.#cells.removeFinished(tx, stored)
-    else {
-      const finished = tx.nowMillis()
-      const done = { ...stored.record, state: "completed", session: undefined, finished, ...encoded } as const
-      this.#cells.move(tx, stored, done)
-    }
+    this.#cells.complete(tx, stored, encoded, this.#settings.keepMillis.completed > 0)
     return true
   }
 
@@ -372,6 +411,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
       Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(this.#jobLost(job))))
     return {
+      queue: this.name,
       id: job.id,
       attempts: attemptsOf(job.record),
       complete: (...[result]: ReadonlyArray<unknown>) =>
@@ -420,7 +460,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       startedMillis: started,
       finishedMillis: finished,
       repeats: record.cron !== undefined,
-      session
+      session,
+      group: record.group && { ...record.group, position: record.position },
+      children: record.children ?? 0,
+      parents: (record.parents ?? []).map(({ id, queue }) => ({ queue, id }))
     }
   }
 
@@ -455,13 +498,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     return this.#base.operation("counts", (tx): Readonly<Record<State, number>> => {
       const cells = this.#cells
       cells.prefetchCounts(tx)
-      return {
-        waiting: cells.count(tx, "waiting"),
-        delayed: cells.count(tx, "delayed"),
-        active: cells.count(tx, "active"),
-        completed: cells.count(tx, "completed"),
-        dead: cells.count(tx, "dead")
-      }
+      // It has an entry for each state.
+      return Object.fromEntries(states.map((state) => [state, cells.count(tx, state)])) as Record<State, number>
     })
   }
 

@@ -15,7 +15,8 @@ import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
-import type { JobCells, TimedState, WorkerName } from "./JobCells.ts"
+import type { TimedState, WorkerName } from "./JobCells.ts"
+import type { JobStates } from "./JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
 
 /** Least time between two removals of old jobs, in milliseconds. */
@@ -48,7 +49,7 @@ const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boo
 
 export class Maintenance {
   readonly #base: Collection<any>
-  readonly #cells: JobCells
+  readonly #cells: JobStates
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
   readonly #kept: ReadonlyArray<readonly [TimedState, number]>
   /** When `process` last did this, for each engine. */
@@ -56,7 +57,7 @@ export class Maintenance {
 
   constructor(
     base: Collection<any>,
-    cells: JobCells,
+    cells: JobStates,
     keepMillis: { readonly completed: number; readonly dead: number }
   ) {
     this.#base = base

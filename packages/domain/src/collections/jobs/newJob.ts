@@ -3,11 +3,11 @@ import * as DateTime from "effect/DateTime"
 import * as Option from "effect/Option"
 import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
+import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { finiteMillis } from "./JobCells.ts"
 import type { AddOptions } from "./JobTypes.ts"
-import type { JobRecord } from "./JobValue.ts"
+import type { Group, JobRecord } from "./JobValue.ts"
 
 /** What one engine has added so far. */
 interface AddedJobs {
@@ -37,26 +37,47 @@ const maxLagMillis = 60_000
  */
 const maxJobIdCharacters = 1_000
 
+/** Characters of the key of a group, for the same reason. */
+const maxGroupCharacters = 200
+
+/** Jobs of one group that may run at once. While a group is below its limit, `add` reads a cell for each of them. */
+const maxGroupConcurrency = 1_000
+
+/** JSON has no infinity. */
+export const finiteMillis = (millis: number): number => Math.min(millis, Number.MAX_VALUE)
+
 /** An error for input that makes no sense. */
 export const invalidInput = (message: string): StoreError =>
   storeError(new InvalidInput({ message: `${message}. Nothing was done` }))
 
-const idTooLong = (actual: number): StoreError =>
-  storeError(
-    new LimitExceeded({
-      message: `The id of a job has ${actual} characters, and at most ${maxJobIdCharacters} are allowed. Nothing was done`,
-      limit: "maxJobIdCharacters",
-      max: maxJobIdCharacters,
-      actual
-    })
-  )
+/** An error such as "The id of a job has 1001 characters, and at most 1000 are allowed". */
+export const limitExceeded = (
+  subject: string,
+  unit: string,
+  limit: string,
+  max: number,
+  actual: number
+): StoreError => {
+  const message = `${subject} ${actual} ${unit}, and at most ${max} are allowed. Nothing was done`
+  return storeError(new LimitExceeded({ message, limit, max, actual }))
+}
+
+const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
+  const { concurrency = 1, key } = typeof given === "string" ? { key: given } : given
+  if (typeof key !== "string" || !key.isWellFormed())
+    throw invalidInput(`The key of a group must be a string of whole characters, not ${JSON.stringify(key)}`)
+  if (key.length > maxGroupCharacters)
+    throw limitExceeded("The key of a group has", "characters", "maxGroupCharacters", maxGroupCharacters, key.length)
+  return { key, concurrency: wholeNumber("The concurrency of a group", concurrency, 1, maxGroupConcurrency) }
+}
 
 /** Throws `StoreError` (`InvalidInput`, `LimitExceeded`). The id is checked again when it is encoded. */
 export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
-  const { at, delay, id, priority = 0, uniqueFor } = options
+  const { at, delay, group, id, priority = 0, uniqueFor } = options
   // Wrong types can come from callers without types.
   if (!Number.isFinite(priority)) throw invalidInput(`The priority of a job must be a finite number, not ${priority}`)
-  if (id !== undefined && id.length > maxJobIdCharacters) throw idTooLong(id.length)
+  if (id !== undefined && id.length > maxJobIdCharacters)
+    throw limitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
   if (at !== undefined && delay !== undefined) throw invalidInput("Give a job either `at` or `delay`, not both")
   const now = tx.nowMillis()
   let start = delay === undefined ? now : now + millisOf("A delay", delay)
@@ -77,7 +98,8 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
       priority,
       added: now,
       ready: start > now ? finiteMillis(start + (unique - added.millis)) : unique,
-      uniqueUntil
+      uniqueUntil,
+      group: group === undefined ? undefined : groupOf(group)
     }
   }
 }

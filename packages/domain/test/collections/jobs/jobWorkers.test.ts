@@ -23,7 +23,7 @@ import * as DQueue from "../../../src/collections/DQueue.ts"
 import * as Sessions from "../../../src/sessions/Sessions.ts"
 import { Store } from "../../../src/transaction/Store.ts"
 import { waitTurns } from "../../../testing/internal/Interruptions.ts"
-import { waitUntil } from "../../../testing/collections/jobLaws.ts"
+import { waitUntil } from "../../../testing/jobs/jobLaws.ts"
 
 const jobs = DJobs.make("busy", { value: Schema.Int })
 const others = DMap.make("others", { key: Schema.Int, value: Schema.Int })

@@ -30,7 +30,7 @@ type Jobs = DJobs.DJobs<number, number, Store>
 const ids = ["a", "b", "c", "d", "e", "f"]
 /** Pauses after failures, in milliseconds. Then the job is dead. */
 const pauses = [5, 10]
-const states = ["waiting", "delayed", "active", "completed", "dead"] as const
+const states = ["waiting", "delayed", "blocked", "active", "completed", "dead"] as const
 
 const findJob = (m: Model, id: string): Entry | undefined => m.jobs.find((job) => job.id === id)
 

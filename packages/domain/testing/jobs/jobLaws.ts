@@ -11,7 +11,7 @@ import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DJobs from "../../src/collections/DJobs.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
-import { ensure, type Law } from "./concurrentLaws.ts"
+import { ensure, type Law } from "../collections/concurrentLaws.ts"
 
 /** Waits until a condition is true. Uses the real clock, because a store may need time for its responses. */
 export const waitUntil = <E, R>(

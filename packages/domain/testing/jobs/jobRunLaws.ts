@@ -13,7 +13,7 @@ import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { exactText, isExactly } from "../schemas/exactText.ts"
-import { ensure, type Law } from "./concurrentLaws.ts"
+import { ensure, type Law } from "../collections/concurrentLaws.ts"
 import { waitUntil } from "./jobLaws.ts"
 
 const addingAgain: Law = {

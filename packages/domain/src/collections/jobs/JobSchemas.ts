@@ -1,0 +1,44 @@
+/** The Schemas of what a job queue shows of its jobs. Servers, clients, the command line and the web page share them. */
+import * as Schema from "effect/Schema"
+
+export const states = ["waiting", "delayed", "blocked", "active", "completed", "dead"] as const
+
+export const State = Schema.Literals(states)
+
+export const Counts = Schema.Record(State, Schema.Int)
+
+export const JobRef = Schema.Struct({ queue: Schema.String, id: Schema.String })
+
+export const Group = Schema.Struct({ key: Schema.String, concurrency: Schema.Int })
+
+export const OnChildFailure = Schema.Literals(["wait", "continue"])
+
+export const ChildState = Schema.Literals(["pending", "completed", "dead", "cancelled", "removed"])
+
+const maybe = Schema.UndefinedOr
+
+/** The Schema of `DJobs.Job`. */
+export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(value: V, result: R) =>
+  Schema.Struct({
+    id: Schema.String,
+    state: State,
+    value: Schema.Option(value),
+    result: Schema.Option(result),
+    priority: Schema.Number,
+    attempts: Schema.Int,
+    failure: maybe(Schema.String),
+    progress: Schema.Union([Schema.Undefined, Schema.Json]),
+    addedMillis: Schema.Number,
+    readyMillis: Schema.Number,
+    startedMillis: maybe(Schema.Number),
+    finishedMillis: maybe(Schema.Number),
+    repeats: Schema.Boolean,
+    session: maybe(Schema.String),
+    group: maybe(Schema.Struct({ ...Group.fields, position: maybe(Schema.Int) })),
+    children: Schema.Int,
+    parents: Schema.Array(JobRef)
+  })
+
+/** The Schema of `DJobs.Child`. */
+export const childOf = <R extends Schema.Constraint>(result: R) =>
+  Schema.Struct({ id: Schema.String, state: ChildState, result: Schema.Option(result), failure: maybe(Schema.String) })

@@ -1,0 +1,259 @@
+/**
+ * Moves the jobs of a `DJobs` queue between their states. Every change passes through `#enter`, `#end` or `delete`, which
+ * tell groups and flows. docs/internals/JOBS.md has a diagram.
+ */
+import * as Hash from "effect/Hash"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import * as Flows from "./flows.ts"
+import * as Groups from "./groups.ts"
+import { isDone, JobCells, maxRecordBytes, type StoredJob, withoutRun } from "./JobCells.ts"
+import { decodeJob, encodeJob, type JobContent, type JobRecord } from "./JobValue.ts"
+import { finiteMillis } from "./newJob.ts"
+import { nextTime } from "./StoredCron.ts"
+
+/** Crashes after which a job is dead. It may be what kills its processes. */
+const maxCrashes = 10
+
+/** Returns a number above 0 and up to 1 that looks random, but follows from `seed`: a transaction may run again. */
+export const fractionOf = (seed: string): number => ((Hash.string(seed) & 0xfffffff) + 1) / 2 ** 28
+
+/**
+ * Returns how long a job waits after its process has died, in milliseconds. After the first time it starts again at
+ * once. Then the backoff is random, at most 4 seconds, and 4 times as long after each further death, up to 18 hours. So
+ * the jobs that died together run at different times, and those that are not the reason are completed.
+ */
+const backoffAfterCrash = (crashes: number, seed: string): number =>
+  crashes < 2 ? 0 : 1_000 * 4 ** (Math.min(crashes, maxCrashes - 1) - 1) * fractionOf(seed)
+
+/** Characters kept of an error. */
+const maxFailureCharacters = 500
+
+/** How late a schedule may add each of its jobs, in milliseconds. Older times become one job. */
+const maxLateMillis = 60_000
+
+/** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
+const unreadableMillis = { min: 1_000, max: 60_000 }
+
+export class JobStates extends JobCells {
+  // Every change -----------------------------------------------------------------------------------------------------
+
+  /**
+   * Adds a job that a caller has given, in the place of `before`. Throws `StoreError`: `LimitExceeded` if its record would
+   * have no room, and what `Flows.link` throws.
+   */
+  put(
+    tx: TxView,
+    before: StoredJob | undefined,
+    job: StoredJob & { readonly value: Value },
+    children?: Flows.Children
+  ): void {
+    checkRoomToGrow(tx, this.jobs, job.value, maxRecordBytes)
+    if (children === undefined) return this.#add(tx, before, job)
+    if (before !== undefined) this.delete(tx, before)
+    const failure = Flows.link(tx, this, job.id, children)
+    const record = { ...job.record, children: children.jobs.length }
+    if (failure === undefined) this.#enter(tx, undefined, { ...job, record })
+    else
+      this.replace(tx, undefined, { ...job, record: { ...record, state: "dead", failure, finished: tx.nowMillis() } })
+  }
+
+  #add(tx: TxView, before: StoredJob | undefined, job: StoredJob): void {
+    if (before !== undefined) this.delete(tx, before)
+    this.#enter(tx, undefined, job)
+  }
+
+  /** Changes the record of a job. A job that should wait is blocked instead, if its children or its group say so. */
+  move(tx: TxView, job: StoredJob, record: JobRecord): void {
+    if (isDone(record)) this.#end(tx, job, record, true)
+    else this.#enter(tx, job, { id: job.id, value: job.value, record })
+  }
+
+  #enter(tx: TxView, before: StoredJob | undefined, after: StoredJob): void {
+    let { record } = after
+    // A job that has run, or has a slot, has passed both tests before.
+    if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
+      if (record.children !== undefined && Flows.hasPending(tx, this, after.id))
+        record = { ...record, state: "blocked" }
+      else if (record.group !== undefined) record = Groups.join(tx, this, record)
+    }
+    this.replace(tx, before, record === after.record ? after : { ...after, record })
+  }
+
+  /** Ends a job. Unless it `isKept`, it is removed at once. The next job with its id takes its place in any case. */
+  #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): void {
+    const stays = isKept && job.record.hasNext !== true
+    const { parents, settled } = Flows.settle(tx, this, job, record, stays)
+    const { position: _1, slot: _2, ...rest } = record
+    if (stays) this.replace(tx, job, { ...job, record: { ...rest, parents } })
+    else this.#discard(tx, job)
+    Groups.leave(tx, this, job.record)
+    if (!stays) this.#fillPlace(tx, job)
+    for (const each of settled) JobStates.#tellParent(tx, each)
+  }
+
+  /** Deletes a job, and the next one with its id. */
+  delete(tx: TxView, job: StoredJob): void {
+    const { settled } = Flows.settle(tx, this, job, { state: "removed" }, false)
+    if (job.record.hasNext === true) tx.delete(this.next + encodePart(job.id))
+    this.#discard(tx, job)
+    Groups.leave(tx, this, job.record)
+    for (const each of settled) JobStates.#tellParent(tx, each)
+  }
+
+  #discard(tx: TxView, job: StoredJob): void {
+    this.erase(tx, job)
+    if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
+  }
+
+  /** After a job is gone: the next job with its id takes its place, or else its id may stay taken for a while. */
+  #fillPlace(tx: TxView, job: StoredJob): void {
+    const next = this.#takeNext(tx, job)
+    if (next !== undefined) return this.#enter(tx, undefined, next)
+    const { added, priority, ready, state, uniqueUntil = 0 } = job.record
+    if (state === "used" || uniqueUntil <= tx.nowMillis()) return
+    const record: JobRecord = { state: "used", priority, added, ready, uniqueUntil }
+    this.replace(tx, undefined, { id: job.id, value: undefined, record })
+  }
+
+  /** Kills a parent whose child has ended without a result, or starts it after its last child. */
+  static #tellParent(tx: TxView, { failure, id, queue }: Flows.Settled): void {
+    const states = new JobStates(queue)
+    if (failure === undefined && Flows.hasPending(tx, states, id)) return
+    const parent = states.getJob(tx, id)
+    if (parent === undefined || isDone(parent.record)) return
+    const { record } = parent
+    if (failure !== undefined) states.move(tx, parent, { ...record, state: "dead", failure, finished: tx.nowMillis() })
+    else if (record.state === "blocked" && record.position === undefined)
+      states.move(tx, parent, { ...record, state: "waiting", ready: tx.nowMillis() })
+  }
+
+  /** Completes an active job. `result` has the fields of its result, if the queue has a Schema for it. */
+  complete(tx: TxView, job: StoredJob, result: Partial<JobRecord> | undefined, isKept: boolean): void {
+    const finished = tx.nowMillis()
+    this.#end(tx, job, { ...job.record, state: "completed", session: undefined, finished, ...result }, isKept)
+  }
+
+  /** Deletes a job that is done, because it was kept long enough. */
+  removeFinished(tx: TxView, job: StoredJob): void {
+    this.delete(tx, job)
+    this.#fillPlace(tx, job)
+  }
+
+  /** Fetches what the ends of these jobs read of their groups and parents, in one round trip. */
+  prefetchEnds(tx: TxView, records: ReadonlyArray<JobRecord>): void {
+    const linked = records.filter(({ group, parents }) => group !== undefined || parents !== undefined)
+    if (linked.length === 0) return
+    const { keys, ranges } = Flows.readsOfEnds(linked)
+    tx.prefetch(keys, [...ranges, ...Groups.readsOfEnds(this, linked)])
+  }
+
+  // The next job with an id ------------------------------------------------------------------------------------------
+
+  /** Adds a job that starts when the active one with its id is done. Does nothing if there is such a job already. */
+  putNext(tx: TxView, active: StoredJob, next: JobContent & { readonly value: Value }): void {
+    if (active.record.hasNext === true) return
+    checkRoomToGrow(tx, this.jobs, next.value, maxRecordBytes)
+    tx.set(this.next + encodePart(active.id), encodeJob(next))
+    this.move(tx, active, { ...active.record, hasNext: true })
+  }
+
+  #takeNext(tx: TxView, { id, record }: StoredJob): StoredJob | undefined {
+    if (record.hasNext !== true) return undefined
+    const stored = tx.get(this.next + encodePart(id))
+    if (stored === undefined) return undefined
+    tx.delete(this.next + encodePart(id))
+    return { id, ...decodeJob(stored) }
+  }
+
+  // States -----------------------------------------------------------------------------------------------------------
+
+  /** Makes delayed jobs ready whose time has come. Returns whether more are due. */
+  makeDueJobsReady(tx: TxView): boolean {
+    const { isMore, jobs } = this.listUntil(tx, "delayed", tx.nowMillis())
+    for (const job of jobs) this.makeJobReady(tx, job, job.record.ready)
+    return isMore
+  }
+
+  /** Makes a job ready. A schedule adds a job, and waits for its next time. */
+  makeJobReady(tx: TxView, job: StoredJob, ready: number): void {
+    const { id, record, value } = job
+    const { cron, priority } = record
+    if (cron === undefined) return this.move(tx, job, { ...record, state: "waiting", ready })
+    const now = tx.nowMillis()
+    const jobId = `${id}@${new Date(ready).toISOString()}`
+    const added: JobRecord = { state: "waiting", priority, added: now, ready }
+    const before = this.getJob(tx, jobId)
+    // `retry` may come at the very time whose job already runs.
+    if (before?.record.state === "active") this.putNext(tx, before, { value: value!, record: added })
+    else this.#add(tx, before, { id: jobId, value, record: added })
+    const next = nextTime(cron, Math.max(ready, now - maxLateMillis))
+    if (next === undefined) this.delete(tx, job)
+    else this.move(tx, job, { ...record, ready: next })
+  }
+
+  /** Starts a delayed, completed or dead job as if it was new. */
+  restart(tx: TxView, job: StoredJob): void {
+    const { added, children, cron, group, hasNext, parents, priority, slot, uniqueUntil } = job.record
+    const ready = tx.nowMillis()
+    const kept = { priority, added, uniqueUntil, hasNext, group, slot, children, parents }
+    if (cron === undefined) this.move(tx, job, { ...kept, state: "waiting", ready })
+    else this.makeJobReady(tx, job, ready)
+  }
+
+  /** Delays a job that this process cannot read, by a quarter of the time since it was added, within limits. */
+  delayUnreadable(tx: TxView, job: StoredJob): void {
+    const now = tx.nowMillis()
+    const { max, min } = unreadableMillis
+    const wait = Math.min(max, Math.max(min, (now - job.record.added) / 4))
+    this.move(tx, job, { ...withoutRun(job.record), state: "delayed", ready: now + wait })
+  }
+
+  /** Ends a run whose handler has failed. The job is retried after a backoff, or dead if there is none. */
+  endFailed(tx: TxView, job: StoredJob, failure: string, backoffMillis: number | undefined): void {
+    const now = tx.nowMillis()
+    const { failures = 0, firstFailed = now } = job.record
+    const counted = { failures: failures + 1, firstFailed, failure: failure.slice(0, maxFailureCharacters) }
+    const after = { ...withoutRun(job.record), ...counted }
+    if (backoffMillis === undefined) this.move(tx, job, { ...after, state: "dead", finished: now })
+    else {
+      const ready = finiteMillis(now + backoffMillis)
+      this.move(tx, job, { ...after, state: backoffMillis === 0 ? "waiting" : "delayed", ready })
+    }
+  }
+
+  /** Ends a run that does not count, for example after an interruption. The job waits again. */
+  endInterrupted(tx: TxView, job: StoredJob): void {
+    this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
+  }
+
+  /**
+   * Ends the runs of a session that has ended, at most `max` of them. Returns how many. A job that has lost many
+   * processes is dead, unless another one that lost many ran beside it. Then nobody knows which of them was the reason.
+   */
+  endAbandoned(tx: TxView, session: string, max: number): number {
+    const keys = this.activeEntries(tx, encodePart(session))
+      .slice(0, max)
+      .map(({ key }) => key)
+    tx.prefetch([...keys, this.scheduler], [])
+    const jobs = keys.flatMap((key) => this.activeJob(tx, key) ?? [])
+    this.idleWorkers.removeSession(tx, session)
+    if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
+    const suspects = jobs.filter(({ record: { crashes = 0 } }) => crashes + 1 >= maxCrashes / 2)
+    for (const job of jobs) {
+      const crashes = (job.record.crashes ?? 0) + 1
+      const backoff = backoffAfterCrash(crashes, session + job.id)
+      const failure = "the process that ran it ended, or sent no heartbeat for its lease"
+      const after = { ...withoutRun(job.record), crashes, failure }
+      if (crashes >= maxCrashes && suspects.length === 1)
+        this.move(tx, job, { ...after, state: "dead", finished: tx.nowMillis() })
+      else if (backoff === 0) this.move(tx, job, { ...after, state: "waiting" })
+      else this.move(tx, job, { ...after, state: "delayed", ready: tx.nowMillis() + backoff })
+    }
+    // An entry that fits no job would be found again for ever.
+    for (const key of keys) tx.delete(key)
+    return keys.length
+  }
+}

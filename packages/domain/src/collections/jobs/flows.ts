@@ -1,0 +1,198 @@
+/**
+ * Flows: a job waits for other jobs, its *children*, and gets their results.
+ *
+ * The parent's queue has a cell for each child. It is pending until the child has ended, and then has the outcome, so the
+ * child itself may be gone. The record of a child names its parents. A child changes only a pending cell that names it, so
+ * a forged record changes nothing in another queue.
+ *
+ * A child that ends reads the *last* pending cell, to see whether it was the only one. Children mostly end in their order,
+ * so they don't conflict. Children exist before their parent, so there are no cycles.
+ */
+import * as Schema from "effect/Schema"
+import type { Range } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { isDone, JobCells, keysAfter, type StoredJob } from "./JobCells.ts"
+import * as JobSchemas from "./JobSchemas.ts"
+import type { JobRef, OnChildFailure } from "./JobTypes.ts"
+import type { JobRecord, ParentLink } from "./JobValue.ts"
+import { invalidInput, limitExceeded } from "./newJob.ts"
+
+/** Children of one job. One commit deletes their cells. */
+const maxChildren = 10_000
+
+/** Parents of one job. Its record names them. */
+const maxParents = 64
+
+/** What a parent stores of a child. */
+export const StoredChild = Schema.Struct({
+  ...JobSchemas.JobRef.fields,
+  state: JobSchemas.ChildState,
+  /** Whether the parent starts without a result of this child. */
+  isOptional: Schema.optionalKey(Schema.Boolean),
+  failure: Schema.optionalKey(Schema.String),
+  result: Schema.optionalKey(Schema.Json),
+  resultShape: Schema.optionalKey(Schema.JsonObject)
+})
+export type StoredChild = typeof StoredChild.Type
+
+export interface Children {
+  readonly jobs: ReadonlyArray<JobRef>
+  readonly onFailure: OnChildFailure
+}
+
+/** A parent with one pending child less. With a `failure`, it must not start. */
+export interface Settled extends JobRef {
+  readonly failure: string | undefined
+}
+
+/** How a child has ended. */
+type Ending = Pick<JobRecord, "failure" | "result" | "resultShape"> & { readonly state: string }
+
+const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of ${JSON.stringify(queue)}`
+
+const childrenOf = ({ id, queue }: JobRef): Key => encode([queue, null, "children", id])
+
+export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
+  childrenOf(parent) + encode([isSettled, index])
+
+const lastPending = (parent: JobRef, limit: number): Range => ({
+  ...keysAfter(childrenOf(parent) + encodePart(false)),
+  reverse: true,
+  limit
+})
+
+export const hasPending = (tx: TxView, { name }: JobCells, id: string): boolean =>
+  tx.range(lastPending({ queue: name, id }, 1)).length > 0
+
+/** What `settle` and `hasPending` read. After a write of its own, a transaction reads one entry more (`readMerged.ts`). */
+export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
+  const links = records.flatMap(({ parents = [] }) => parents)
+  const parents = new Map(links.map((link) => [childrenOf(link), link]))
+  return {
+    keys: links.map((link) => childKey(link, false, link.index)),
+    ranges: Array.from(parents.values(), (parent) => lastPending(parent, 2))
+  }
+}
+
+export const forgetChildren = (tx: TxView, { name }: JobCells, id: string): void => {
+  const { end, start } = keysAfter(childrenOf({ queue: name, id }))
+  tx.deleteRange(start, end)
+}
+
+/** Returns the children of a job, in the order in which they were given. */
+export const list = (tx: TxView, parent: JobRef): ReadonlyArray<StoredChild> => {
+  const prefix = childrenOf(parent)
+  const indexOf = (key: Key) => decodePart(key, decodePart(key, prefix.length).next).part as number
+  return tx
+    .range(keysAfter(prefix))
+    .toSorted((a, b) => indexOf(a.key) - indexOf(b.key))
+    .map(({ value }) => jsonOf(value) as StoredChild)
+}
+
+/** Stores the outcome of a child. Returns why the parent must not start, if so. */
+const record = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Ending): string | undefined => {
+  const { failure, result, resultShape, state } = ending
+  const outcome = state === "completed" ? { result, resultShape } : { failure }
+  tx.set(childKey(parent, true, parent.index), jsonValue({ ...child, state, ...outcome }))
+  if (state === "completed" || child.isOptional === true) return undefined
+  return `Its child, ${nameOf(child)}, was ${state === "dead" ? "dead and is gone" : state}. \`retry\` starts it without that result`
+}
+
+/** Whether a parent goes on waiting for a child that has ended. A dead one may be retried, as long as it `stays`. */
+const isAwaited = ({ isOptional }: StoredChild, { state }: Ending, stays: boolean): boolean =>
+  state === "dead" && stays && isOptional !== true
+
+/** Tells the parents of a job how it has ended. Returns those that are settled, and those that still wait for it. */
+export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: Ending, stays: boolean) => {
+  const settled: Array<Settled> = []
+  const waiting: Array<ParentLink> = []
+  for (const link of job.record.parents ?? []) {
+    const key = childKey(link, false, link.index)
+    const stored = tx.get(key)
+    const child = stored && (jsonOf(stored) as StoredChild)
+    // The parent was removed. Its id may belong to another job by now.
+    if (child?.queue !== name || child.id !== job.id) continue
+    if (isAwaited(child, ending, stays)) waiting.push(link)
+    else {
+      tx.delete(key)
+      settled.push({ ...link, failure: record(tx, link, child, ending) })
+    }
+  }
+  return { settled, parents: waiting.length === 0 ? undefined : waiting }
+}
+
+const cellsByQueue = (): ((queue: string) => JobCells) => {
+  const known = new Map<string, JobCells>()
+  return (queue) => known.get(queue) ?? known.set(queue, new JobCells(queue)).get(queue)!
+}
+
+/**
+ * Makes jobs the children of a new one. Returns why that must not start, if so. Throws `StoreError`: `InvalidInput` if a
+ * child does not exist, `LimitExceeded`.
+ */
+export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children): string | undefined => {
+  if (jobs.length > maxChildren)
+    throw limitExceeded("A job would have", "children", "maxChildren", maxChildren, jobs.length)
+  const cellsOf = cellsByQueue()
+  JobCells.prefetchJobs(
+    tx,
+    jobs.map(({ id, queue }) => [cellsOf(queue), id])
+  )
+  const failures = jobs.map(({ id: childId, queue }, index) => {
+    const parent: ParentLink = { queue: cells.name, id, index }
+    const child: StoredChild = {
+      queue,
+      id: childId,
+      state: "pending",
+      ...(onFailure === "continue" && { isOptional: true })
+    }
+    if (queue === cells.name && childId === id) throw cycle(parent, child)
+    const job = cellsOf(queue).getJob(tx, childId)
+    if (job === undefined || job.record.state === "used" || job.record.cron !== undefined) {
+      throw invalidInput(
+        `There is no ${nameOf(child)} to wait for. It may be done and gone, so add children in the transaction of their parent`
+      )
+    }
+    if (isDone(job.record) && !isAwaited(child, job.record, true)) return record(tx, parent, child, job.record)
+    const parents = [...stillWaiting(tx, job, parent), parent]
+    if (parents.length > maxParents)
+      throw limitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
+    tx.set(childKey(parent, false, index), jsonValue(child))
+    cellsOf(queue).replace(tx, job, { ...job, record: { ...job.record, parents } })
+    return undefined
+  })
+  return failures.find((failure) => failure !== undefined)
+}
+
+/** The parents of a job besides a new one. Those that were removed are left out once they are in the way. */
+const stillWaiting = (
+  tx: TxView,
+  { record: { parents = [] } }: StoredJob,
+  added: ParentLink
+): ReadonlyArray<ParentLink> => {
+  const others = parents.filter(
+    ({ id, index, queue }) => queue !== added.queue || id !== added.id || index !== added.index
+  )
+  if (others.length < maxParents) return others
+  return others.filter((link) => tx.get(childKey(link, false, link.index)) !== undefined)
+}
+
+const cycle = (parent: JobRef, child: JobRef) =>
+  invalidInput(`The ${nameOf(parent)} cannot wait for ${nameOf(child)}, because it would then wait for itself`)
+
+/** Throws `StoreError` (`InvalidInput`) if one of `children` is a job that is not done, or waits for it. */
+export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<JobRef>): void => {
+  const cellsOf = cellsByQueue()
+  const wanted = new Map(children.map((child) => [childrenOf(child), child]))
+  const ancestors = new Map([[childrenOf(job), job]])
+  for (const [key, { id, queue }] of ancestors) {
+    if (wanted.has(key)) throw cycle(job, wanted.get(key)!)
+    for (const link of cellsOf(queue).getJob(tx, id)?.record.parents ?? []) {
+      if (tx.get(childKey(link, false, link.index)) !== undefined) ancestors.set(childrenOf(link), link)
+    }
+  }
+}

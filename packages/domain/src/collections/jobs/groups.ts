@@ -1,0 +1,75 @@
+/**
+ * Groups of jobs. At most `concurrency` jobs of a group have a *slot*. Only these are in the waiting list, so a large group
+ * takes no more of it than a small one. The others are blocked in the group's wait queue, in the order of their commits.
+ *
+ * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
+ * goes to the end of the waiting list. So groups take turns.
+ *
+ * `join` reads the end of the wait queue, and `leave` its beginning. They conflict only while it is almost empty.
+ */
+import type { Range } from "../../core/commits/Commit.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { toCounter } from "../../core/values/Value.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { type JobCells, keysAfter, type StoredJob } from "./JobCells.ts"
+import type { Group, JobRecord } from "./JobValue.ts"
+import { startMillis } from "./newJob.ts"
+
+const queueOf = (cells: JobCells, key: string): Range => keysAfter(cells.lists.blocked + encodePart(key))
+const slotsOf = (cells: JobCells, key: string): Range => keysAfter(cells.slots + encodePart(key))
+const firstOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1 })
+const lastOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1, reverse: true })
+
+/**
+ * What `join` reads, for a prefetch. After a write of its own, a transaction reads one entry more (`readMerged.ts`).
+ */
+export const readsOfJoin = (cells: JobCells, key: string): ReadonlyArray<Range> => [
+  lastOf(cells, key),
+  { ...lastOf(cells, key), limit: 2 },
+  slotsOf(cells, key)
+]
+
+/** What `leave` reads, for a prefetch. */
+export const readsOfEnds = (cells: JobCells, records: ReadonlyArray<JobRecord>): ReadonlyArray<Range> =>
+  records.flatMap(({ group }) => (group === undefined ? [] : [firstOf(cells, group.key)]))
+
+/** Returns a free slot. The lowest `concurrency` of a job and of those that have a slot counts. */
+const freeSlot = (tx: TxView, cells: JobCells, { concurrency, key }: Group): number | undefined => {
+  const slots = slotsOf(cells, key)
+  const taken = tx.range(slots)
+  if (taken.length >= Math.min(concurrency, ...taken.map(({ value }) => toCounter(value)!))) return undefined
+  const gap = taken.findIndex((each, slot) => each.key !== slots.start + encodePart(slot))
+  return gap < 0 ? taken.length : gap
+}
+
+/** Returns the record of a job that could start: with a slot, or blocked behind all others of its group. */
+export const join = (tx: TxView, cells: JobCells, record: JobRecord): JobRecord => {
+  const group = record.group!
+  tx.prefetch([], readsOfJoin(cells, group.key))
+  const range = lastOf(cells, group.key)
+  const [last] = tx.range(range)
+  const slot = last === undefined ? freeSlot(tx, cells, group) : undefined
+  if (slot !== undefined) return { ...record, slot }
+  const position = last === undefined ? 0 : (decodePart(last.key, range.start.length).part as number) + 1
+  return { ...record, state: "blocked", position }
+}
+
+/** Gives slots to the next jobs of a group, after one with this record has left its slot or the wait queue. */
+export const leave = (tx: TxView, cells: JobCells, { group, position, slot: freed }: JobRecord): void => {
+  if (group === undefined || (freed === undefined && position === undefined)) return
+  const first = (): StoredJob | undefined => cells.listJobs(tx, "blocked", firstOf(cells, group.key))[0]
+  const admit = (job: StoredJob, slot: number): void => {
+    const { position: _, ...record } = job.record
+    cells.replace(tx, job, { ...job, record: { ...record, state: "waiting", ready: startMillis(tx), slot } })
+  }
+  let job = first()
+  // Between jobs with the same limit, the slot changes hands and nothing else changes.
+  if (job !== undefined && freed !== undefined && job.record.group!.concurrency === group.concurrency)
+    return admit(job, freed)
+  for (; job !== undefined; job = first()) {
+    const slot = freeSlot(tx, cells, job.record.group!)
+    if (slot === undefined) return
+    admit(job, slot)
+  }
+}

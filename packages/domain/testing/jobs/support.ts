@@ -1,0 +1,37 @@
+/** Steps that the tests of groups and flows share. */
+import { strict as assert } from "node:assert"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as DJobs from "../../src/collections/DJobs.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
+import type { Store } from "../../src/transaction/Store.ts"
+
+type Jobs<A = any> = DJobs.DJobs<A, any, Store>
+
+/** Checks the state of each job. `undefined`: there is none. */
+export const expectStates = (jobs: Jobs, expected: Readonly<Record<string, DJobs.State | undefined>>) =>
+  Effect.map(
+    Effect.forEach(Object.keys(expected), (id) =>
+      Effect.map(jobs.get(id), (job) => [id, Option.getOrUndefined(job)?.state] as const)
+    ),
+    (found) => assert.deepEqual(Object.fromEntries(found), expected)
+  )
+
+/** Completes jobs until none waits. Returns their ids in that order. */
+export const drain = <A>(jobs: Jobs<A>, resultOf: (value: A) => unknown = () => undefined) =>
+  Effect.gen(function* () {
+    const ids: Array<string> = []
+    while ((yield* jobs.counts).waiting > 0)
+      yield* jobs.process((value, { id }) => Effect.sync(() => (ids.push(id), resultOf(value))))
+    return ids
+  })
+
+/** Lets the next job fail once. */
+export const failNext = (jobs: Jobs) => Effect.asVoid(Effect.flip(jobs.process(() => Effect.fail("no"))))
+
+/** Checks that an operation is refused for this reason. */
+export const expectRefusal = <R>(self: Effect.Effect<unknown, StoreError, R>, tag: string, text: RegExp) =>
+  Effect.map(Effect.flip(self), ({ message, reason }) => {
+    assert.equal(reason._tag, tag)
+    assert.match(message, text)
+  })
