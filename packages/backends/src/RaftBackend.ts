@@ -58,7 +58,10 @@ export { Replica } from "./Replica.ts"
  */
 export type Consistency = "linearizable" | "quorum" | "all"
 
-export interface Options extends Omit<RaftNode.Options, "machine" | "storage" | "transport" | "limits" | "supports"> {
+export interface Options extends Omit<
+  RaftNode.Options,
+  "stepped" | "machine" | "storage" | "transport" | "limits" | "supports"
+> {
   /** File of this node's log. Its directory must exist. If left out, the log is in memory. */
   readonly path?: string | undefined
   /**

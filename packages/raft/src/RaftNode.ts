@@ -47,6 +47,7 @@ import { inRealTime, NodeRequests, withoutSession } from "./node/NodeRequests.ts
 import { type NodeStatus, nodeStatus } from "./node/NodeStatus.ts"
 import { PeerFinder } from "./node/PeerFinder.ts"
 import { scrub } from "./node/scrub.ts"
+import { Stepper } from "./node/Stepper.ts"
 import { warningFor } from "./node/warnings.ts"
 import { RaftError, Stopped } from "./RaftError.ts"
 import type { Connections, Transport } from "./Transport.ts"
@@ -90,6 +91,11 @@ export interface Options extends Pick<
    * It may have lost its disk; the nodes that joined it call each second. Only on TCP. Default 1,500.
    */
   readonly founderWaitMillis?: number
+  /**
+   * The node works only in `step`, which your own loop calls at least once per tick. So its state never changes between
+   * two steps. A node that gets no steps is silent, as a paused process is. It starts and stops by itself. Default false.
+   */
+  readonly stepped?: boolean
 }
 
 /**
@@ -125,6 +131,11 @@ export interface RaftNode {
    */
   readonly read: (mode?: "readIndex" | "lease") => Effect.Effect<void, RaftError>
   readonly status: Effect.Effect<NodeStatus>
+  /**
+   * With the option `stepped`: handles the messages, timers and requests that wait, and applies commands. Synchronous, and
+   * begins nothing new after 5 ms. Requests need several steps, so don't wait for them in the loop. Otherwise does nothing.
+   */
+  readonly step: Effect.Effect<void>
   /**
    * The current role and configuration, then all events until the node stops. If a reader is more than 1,024 events
    * behind, it misses the oldest.
@@ -339,11 +350,14 @@ const meetOthers = Effect.fnUntraced(function* (
   return finder
 })
 
+const portsOf = ({ stepped }: Options, { defer }: Stepper): Pick<DriverOptions, "defer" | "soon"> =>
+  stepped === true ? { defer, soon: defer } : { defer: setImmediate, soon: queueMicrotask }
+
 /** Starts the node in the current scope, which `closeScope` ends. */
 const open = Effect.fnUntraced(function* (
   options: Options,
-  closeScope: Effect.Effect<void>
-): Effect.fn.Return<Omit<RaftNode, "stop">, RaftError | LogStorageError, Scope.Scope> {
+  { closeScope, stepper }: { readonly closeScope: Effect.Effect<void>; readonly stepper: Stepper }
+): Effect.fn.Return<Omit<RaftNode, "step" | "stop">, RaftError | LogStorageError, Scope.Scope> {
   const { cluster = "weft", id, leaderWaitMillis = 10_000, machine, members, tickMillis = defaultTickMillis } = options
   if (!(tickMillis > 0 && tickMillis < Infinity)) return yield* startError(id, `tickMillis cannot be ${tickMillis}`)
   const clock = systemClock(tickMillis)
@@ -379,7 +393,7 @@ const open = Effect.fnUntraced(function* (
       return Effect.asVoid(Deferred.succeed(stopped, undefined))
     })
   const raft = raftOptions(options, { cluster, seed })
-  const resources = { net: connections, storage, clock, defer: setImmediate, soon: queueMicrotask, probe }
+  const resources = { net: connections, storage, clock, probe, ...portsOf(options, stepper) }
   const driver = yield* Effect.acquireRelease(startDriverOf({ raft, machine, ...resources }), stop)
   const finder = yield* meetOthers(driver, connections, options, running, { warn, stop: probe.fatal })
   const requests = new NodeRequests(driver, connections, { tickMillis, leaderWaitMillis, stopReason: () => stopReason })
@@ -421,10 +435,16 @@ export const make = (options: Options): Effect.Effect<RaftNode, RaftError | LogS
   Effect.gen(function* () {
     const scope = yield* Scope.fork(yield* Effect.scope)
     const stop = Scope.close(scope, Exit.void)
-    const node = yield* open(options, stop).pipe(
+    const stepper = new Stepper()
+    const node = yield* open(options, { closeScope: stop, stepper }).pipe(
       Scope.provide(scope),
       Effect.onError(() => stop)
     )
     yield* Effect.forkIn(Effect.forever(Effect.delay(Effect.ignore(node.scrub), "1 day")), scope)
-    return { ...node, stop }
+    stepper.hold()
+    yield* Scope.addFinalizer(
+      scope,
+      Effect.sync(() => stepper.release())
+    )
+    return { ...node, stop, step: Effect.sync(() => stepper.step()) }
   })

@@ -36,7 +36,7 @@ const MAX_RETRIES = 8
 /** Backoff before the first of these attempts. The next ones are longer, because a large entry may only need time. */
 const RETRY_BACKOFF_MILLIS = 100
 
-interface OutgoingCommand extends EncodedCommand {
+export interface OutgoingCommand extends EncodedCommand {
   /** The code version that added the command. */
   readonly since: number
 }

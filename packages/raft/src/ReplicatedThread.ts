@@ -1,0 +1,220 @@
+/**
+ * Runs the node of replicated objects in a worker thread. It then answers its cluster while your program blocks its own
+ * thread. The program calls `make` or `layer`, and the module of the thread calls `serve`, with the same objects.
+ *
+ * Cost: two messages between the threads for each call. A `read` also copies the state, if it has changed since the last.
+ */
+import { parentPort, Worker } from "node:worker_threads"
+import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import * as Record from "effect/Record"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import { errorText } from "./core/clients/Replica.ts"
+import { inRealTime } from "./node/NodeRequests.ts"
+import { OutcomeUnknown, RaftError, Stopped } from "./RaftError.ts"
+import type { NodeStatus } from "./RaftNode.ts"
+import type { Definitions, MakeOptions, Replicated } from "./Replicated.ts"
+import { handlesOf, type ObjectsNode } from "./replicated/handles.ts"
+import { startObjects } from "./replicated/startObjects.ts"
+import type { FromThread, Request, Results, ToThread } from "./replicated/threadMessages.ts"
+
+export interface Options<Objects extends Definitions> {
+  /** The module that calls `serve`. */
+  readonly module: URL
+  /** The same objects as in that module. */
+  readonly objects: Objects
+  /** Arguments for the module, such as the name of the node. It finds them in `process.argv`, from index 2 on. */
+  readonly argv?: ReadonlyArray<string> | undefined
+}
+
+/**
+ * The objects of a node in another thread. If the thread ends, commands that wait fail with `OutcomeUnknown`, and later
+ * ones with `Stopped`. A local read then returns the state that was read last.
+ */
+export interface ReplicatedThread<Objects extends Definitions> extends Omit<Replicated<Objects>, "node"> {
+  readonly status: Effect.Effect<NodeStatus, RaftError>
+  /** Waits until the thread has ended. Fails if the scope did not end it. */
+  readonly stopped: Effect.Effect<void, RaftError>
+}
+
+/** How long a thread may take to stop its node, in milliseconds. Then it is ended by force. */
+const stopMillis = 30_000
+
+/** The program's side of a thread. */
+class Thread {
+  /** The name of the node, once it has started. */
+  id = "in a thread"
+  readonly ended = Deferred.makeUnsafe<void, RaftError>()
+  private readonly worker: Worker
+  private readonly open = new Map<number, (message: FromThread | undefined) => void>()
+  private lastNumber = 0
+  private isStopping = false
+  private failure: string | undefined
+
+  constructor({ argv = [], module }: Options<Definitions>) {
+    this.worker = new Worker(module, { argv: [...argv], name: "weft-raft-node" })
+    this.worker.on("message", (message: FromThread) => {
+      if ("failure" in message) this.failure ??= message.failure
+      else this.open.get(message.number)?.(message)
+    })
+    this.worker.on("error", (error) => (this.failure ??= errorText(error)))
+    this.worker.on("exit", (code) => {
+      if (!this.isStopping) this.failure ??= `it exited with code ${code}. Its module must call ReplicatedThread.serve`
+      Deferred.doneUnsafe(this.ended, this.failure === undefined ? Effect.void : Effect.fail(this.stopped("start")))
+      for (const answer of this.open.values()) answer(undefined)
+    })
+  }
+
+  private stopped(operation: RaftError["operation"]): RaftError {
+    const detail = `the thread of the node has ended: ${this.failure ?? "its scope was closed"}`
+    return new RaftError({ node: this.id, operation, reason: new Stopped({ detail }) })
+  }
+
+  /** `use` runs for each result in the order of arrival, even if the caller was interrupted. */
+  ask<R extends Request, A>(request: R, use: (result: Results[R["_tag"]]) => A): Effect.Effect<A, RaftError> {
+    const operation = request._tag === "Send" ? "propose" : request._tag === "Start" ? "start" : "read"
+    const unanswered = () =>
+      operation === "propose"
+        ? new RaftError({ node: this.id, operation, reason: new OutcomeUnknown({}) })
+        : this.stopped(operation)
+    return Effect.callback((resume) => {
+      if (this.isStopping || Deferred.isDoneUnsafe(this.ended)) return resume(Effect.fail(this.stopped(operation)))
+      const number = ++this.lastNumber
+      this.open.set(number, (message) => {
+        this.open.delete(number)
+        if (message === undefined || "failure" in message) return resume(Effect.fail(unanswered()))
+        if ("error" in message) return resume(Effect.fail(Schema.decodeSync(RaftError)(message.error)))
+        // `answerOf` returns the result that belongs to the request.
+        resume(Effect.runSyncExit(Effect.sync(() => use(message.result as Results[R["_tag"]]))))
+      })
+      this.worker.postMessage({ number, request } satisfies ToThread)
+    })
+  }
+
+  readonly stop: Effect.Effect<void> = Effect.suspend(() => {
+    this.isStopping = true
+    this.worker.postMessage("stop" satisfies ToThread)
+    const waited = Effect.timeoutOption(Effect.ignore(Deferred.await(this.ended)), stopMillis)
+    return Effect.andThen(
+      inRealTime(Effect.interruptible(waited)),
+      Effect.promise(async () => void (await this.worker.terminate()))
+    )
+  })
+}
+
+/**
+ * Starts a thread, and waits until its node has started. At the end of the scope, the node stops as any other, and the
+ * thread ends. Fails with `Stopped` if the node can't start, or if the thread has other objects.
+ */
+export const make = Effect.fnUntraced(function* <const Objects extends Definitions>(
+  options: Options<Objects>
+): Effect.fn.Return<ReplicatedThread<Objects>, RaftError, Scope.Scope> {
+  const thread = yield* Effect.acquireRelease(
+    Effect.sync(() => new Thread(options)),
+    ({ stop }) => stop
+  )
+  const { id, objects } = yield* thread.ask({ _tag: "Start" }, (started) => started)
+  thread.id = id
+  const missing = Object.keys(options.objects).find((name) => !objects.includes(name))
+  if (missing !== undefined) {
+    const detail = `the thread has no object "${missing}". Give \`make\` and \`serve\` the same objects`
+    return yield* new RaftError({ node: id, operation: "start", reason: new Stopped({ detail }) })
+  }
+  const copies = Record.map<string, Definitions[string], ReturnType<Definitions[string]["start"]>>(
+    options.objects,
+    ({ start }) => start()
+  )
+  const read: ObjectsNode["read"] = (object, consistency) => {
+    const copy = copies[object]!
+    const asked = thread.ask({ _tag: "Read", object, consistency }, (chunks) => {
+      if (chunks === undefined) return copy.state
+      const restore = copy.restore()
+      for (const chunk of chunks) restore.add(chunk)
+      restore.finish()
+      return copy.state
+    })
+    return consistency === "local" ? Effect.orElseSucceed(asked, () => copy.state) : asked
+  }
+  const send: ObjectsNode["send"] = (mode, command) => thread.ask({ _tag: "Send", mode, command }, (outcome) => outcome)
+  return {
+    ...handlesOf(options.objects, { id, read, send }),
+    status: thread.ask({ _tag: "Status" }, (status) => status),
+    stopped: Deferred.await(thread.ended)
+  }
+})
+
+/** Runs a node in a thread as a service of your application, as `Replicated.layer` does in this thread. */
+export const layer = <Id, Objects extends Definitions>(
+  service: Context.Key<Id, ReplicatedThread<Objects>>,
+  options: Options<Objects>
+): Layer.Layer<Id, RaftError> => Layer.effect(service, make(options))
+
+const answerOf = ({ machine, node, read, send }: Effect.Success<ReturnType<typeof startObjects>>) => {
+  const sentStates = new Map<string, unknown>()
+  const changedState = (object: string): Results["Read"] => {
+    const instance = machine.instances.get(object)!
+    const { state } = instance
+    if (sentStates.has(object) && Object.is(sentStates.get(object), state)) return undefined
+    // A message would carry the whole buffer of a chunk, and the encoder may use that again.
+    const chunks = Array.from(instance.snapshot(), (chunk) => new Uint8Array(chunk))
+    sentStates.set(object, state)
+    return chunks
+  }
+  /** The effect waits for the request. Its function makes the result, in the same step in which that is sent. */
+  return (request: Request): Effect.Effect<() => Results[Request["_tag"]], RaftError> => {
+    switch (request._tag) {
+      case "Start":
+        return Effect.succeed(() => ({ id: node.id, objects: [...machine.instances.keys()] }))
+      case "Send":
+        return Effect.map(send(request.mode, request.command), (outcome) => () => new Uint8Array(outcome))
+      case "Read": {
+        const { consistency, object } = request
+        return Effect.as(consistency === "local" ? Effect.void : read(consistency), () => changedState(object))
+      }
+      case "Status":
+        return Effect.map(node.status, (status) => () => status)
+    }
+  }
+}
+
+/**
+ * Runs the node in the thread that `make` has started, until that stops it. Then ends the thread. Takes the options of
+ * `Replicated.make`, or an effect that makes them, for example to open a `TcpTransport`.
+ */
+export const serve = async <E>(
+  options:
+    | Omit<MakeOptions<Definitions>, "stepped">
+    | Effect.Effect<Omit<MakeOptions<Definitions>, "stepped">, E, Scope.Scope>
+): Promise<never> => {
+  const port = parentPort
+  if (port === null)
+    throw new Error("ReplicatedThread.serve works only in a thread that ReplicatedThread.make has started")
+  const post = (message: FromThread): void => port.postMessage(message)
+  const run = Effect.gen(function* () {
+    const started = yield* startObjects(Effect.isEffect(options) ? yield* options : options)
+    const answer = answerOf(started)
+    const fork = Effect.runForkWith(yield* Effect.context<never>())
+    const untilStop = Effect.callback<void>((resume) => {
+      port.on("message", (message: ToThread) => {
+        if (message === "stop") return resume(Effect.void)
+        const { number, request } = message
+        const answered = Effect.match(answer(request), {
+          onSuccess: (result) => post({ number, result: result() }),
+          onFailure: (error) => post({ number, error: Schema.encodeSync(RaftError)(error) })
+        })
+        // Otherwise the caller would wait for ever.
+        fork(Effect.catchDefect(answered, (defect) => Effect.sync(() => resume(Effect.die(defect)))))
+      })
+    })
+    yield* Effect.raceFirst(untilStop, started.node.stopped)
+  })
+  const exit = await Effect.runPromiseExit(Effect.scoped(run))
+  if (Exit.isFailure(exit)) post({ failure: errorText(Cause.squash(exit.cause)) })
+  // In a worker thread, this ends only the thread.
+  process.exit(0)
+}

@@ -1,0 +1,77 @@
+/** Makes the functions by which a program uses replicated objects. Their node may run in another thread. */
+import * as Effect from "effect/Effect"
+import * as Record from "effect/Record"
+import { errorText } from "../core/clients/Replica.ts"
+import { CommandFailed, InvalidPayload, RaftError } from "../RaftError.ts"
+import type { OutgoingCommand } from "./CommandSender.ts"
+import { type Command, commandCodecs, Outcome, sinceOf } from "./Definition.ts"
+import { nameOf } from "./ObjectsMachine.ts"
+import type { Definitions, Mode } from "./startObjects.ts"
+
+/**
+ * How recent a state is that you read.
+ * - `linearizable`: contains every command that had a response before the call. Takes a round trip to the other nodes.
+ * - `leased`: the same, but the leader needs no round trip. Set `leaseDriftBound`.
+ * - `local`: the state of this node, which may lack the last commands. Always works, even without a leader.
+ */
+export type Consistency = "linearizable" | "leased" | "local"
+
+/** The leader has the command in its log. The command may still be lost, and its result is not known. */
+export interface Unconfirmed {
+  readonly _tag: "Unconfirmed"
+}
+
+const unconfirmed: Unconfirmed = { _tag: "Unconfirmed" }
+
+/** A node, as the handles use it. */
+export interface ObjectsNode {
+  readonly id: string
+  /** Returns the encoded outcome of a command. */
+  readonly send: (mode: Mode, command: OutgoingCommand) => Effect.Effect<Uint8Array, RaftError>
+  /** Returns the state of an object. A local read never fails. */
+  readonly read: (object: string, consistency: Consistency) => Effect.Effect<unknown, RaftError>
+}
+
+/** Returns the handles for each mode. They have the names and types of `objects`. */
+export const handlesOf = (objects: Definitions, node: ObjectsNode): Readonly<Record<Mode, any>> => {
+  const inMode = (mode: Mode) =>
+    Record.map(objects, (definition, object) => ({
+      ...Record.map(definition.commands, (command, name) =>
+        callOf(nameOf(object, name), command, sinceOf(definition, command), node, mode)
+      ),
+      read: (consistency: Consistency = "linearizable") => node.read(object, consistency)
+    }))
+  return { objects: inMode("objects"), all: inMode("all"), bestEffort: inMode("bestEffort") }
+}
+
+const encoder = new TextEncoder()
+const decoder = new TextDecoder()
+
+const callOf = (name: string, command: Command, since: number, node: ObjectsNode, mode: Mode) => {
+  const { error, payload, success } = commandCodecs(command)
+  const encodedName = encoder.encode(name)
+  const fail = (reason: RaftError["reason"]) =>
+    Effect.fail(new RaftError({ node: node.id, operation: "propose", reason }))
+  const resultOf = (outcome: Uint8Array): Effect.Effect<unknown, unknown> => {
+    const bytes = outcome.subarray(1)
+    switch (outcome[0]) {
+      case Outcome.success:
+        return Effect.succeed(success.decode(bytes))
+      case Outcome.failure:
+        return Effect.fail(error.decode(bytes))
+      default:
+        return fail(new CommandFailed({ detail: `${name}: ${decoder.decode(bytes)}` }))
+    }
+  }
+  return (value: unknown): Effect.Effect<unknown, unknown> =>
+    Effect.suspend(() => {
+      let encoded: Uint8Array
+      try {
+        encoded = payload.encode(value)
+      } catch (cause) {
+        return fail(new InvalidPayload({ command: name, detail: errorText(cause) }))
+      }
+      const sent = node.send(mode, { name: encodedName, payload: encoded, since })
+      return mode === "bestEffort" ? Effect.as(sent, unconfirmed) : Effect.flatMap(sent, resultOf)
+    })
+}

@@ -1,0 +1,29 @@
+/** The messages between a program and the thread of its node (`ReplicatedThread.ts`). Both sides have the same code. */
+import type { RaftError } from "../RaftError.ts"
+import type { NodeStatus } from "../RaftNode.ts"
+import type { OutgoingCommand } from "./CommandSender.ts"
+import type { Consistency } from "./handles.ts"
+import type { Mode } from "./startObjects.ts"
+
+export type Request =
+  | { readonly _tag: "Start" }
+  | { readonly _tag: "Send"; readonly mode: Mode; readonly command: OutgoingCommand }
+  | { readonly _tag: "Read"; readonly object: string; readonly consistency: Consistency }
+  | { readonly _tag: "Status" }
+
+/** The result of each request. */
+export interface Results {
+  readonly Start: { readonly id: string; readonly objects: ReadonlyArray<string> }
+  readonly Send: Uint8Array
+  /** The snapshot of the state, unless it is the one that was sent last. */
+  readonly Read: ReadonlyArray<Uint8Array> | undefined
+  readonly Status: NodeStatus
+}
+
+export type ToThread = { readonly number: number; readonly request: Request } | "stop"
+
+export type FromThread =
+  | { readonly number: number; readonly result: unknown }
+  | { readonly number: number; readonly error: typeof RaftError.Encoded }
+  /** The node could not start, or has stopped by itself. */
+  | { readonly failure: string }

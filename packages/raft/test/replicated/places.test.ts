@@ -1,0 +1,78 @@
+/** Replicated objects whose node runs in a worker thread, or in the steps of the caller's loop. */
+import { assert, describe, it } from "@effect/vitest"
+import { Context, Effect, Fiber, Layer } from "effect"
+import { LocalNetwork } from "../../src/LocalNetwork.ts"
+import * as Objects from "../../src/Objects.ts"
+import * as ReplicatedThread from "../../src/ReplicatedThread.ts"
+import { startNode } from "../support/objects.ts"
+import { objects, Taken } from "./threadObjects.ts"
+
+const module = new URL("./nodeWorker.ts", import.meta.url)
+
+class Cluster extends Context.Service<Cluster, ReplicatedThread.ReplicatedThread<typeof objects>>()("test/Cluster") {}
+
+describe("a node in a thread", () => {
+  it.live("has the same handles, replicates to another, and ends with its scope", () =>
+    Effect.gen(function* () {
+      const a = Context.get(yield* Layer.build(ReplicatedThread.layer(Cluster, { module, objects })), Cluster)
+      yield* a.objects.names.claim("ada")
+      assert.deepStrictEqual(yield* Effect.flip(a.objects.names.claim("ada")), new Taken({ name: "ada" }))
+      assert.deepStrictEqual([...(yield* a.objects.names.read())], [["ada", new Date(0)]])
+      const sums = yield* Effect.forEach([1, 2, 3], a.objects.visits.add, { concurrency: 3 })
+      assert.deepStrictEqual(sums, [1, 3, 6])
+      assert.deepStrictEqual(yield* a.bestEffort.visits.add(0), { _tag: "Unconfirmed" })
+
+      const seed = (yield* a.status).configuration.configuration.addresses["a"]!
+      const b = yield* Effect.gen(function* () {
+        const joined = yield* ReplicatedThread.make({ module, objects, argv: ["b", "127.0.0.1:0", seed] })
+        assert.strictEqual(yield* joined.objects.visits.add(4), 10)
+        assert.deepStrictEqual([yield* a.objects.visits.read(), yield* a.objects.visits.read("local")], [10, 10])
+        return joined
+      }).pipe(Effect.scoped)
+      yield* b.stopped
+      assert.strictEqual((yield* Effect.flip(b.objects.visits.add(1))).reason._tag, "Stopped")
+    })
+  )
+
+  it.live("fails its callers when it dies", () =>
+    Effect.gen(function* () {
+      const { objects: handles, stopped } = yield* ReplicatedThread.make({ module, objects })
+      yield* Effect.andThen(handles.visits.add(1), handles.visits.read())
+      assert.strictEqual((yield* Effect.flip(handles.names.endThread())).reason._tag, "OutcomeUnknown")
+      assert.include((yield* Effect.flip(stopped)).message, "code 7")
+      assert.strictEqual((yield* Effect.flip(handles.visits.read())).reason._tag, "Stopped")
+      assert.strictEqual(yield* handles.visits.read("local"), 1)
+    })
+  )
+
+  it.live("says why it can't start", () =>
+    Effect.gen(function* () {
+      const error = yield* Effect.flip(ReplicatedThread.make({ module, objects, argv: ["a", "nowhere"] }))
+      assert.include(error.message, "cannot listen on nowhere")
+    })
+  )
+})
+
+it.live("a stepped node changes its state only in a step, and stops without one", () =>
+  Effect.gen(function* () {
+    const [transport, counter] = [new LocalNetwork(), { visits: Objects.counter }]
+    const a = yield* startNode("a", counter, { transport })
+    yield* startNode("b", counter, { transport })
+    const { node, objects: stepped } = yield* startNode("c", counter, { transport, stepped: true })
+    const stepUntil = <A, E>(request: Effect.Effect<A, E>) =>
+      Effect.raceFirst(request, Effect.forever(Effect.delay(node.step, 2)))
+    const leads = (id: string) => Effect.eventually(a.node.transfer(id))
+    assert.strictEqual(yield* stepUntil(stepped.visits.add(1)), 1)
+    yield* stepUntil(leads("a"))
+
+    const waiting = yield* Effect.forkChild(stepped.visits.add(100))
+    for (let i = 0; i < 5; i++) yield* a.objects.visits.add(1)
+    assert.deepStrictEqual([yield* stepped.visits.read("local"), waiting.pollUnsafe()], [1, undefined])
+    assert.strictEqual(yield* stepUntil(Fiber.join(waiting)), 106)
+
+    // A leader transfers leadership when it stops.
+    yield* stepUntil(leads("c"))
+    yield* node.stop
+    assert.strictEqual(yield* a.objects.visits.add(1), 107)
+  })
+)
