@@ -96,5 +96,5 @@ export const workloads: ReadonlyArray<Workload> = loads.map((load) => ({
   unit: "perSecond",
   ours: subject(typed, load),
   peer: subject(raw, load),
-  bounds: [{ of: "roundTrips", max: 2.1 }]
+  bounds: [{ of: "roundTrips", max: load.clients === 1 ? 1.1 : 2.1 }]
 }))

@@ -3,10 +3,13 @@
  *
  * A server never takes a request back, because the client may return for it on another connection. So the client ends
  * each request, also one that failed or was interrupted. If it can't, its session ends.
+ *
+ * A holder sends its release, and does not wait for the response. A request that waits is right whenever that release
+ * takes effect. Calls that could tell the difference, such as `status`, wait for it (`afterReleases`).
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import {
@@ -67,9 +70,24 @@ const end = ({ kind, release }: Queue, { id, remote, session }: Requester): Fibe
     Effect.map(Effect.provideService(release({ kind, id }), Remote, remote), () => session.requests.release(id))
   )
 
-/** Ends a request, and waits until a server has confirmed that. */
+/** The releases of each connection that have no response yet. */
+const releasing = new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>()
+
+/** Sends the release of what a request has got. */
 export const release = (queue: Queue, requester: Requester): Effect.Effect<void> =>
-  Effect.suspend(() => withinGrace(end(queue, requester)))
+  Effect.sync(() => {
+    const pending = releasing.get(requester.remote) ?? new Set()
+    const fiber = end(queue, requester)
+    releasing.set(requester.remote, pending.add(fiber))
+    fiber.addObserver(() => pending.delete(fiber))
+  })
+
+/** Makes a call when the store has all earlier releases of this connection. No lock fences it. */
+export const afterReleases = <A, E>(call: Effect.Effect<A, E, Remote>): Effect.Effect<A, E, Remote> =>
+  Effect.flatMap(Remote, (remote) => {
+    const pending = releasing.get(remote)
+    return outsideRemoteLocks(pending?.size ? Effect.andThen(Fiber.awaitAll([...pending]), call) : call)
+  })
 
 /** Returns the stamps of the caller's locks in a queue. */
 export const holdingOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientSession, { label }: Queue) =>
@@ -91,10 +109,12 @@ const askInTime = <A>(label: string, ask: Ask<A>, request: LockRequest, timeoutM
   Effect.timeoutOrElse(ask(request), {
     duration: timeoutMillis,
     orElse: () =>
-      Effect.flatMap(Effect.timeoutOption(ask({ ...request, ifFree: true }), timeoutsOf().failoverMillis), (last) =>
-        Option.isSome(Option.flatten(last))
-          ? Effect.succeed(Option.flatten(last))
-          : Effect.fail(lockErrors.timedOut(label, timeoutMillis))
+      Effect.flatMap(
+        Effect.timeoutOption(afterReleases(ask({ ...request, ifFree: true })), timeoutsOf().failoverMillis),
+        (last) =>
+          Option.isSome(Option.flatten(last))
+            ? Effect.succeed(Option.flatten(last))
+            : Effect.fail(lockErrors.timedOut(label, timeoutMillis))
       )
   })
 
@@ -122,8 +142,14 @@ export const request = <A>(
         ifFree
       })
     )
-    const asked = millis === undefined ? ask(fields) : askInTime(queue.label, ask, fields, millis)
-    const attempt = Effect.onError(restore(session.run(outsideRemoteLocks(asked))), () => release(queue, requester))
+    const asked = ifFree
+      ? afterReleases(ask(fields))
+      : millis === undefined
+        ? ask(fields)
+        : askInTime(queue.label, ask, fields, millis)
+    const attempt = Effect.onError(restore(session.run(outsideRemoteLocks(asked))), () =>
+      withinGrace(end(queue, requester))
+    )
     return yield* Effect.matchEffect(attempt, {
       onSuccess: (found) => {
         // A copy of the request may still be on its way.

@@ -10,13 +10,12 @@ import type * as C from "@weft/domain/Coordination"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import { type CoordinationDescription, lockDescriptionOf, lockErrors, type Tool } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/LockTree"
-import { outsideRemoteLocks } from "../client/fences.ts"
 import type { Remote } from "../client/Remote.ts"
 import { type Caller, kind, type KindTypes, type Member, type Types } from "../collections/Kind.ts"
 import { type CoordinationTable, coordinationTable } from "./coordinationTable.ts"
 import type { Grant } from "./fields.ts"
 import { type Answer, answer } from "./modeAnswers.ts"
-import { acquire, anyLock, type Ask, type Queue, release, request } from "./RemoteHold.ts"
+import { acquire, afterReleases, anyLock, type Ask, type Queue, release, request } from "./RemoteHold.ts"
 
 /** The calls of a member, and its queues. */
 interface Calls extends Pick<Caller<CoordinationTable>, "send"> {
@@ -46,11 +45,12 @@ const modeLock = <M extends string>(
               onFailure: (question) => askWith([...answers, answer(functions, question)])(fields)
             })
           )
+      // A mode may be compatible only because of a holder, so that one must still hold.
       const free = { mode, weight, held: modes.map(() => [0, 0] as const) }
-      return anyLock(own, (fields) => askWith([answer(functions, free)])(fields), options)
+      return anyLock(own, (fields) => afterReleases(askWith([answer(functions, free)])(fields)), options)
     },
     // The server refuses a lock that is in use with other modes.
-    status: outsideRemoteLocks(send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
+    status: afterReleases(send("modeStatus", { name, modes })) as C.ModeLock<M, Remote>["status"]
   }
 }
 
@@ -85,9 +85,12 @@ const election = ({ queue, send }: Calls, name: string): C.Election<Remote> => {
             )
         )
       ),
-    leader: outsideRemoteLocks(send("leader", { name })),
+    leader: afterReleases(send("leader", { name })),
     terms: Stream.unfold(-1, (last: number) =>
-      Effect.map(send("nextTerm", { name, last }), (term) => [term, Option.getOrUndefined(term)?.number ?? 0] as const)
+      Effect.map(
+        afterReleases(send("nextTerm", { name, last })),
+        (term) => [term, Option.getOrUndefined(term)?.number ?? 0] as const
+      )
     )
   }
 }
@@ -109,7 +112,7 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
           (fields) => send("take", { name, permits, weight, ...fields }),
           options
         ),
-      available: outsideRemoteLocks(send("available", { name, permits }))
+      available: afterReleases(send("available", { name, permits }))
     }),
     modes: (name, modes) => modeLock(calls, name, modes),
     latch: (name, { count }) => ({

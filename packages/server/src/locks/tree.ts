@@ -22,7 +22,15 @@ import type { CallId } from "../protocol/callId.ts"
 import { RequestStamp } from "../protocol/sessionHeaders.ts"
 import { omittable } from "../protocol/Wire.ts"
 import { Grant, requestFields, RequestId, requesting, withOwnRights } from "./fields.ts"
-import { asLockLost, type Failure, holdingOf, lockOf, type Queue, type RemoteHold } from "./RemoteHold.ts"
+import {
+  afterReleases,
+  asLockLost,
+  type Failure,
+  holdingOf,
+  lockOf,
+  type Queue,
+  type RemoteHold
+} from "./RemoteHold.ts"
 import { releaseCall, upkeep } from "./sessionTable.ts"
 
 const claimsFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
@@ -180,7 +188,7 @@ const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeD
     read: (...paths) => request({ read: paths }),
     write: (...paths) => request({ write: paths }),
     request,
-    status: Effect.map(outsideRemoteLocks(send("status", {})), (all) =>
+    status: Effect.map(afterReleases(send("status", {})), (all) =>
       all.map((status) => ({ ...status, path: decode(status.path) }))
     )
   }

@@ -70,9 +70,9 @@ const connect = (mayKill: boolean) =>
     const quiet = (minOpen: number) =>
       Effect.gen(function* () {
         // A test may use its locks all the time.
-        for (let calm = 0, rounds = 0; calm < quietCommits && rounds < 500; rounds++) {
+        for (let calm = 0, rounds = 0; calm < quietCommits && rounds < (minOpen === 0 ? 30 : 2000); rounds++) {
           yield* traffic.open.size < minOpen ? Effect.delay(commit, 10) : commit
-          const isCalm = traffic.drain().every((tag) => tag.includes("writes."))
+          const isCalm = traffic.drain().every((tag) => /writes\.|\.status/.test(tag))
           calm = isCalm && traffic.open.size >= minOpen ? calm + 1 : 0
         }
       })

@@ -4,6 +4,7 @@
  * one has begun.
  */
 import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Version from "../../core/commits/Version.ts"
@@ -55,6 +56,12 @@ export const grant: Effect.Effect<Grant> = Effect.map(Lock.Holding, (holding) =>
 })
 
 /**
+ * The end of the last release of each session. A client sends its next request right behind a release. If it overtook that,
+ * it would queue behind its own lock, which costs more commits and counts towards `maxWaiters`.
+ */
+const lastReleases = new WeakMap<Sessions.Session, Deferred.Deferred<void>>()
+
+/**
  * Runs `self`, which requests one lock or arrives at one barrier, for a client. What it takes stays until `release`, also
  * if it fails or is interrupted. `tree` is the name of the lock's tree, if it is in one.
  */
@@ -64,7 +71,11 @@ export const request = <A, Id>(
   client: ClientRequest,
   self: Effect.Effect<A, Failure, Id>
 ): Effect.Effect<A, Failure, Id> => {
-  const requested = Effect.provideService(self, ClientRequests.Current, client)
+  const requested = Effect.flatMap(Sessions.current(store), (session) => {
+    const released = lastReleases.get(session)
+    const own = Effect.provideService(self, ClientRequests.Current, client)
+    return released === undefined ? own : Effect.andThen(Deferred.await(released), own)
+  })
   if (tree === undefined || client.holding.length === 0) return requested
   return Effect.flatMap(load(store, tree, client.holding), (held) =>
     Effect.provideService(requested, Lock.Holding, held)
@@ -101,9 +112,14 @@ export const release = <Id>(
   kind: RecordKind,
   id: RequestId
 ): Effect.Effect<void, StoreError, Id> =>
-  Effect.flatMap(Sessions.current(store), (session) =>
-    Operation.makeRelaxed(store, "lock.release", (tx) => end(tx, session, kind, id))
-  )
+  Effect.flatMap(Sessions.current(store), (session) => {
+    const released = Deferred.makeUnsafe<void>()
+    return Effect.acquireUseRelease(
+      Effect.sync(() => lastReleases.set(session, released)),
+      () => Operation.makeRelaxed(store, "lock.release", (tx) => end(tx, session, kind, id)),
+      () => Deferred.succeed(released, undefined)
+    )
+  })
 
 const end = (tx: TxView, session: Sessions.Session, kind: RecordKind, id: RequestId): void => {
   const stamp = ClientRequests.end(tx, session, id)

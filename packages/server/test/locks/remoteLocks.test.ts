@@ -1,0 +1,369 @@
+/** What is special about locks over RPC: round trips, lost messages, leases, fences and rights. */
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as RpcClient from "effect/rpc/RpcClient"
+import * as Schedule from "effect/Schedule"
+import type * as Scope from "effect/Scope"
+import { SocketServer } from "effect/socket/SocketServer"
+import { describe, expect, it } from "vitest"
+import type { Backend } from "@weft/domain/Backend"
+import * as Backup from "@weft/domain/Backup"
+import * as Coordination from "@weft/domain/Coordination"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import { Holding, type LockError } from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Sessions from "@weft/domain/Sessions"
+import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import { removeSession } from "@weft/domain/testing/locks/deadSessions"
+import * as Prng from "@weft/domain/testing/Prng"
+import { rights } from "../../src/auth/Rights.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { protocol, proxy, serve, throughCuts } from "../support/connection.ts"
+import { clientOf, locks, remote, Traffic } from "../support/lockModule.ts"
+import { run } from "../support/served.ts"
+
+const full = process.env["WEFT_SCALE"] === "full"
+const seed = Prng.chooseSeed()
+const { desk, tools, writes } = remote
+
+/** Runs a test beside a server. Its `Store` is another process of the same store. */
+const served = <A, E>(
+  test: (port: number) => Effect.Effect<A, E, Store | Backend | Scope.Scope>,
+  options: StoreServer.OptionsWithCollections = {},
+  lease?: number
+) =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+      const server = Layer.build(Layer.provide(StoreServer.layerWith(locks, { port: 0, ...options }), backend))
+      const { address } = Context.get(yield* Effect.provideService(server, Sessions.Lease, lease), SocketServer)
+      const store = yield* Layer.build(Layer.provideMerge(Store.layer(backend), backend))
+      return yield* Effect.provideContext(test("port" in address ? address.port : 0), store)
+    })
+  )
+
+/** Returns a function that runs effects as one client, until the scope ends. */
+const connect = <E>(client: Layer.Layer<Collections.Remote, E>) =>
+  Effect.map(
+    Layer.build(client),
+    (context) =>
+      <A, E2, R>(self: Effect.Effect<A, E2, R>) =>
+        Effect.provideContext(self, context)
+  )
+
+const until = <A, E, R>(self: Effect.Effect<A, E, R>, isDone: (value: A) => boolean) =>
+  Effect.repeat(self, { schedule: Schedule.spaced(2), until: isDone })
+
+/** Waits until so many requests hold or wait for a path of one step. */
+const untilRequests = (count: number) =>
+  until(locks.desk.status, (all) => all.filter(({ path }) => path.length === 1).length === count)
+
+const sessionName = Effect.map(
+  Effect.flatMap(Collections.Remote, ({ session }) => session()),
+  ({ id }) => id
+)
+
+const reasonOf = <A, E extends { readonly reason: { readonly _tag: string } }, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.flip(self), ({ reason }) => reason._tag)
+
+/** A round trip begins whenever the client sends after it has received. */
+const roundTripsOf = (log: ReadonlyArray<string>) =>
+  log.filter((tag, i) => tag.startsWith(">") && !log[i - 1]?.startsWith(">")).length
+
+describe("round trips", () => {
+  const own = tools.modes("own", { one: (holds) => holds.total === 0 })
+  const kinds = {
+    "a lock on a path": desk.write("/a/b").withLock,
+    "a mutex": tools.mutex("a").withLock,
+    "a semaphore": remote.slots.take().withLock,
+    "a lock with modes": own.lock("one").withLock,
+    "an election": <A, E, R>(self: Effect.Effect<A, E, R>) => tools.election("a").lead(() => self)
+  }
+
+  it.each(Object.entries(kinds))("%s takes one, also with a new session", (_, withLock) =>
+    served((port) =>
+      Effect.gen(function* () {
+        const traffic = new Traffic()
+        const as = yield* connect(clientOf([port], { traffic }))
+        yield* as(writes.get)
+        traffic.drain()
+        const log = yield* as(withLock(Effect.sync(() => traffic.drain())))
+        expect(log.map((tag) => tag[0])).toEqual([">", ">", "<", "<"])
+      })
+    )
+  )
+
+  it("a release travels with the next request, and the client's own calls see it", () =>
+    served((port) =>
+      Effect.gen(function* () {
+        const traffic = new Traffic()
+        const as = yield* connect(clientOf([port], { traffic }))
+        const lock = desk.write("/a")
+        yield* as(lock.withLock(Effect.void))
+        traffic.drain()
+        for (let i = 0; i < 20; i++) yield* as(lock.withLock(Effect.void))
+        expect(roundTripsOf(traffic.drain())).toBe(21)
+        expect(yield* as(lock.withLockIfFree(Effect.void))).toEqual(Option.some(undefined))
+        expect(yield* as(desk.status)).toEqual([])
+        // Each was sent after the response to the release before it.
+        expect(traffic.drain().join(" ")).toMatch(/<desk.release >desk.acquire .* <desk.release >desk.status/)
+      })
+    ))
+})
+
+it(`every request takes effect once while connections are cut (seed ${seed})`, () =>
+  served(() =>
+    Effect.gen(function* () {
+      // The client of this server connects again at once.
+      const port = yield* serve(Collections.rpcs(locks), Collections.layerHandlers(locks))
+      const line = yield* proxy(() => port)
+      const connection = Collections.layerRemote(locks, { retry: Schedule.spaced(2) })
+      const as = yield* connect(Layer.provide(connection, protocol(line.port)))
+      const barrier = tools.barrier("pair", { parties: 2 })
+      const terms: Array<number> = []
+      let rounds = 0
+      const add = Effect.flatMap(writes.get, (count) => writes.set(count + 1))
+      const upgraded = Effect.gen(function* () {
+        const held = yield* desk.read("/own").scoped
+        yield* held.upgrade({ write: ["/a"] })
+        yield* held.guard(add)
+        yield* held.downgrade({ read: ["/own"] })
+      })
+      const party = Effect.gen(function* () {
+        yield* desk.write("/a").withLock(add)
+        yield* Effect.scoped(upgraded)
+        yield* remote.slots.take(2).withLock(Effect.void)
+        yield* tools.election("boss").lead((term) => Effect.sync(() => terms.push(term.number)))
+        yield* tools.latch("count", { count: 1e9 }).countDown()
+        expect((yield* barrier.await).generation).toBe(rounds)
+      })
+      const round = Effect.map(Effect.all([party, party], { concurrency: 2 }), () => rounds++)
+      yield* as(throughCuts(round, line, Prng.make(seed), full ? 2000 : 30))
+      expect(yield* as(writes.get)).toBe(4 * rounds)
+      expect(yield* as(tools.latch("count", { count: 1e9 }).count)).toBe(1e9 - 2 * rounds)
+      expect(terms).toEqual(terms.map((_, i) => terms[0]! + i))
+      expect(yield* as(Effect.all([desk.status, remote.slots.available, barrier.waiting]))).toEqual([[], 2, 0])
+    })
+  ))
+
+/** Sends the calls of `desk` as they are given, in the session of that name. */
+const rawClient = (port: number, session: string, token?: Redacted.Redacted) =>
+  Effect.gen(function* () {
+    const connection = yield* Layer.build(RemoteStore.layerConnection({ url: `weft://127.0.0.1:${port}`, token }))
+    const calls = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(locks)), connection)
+    const headers = { "weft-session": JSON.stringify({ store: Store.key, session }) }
+    const acquire = (sequence: number, write: string) =>
+      calls["desk.acquire"](
+        { id: { series: "a", sequence }, read: [], write: [write], holding: [], owner: "", ifFree: false },
+        { headers }
+      )
+    const release = (sequence: number, series = "a") =>
+      calls["desk.release"]({ kind: "lock", id: { series, sequence } }, { headers })
+    return { calls, headers, acquire, release }
+  })
+
+const a = encode(["a"])
+
+it("a copy of a request or of a downgrade that comes late does nothing", () =>
+  served((port) =>
+    Effect.gen(function* () {
+      const as = yield* connect(clientOf([port]))
+      yield* as(desk.write("/b").withLockIfFree(Effect.void))
+      yield* as(desk.status)
+      const { acquire, calls, headers, release } = yield* rawClient(port, yield* as(sessionName))
+      // The release overtakes its request.
+      yield* release(1)
+      expect(yield* reasonOf(acquire(1, a))).toBe("LockLost")
+      const { stamp } = Option.getOrThrow(yield* acquire(2, a))
+      expect(Option.getOrThrow(yield* acquire(2, a)).stamp).toBe(stamp)
+      expect(yield* reasonOf(acquire(1, a))).toBe("InvalidInput")
+      yield* release(1)
+      const downgrade = Effect.suspend(() =>
+        calls["desk.downgrade"]({ id: { series: "b", sequence: 1 }, stamp, read: [a], write: [] }, { headers })
+      )
+      yield* downgrade
+      yield* calls["desk.upgrade"](
+        { id: { series: "c", sequence: 1 }, stamp, read: [], write: [a], holding: [] },
+        { headers }
+      )
+      yield* downgrade
+      expect((yield* locks.desk.status).map(({ mode }) => mode)).toEqual(["IX", "X"])
+      yield* release(2)
+      expect(yield* reasonOf(acquire(2, a))).toBe("LockLost")
+      expect(yield* reasonOf(acquire(3, "\xff\xff"))).toBe("InvalidInput")
+      expect(yield* reasonOf(acquire(3, encode(Array.from({ length: 2500 }, () => true))))).toBe("LimitExceeded")
+      expect(yield* locks.desk.status).toEqual([])
+    })
+  ))
+
+describe("a client's session", () => {
+  it("that was removed lets no call under its lock commit, and the next request has a new one", () =>
+    served((port) =>
+      Effect.gen(function* () {
+        // So long that only the fence can tell the client.
+        const as = yield* connect(Layer.provide(clientOf([port]), Layer.succeed(Sessions.Lease, "10 minutes")))
+        const removal = Effect.flatMap(sessionName, (name) => removeSession(heldFor(undefined, name)))
+        const work = Effect.all([writes.add(1), removal, writes.add(10)])
+        expect(yield* as(reasonOf(desk.write("/a").withLock(Effect.uninterruptible(work))))).toBe("LockLost")
+        yield* as(desk.write("/a").withLock(removal))
+        yield* as(desk.write("/a").withLock(writes.add(100)))
+        expect(yield* locks.writes.get).toBe(101)
+      })
+    ))
+
+  it("ends by the client's clock if no server answers, and only then does a server release its locks", () =>
+    served(
+      (port) =>
+        Effect.gen(function* () {
+          let target = port
+          const line = yield* proxy(() => target)
+          const lease = Layer.succeed(Sessions.Lease, 1500)
+          const cutOff = yield* connect(Layer.provide(clientOf([line.port]), lease))
+          const events: Array<string> = []
+          const note = (event: string) => Effect.sync(() => void events.push(event))
+          const work = Effect.sync(() => {
+            target = 1
+            line.cut()
+          }).pipe(Effect.andThen(Effect.never), Effect.ensuring(note("interrupted")))
+          // On a busy machine, so short a lease may end before the work begins.
+          const hold = Effect.repeat(Effect.flip(desk.write("/a").withLock(work)), { until: () => target === 1 })
+          const holder = yield* Effect.forkChild(cutOff(hold))
+          yield* until(
+            Effect.sync(() => target),
+            (now) => now === 1
+          )
+          const next = yield* connect(clientOf([port]))
+          yield* next(desk.write("/a").withLock(note("granted")))
+          expect((yield* Fiber.join(holder)).reason._tag).toBe("LockLost")
+          expect(events).toEqual(["interrupted", "granted"])
+        }),
+      {},
+      1500
+    ))
+
+  it("ends in a new epoch: the holder is interrupted, and the waiter queues again", () =>
+    served((port) =>
+      Effect.gen(function* () {
+        const as = yield* connect(Layer.provide(clientOf([port]), Layer.succeed(Sessions.Lease, 6000)))
+        const first = yield* Deferred.make<number>()
+        const hold = Effect.flatMap(desk.write("/a").scoped, ({ guard, token }) =>
+          guard(Effect.andThen(Deferred.succeed(first, token), Effect.never))
+        )
+        const holder = yield* Effect.forkChild(as(reasonOf(Effect.scoped(hold))))
+        const before = yield* Deferred.await(first)
+        const waiter = yield* Effect.forkChild(
+          as(Effect.scoped(Effect.map(desk.write("/a").scoped, ({ token }) => token)))
+        )
+        yield* untilRequests(2)
+        yield* Backup.raiseEpoch()
+        expect(yield* Fiber.join(holder)).toBe("LockLost")
+        expect(yield* Fiber.join(waiter)).toBeGreaterThan(before)
+      })
+    ))
+
+  it("closes with its connection, and releases beyond maxCalls", () =>
+    served((port) =>
+      Effect.gen(function* () {
+        yield* Effect.gen(function* () {
+          const waiter = yield* desk
+            .write("/a")
+            .withLock(
+              Effect.tap(
+                Effect.forkDetach(Effect.provideService(desk.write("/a").withLock(Effect.never), Holding, [])),
+                () => untilRequests(2)
+              )
+            )
+          yield* untilRequests(1)
+          expect(waiter.pollUnsafe()).toBeUndefined()
+        }).pipe(Effect.provide(clientOf([port], { maxCalls: 1 })))
+        expect(yield* locks.desk.status).toEqual([])
+        const tooLong = Effect.provideService(desk.write("/a").withLock(Effect.void), Sessions.Lease, "1 day")
+        expect(yield* Effect.provide(reasonOf(tooLong), clientOf([port]))).toBe("InvalidInput")
+      })
+    ))
+})
+
+describe("a user", () => {
+  const token = Redacted.make("administrator")
+  const users = { ada: Redacted.make("a"), bob: Redacted.make("b"), eve: Redacted.make("e") }
+  const withUsers = <A, E>(test: Parameters<typeof served<A, E>>[0]) =>
+    served(
+      (port) =>
+        Effect.gen(function* () {
+          const none = { read: [], write: [] }
+          yield* rights.set("ada", { ...none, locks: [{ tree: "desk", path: "/a" }], coordination: ["ada*", "slots"] })
+          yield* rights.set("bob", { ...none, locks: [{ tree: "desk", path: "/b" }] })
+          return yield* test(port)
+        }),
+      { token, users }
+    )
+
+  it("locks and sees only the paths and tools that its rights cover", () =>
+    withUsers((port) =>
+      Effect.gen(function* () {
+        const [ada, bob, eve] = yield* Effect.forEach([users.ada, users.bob, users.eve], (own) =>
+          connect(clientOf([port], { token: own }))
+        )
+        const held = yield* ada!(desk.write("/a/secret").scoped)
+        yield* bob!(desk.read("/b").scoped)
+        const latch = tools.latch("ada's", { count: 1 })
+        const refused: ReadonlyArray<Effect.Effect<unknown, LockError | StoreError, Collections.Remote>> = [
+          desk.read("/").withLock(Effect.void),
+          desk.request({ read: ["/b"], write: ["/a"] }).withLockIfFree(Effect.void),
+          remote.attic.write("/b").withLock(Effect.void),
+          remote.attic.status,
+          tools.mutex("ada's").withLock(Effect.void),
+          remote.slots.available,
+          latch.countDown(),
+          latch.await,
+          tools.barrier("ada's", { parties: 1 }).await,
+          tools.election("ada's").leader
+        ]
+        for (const call of refused) {
+          expect([yield* bob!(reasonOf(call)), yield* eve!(reasonOf(call))]).toEqual(["Denied", "Denied"])
+        }
+        expect(yield* reasonOf(ada!(held.upgrade({ read: ["/b"] })))).toBe("Denied")
+        expect((yield* bob!(desk.status)).map(({ path }) => path)).toEqual([["b"]])
+        expect((yield* ada!(desk.status)).map(({ path }) => path)).toEqual([["a"], ["a", "secret"]])
+        expect(yield* ada!(Effect.all([latch.count, latch.countDown(), latch.count]))).toEqual([1, undefined, 0])
+      })
+    ))
+
+  it("can't use the session of another one, even with its name", () =>
+    withUsers((port) =>
+      Effect.gen(function* () {
+        const ada = yield* connect(clientOf([port], { token: users.ada }))
+        yield* ada(desk.write("/a/first").scoped)
+        const name = yield* ada(sessionName)
+        const asAda = yield* rawClient(port, name, users.ada)
+        const asBob = yield* rawClient(port, name, users.bob)
+        const { stamp } = Option.getOrThrow(yield* asAda.acquire(1, encode(["a", "second"])))
+        expect(yield* reasonOf(asBob.release(1))).toBe("Denied")
+        expect(yield* reasonOf(asBob.acquire(2, encode(["b"])))).toBe("Denied")
+        const change = { id: { series: "b", sequence: 1 }, stamp, read: [encode(["a", "second"])], write: [] }
+        expect(yield* reasonOf(asBob.calls["desk.downgrade"](change, asBob))).toBe("Denied")
+        expect((yield* locks.desk.status).filter(({ mode }) => mode === "X")).toHaveLength(2)
+      })
+    ))
+
+  it("gets no more permits of a member than the server has declared, and no other tool by it", () =>
+    withUsers((port) =>
+      Effect.gen(function* () {
+        const ada = yield* connect(clientOf([port], { token: users.ada }))
+        const greedy = (name: string) =>
+          Collections.remote({ slots: Coordination.semaphore(name, { permits: 9 }) }).slots
+        yield* ada(remote.slots.take(2).scoped)
+        expect(yield* ada(greedy("slots").take().withLockIfFree(Effect.void))).toEqual(Option.none())
+        expect(yield* ada(reasonOf(greedy("ada's").take().withLock(Effect.void)))).toBe("InvalidInput")
+      })
+    ))
+})
