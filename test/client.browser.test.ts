@@ -50,6 +50,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
   /** Opens the page. `run` evaluates a call of what `start` has returned. */
   const open = async (urls: ReadonlyArray<string>, given = token) => {
     const page = await browser.newPage()
+    onTestFinished(() => page.close())
     page.setDefaultTimeout(120_000)
     await page.goto(site)
     await page.evaluate(`import("/page.js").then(({ start }) => {
@@ -58,15 +59,21 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
     return {
       run: (call: string) => page.evaluate(`app.${call}`),
       shows: (text: string) => page.getByText(text, { exact: true }).waitFor(),
-      close: () => page.close()
+      text: () => page.textContent("p")
     }
+  }
+
+  /** Opens the page, and waits for the first result of its live query. */
+  const ready = async (urls: ReadonlyArray<string>) => {
+    const page = await open(urls)
+    await page.shows("leaders:")
+    return page
   }
 
   it("follows a live query, also after its server has stopped", async () => {
     const backend = MemoryBackend.make()
     const [first, second] = [await serveGame(backend), await serveGame(backend)]
-    const [reader, writer] = [await open([first.url, second.url]), await open([second.url])]
-    await reader.shows("leaders:")
+    const [reader, writer] = [await ready([first.url, second.url]), await ready([second.url])]
     await writer.run(`score("ada", 3)`)
     await reader.shows("leaders: ada")
     await first.stop()
@@ -74,6 +81,32 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
     await reader.shows("leaders: bob, ada")
     expect(await reader.run(`score("cy", 5)`)).toBeUndefined()
     await writer.shows("leaders: cy, bob")
+  })
+
+  it("holds a lock, for which another page waits", async () => {
+    const { url } = await serveGame(MemoryBackend.make())
+    const [holder, waiter] = [await ready([url]), await ready([url])]
+    await holder.run(`lock("/a")`)
+    await holder.shows("locked /a")
+    await waiter.run(`lock("/a/b")`)
+    await expect.poll(() => waiter.run("isAnyWaiting()"), { timeout: 120_000 }).toBe(true)
+    expect(await waiter.text()).toBe("leaders: ")
+    await holder.run("finish()")
+    await waiter.shows("locked /a/b")
+  })
+
+  it("takes a tuple by a lease, which goes to another page unless it is done", async () => {
+    const { url } = await serveGame(MemoryBackend.make())
+    const [first, second] = [await ready([url]), await ready([url])]
+    await first.run("playTurn()")
+    await second.run("addTurn(7)")
+    await first.shows("turn 7, returned 0 times")
+    await second.run("playTurn()")
+    await first.run("finish(false)")
+    await second.shows("turn 7, returned 1 times")
+    await second.run("finish()")
+    await second.shows("finished")
+    expect(await first.run("countTurns()")).toBe(0)
   })
 
   it("is told that its token is wrong, and does not try for ever", async () => {

@@ -13,6 +13,7 @@
  * ```
  */
 import type * as Schema from "effect/Schema"
+import type * as Coordination from "@weft/domain/Coordination"
 import type { DBytes } from "@weft/domain/DBytes"
 import type { DCounter } from "@weft/domain/DCounter"
 import type { DJobs } from "@weft/domain/DJobs"
@@ -25,6 +26,9 @@ import type { DSet } from "@weft/domain/DSet"
 import type { DStruct } from "@weft/domain/DStruct"
 import type { DTopic } from "@weft/domain/DTopic"
 import type { StoreKey } from "@weft/domain/extension"
+import type { Tool } from "@weft/domain/internal/client"
+import type * as Lock from "@weft/domain/LockTree"
+import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
 import { bytesKind } from "./collections/bytes.ts"
 import { handlesOf } from "./collections/caller.ts"
 import { counterKind } from "./collections/counter.ts"
@@ -41,6 +45,9 @@ import { functionMember, type ServerFunction } from "./collections/serverFunctio
 import { setKind } from "./collections/set.ts"
 import { structKind } from "./collections/struct.ts"
 import { topicKind } from "./collections/topic.ts"
+import { storedTuplesMember } from "./collections/tuples/stored.ts"
+import { coordinationMember } from "./locks/coordination.ts"
+import { treeMember } from "./locks/tree.ts"
 
 export type { Declaration, Declarations } from "./collections/Kind.ts"
 
@@ -172,6 +179,74 @@ export const jobs = <const O extends OfValues & { readonly result?: Schema.Const
   options: O
 ): Declaration<DJobs<Value<O>, TypeAt<O, "result", unknown>, any>, O> =>
   collection(jobsKind, name, options, { value: options.value, result: options.result })
+
+export interface OfTuples extends InStore {
+  readonly tuple: Schema.Constraint
+  /** A client uses only their names and types. */
+  readonly predicates?: Predicates | undefined
+}
+
+type Predicates = Readonly<Record<string, (value: never) => boolean>>
+
+type PredicatesOf<O> = O extends { readonly predicates: infer Ps extends Predicates } ? Ps : {}
+
+/** Declares a `StoreTupleSpace`. */
+export const tupleSpace = <const O extends OfTuples>(
+  name: string,
+  options: O
+): Declaration<TupleSpace<Extract<TypeAt<O, "tuple">, ReadonlyArray<unknown>>, PredicatesOf<O>, any>, O> =>
+  declaration(storedTuplesMember(name, { store: storeOf(options), tuple: options.tuple }), options)
+
+/** Declares a tree of locks (`Lock.make`). */
+export const locks = <P = Lock.Path>(
+  name: string,
+  options: InStore & { readonly path?: Lock.PathSchema<P> | undefined } = {}
+): Declaration<Lock.Tree<P, any>, typeof options> =>
+  declaration(treeMember({ kind: "tree", name, path: options.path, store: storeOf(options) }), options)
+
+const tool = <H, O extends InStore>(tool: Tool | undefined, options: O): Declaration<H, O> =>
+  declaration(coordinationMember({ kind: "coordination", tool, store: storeOf(options) }), options)
+
+/** Declares `Coordination.make()`, with which a client makes any tool by its name. */
+export const coordination = (options: InStore = {}): Declaration<Coordination.Coordination<any>, InStore> =>
+  tool(undefined, options)
+
+/** Declares a `Coordination.mutex`. */
+export const mutex = (
+  name: string,
+  options: InStore & Lock.RequestOptions = {}
+): Declaration<Lock.AnyLock<any>, typeof options> => tool({ kind: "mutex", name, request: options }, options)
+
+/** Declares a `Coordination.readWriteLock`. */
+export const readWriteLock = (
+  name: string,
+  options: InStore & Lock.RequestOptions = {}
+): Declaration<Coordination.ReadWriteLock<any>, typeof options> =>
+  tool({ kind: "readWriteLock", name, request: options }, options)
+
+/** Declares a `Coordination.semaphore`. */
+export const semaphore = (
+  name: string,
+  options: InStore & { readonly permits: number }
+): Declaration<Coordination.Semaphore<any>, typeof options> =>
+  tool({ kind: "semaphore", name, permits: options.permits }, options)
+
+/** Declares a `Coordination.latch`. */
+export const latch = (
+  name: string,
+  options: InStore & { readonly count: number }
+): Declaration<Coordination.Latch<any>, typeof options> => tool({ kind: "latch", name, count: options.count }, options)
+
+/** Declares a `Coordination.barrier`. */
+export const barrier = (
+  name: string,
+  options: InStore & { readonly parties: number }
+): Declaration<Coordination.Barrier<any>, typeof options> =>
+  tool({ kind: "barrier", name, parties: options.parties }, options)
+
+/** Declares a `Coordination.election`. */
+export const election = (name: string, options: InStore = {}): Declaration<Coordination.Election<any>, InStore> =>
+  tool({ kind: "election", name }, options)
 
 /** Declares a `ServerQuery`. The server adds `run` to the options. */
 export const query = <const O extends OfCalls>(

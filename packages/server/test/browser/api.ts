@@ -6,5 +6,7 @@ const Player = Schema.Struct({ points: Schema.Int, seen: Schema.Date })
 
 export const api = {
   players: Api.map("players", { key: Schema.String, value: Player, indexes: { points: { key: Schema.Int } } }),
-  leaders: Api.query("leaders", { payload: { limit: Schema.Int }, success: Schema.Array(Schema.String) })
+  leaders: Api.query("leaders", { payload: { limit: Schema.Int }, success: Schema.Array(Schema.String) }),
+  boards: Api.locks("boards"),
+  turns: Api.tupleSpace("turns", { tuple: Schema.Tuple([Schema.Literal("turn"), Schema.Int]) })
 }

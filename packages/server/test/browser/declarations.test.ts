@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Domain from "@weft/domain"
+import * as Coordination from "@weft/domain/Coordination"
 import * as Api from "../../src/Api.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
@@ -29,6 +30,13 @@ const api = {
   ranked: Api.priorityQueue("ranked", { value }),
   topic: Api.topic("topic", { value }),
   jobs: Api.jobs("jobs", { value, result: Schema.Date }),
+  tools: Api.coordination(),
+  mutex: Api.mutex("mutex"),
+  shelf: Api.readWriteLock("shelf"),
+  slots: Api.semaphore("slots", { permits: 2 }),
+  latch: Api.latch("latch", { count: 2 }),
+  barrier: Api.barrier("barrier", { parties: 2 }),
+  election: Api.election("election"),
   twice: Api.fn("twice", { payload: { value }, success: value, error: Schema.Literal("negative") })
 }
 
@@ -44,6 +52,13 @@ const collections = Api.implement(api, {
   ranked: Domain.DPriorityQueue.make("ranked", api.ranked.options),
   topic: Domain.DTopic.make("topic", api.topic.options),
   jobs: Domain.DJobs.make("jobs", api.jobs.options),
+  tools: Coordination.make(),
+  mutex: Coordination.mutex("mutex"),
+  shelf: Coordination.readWriteLock("shelf"),
+  slots: Coordination.semaphore("slots", api.slots.options),
+  latch: Coordination.latch("latch", api.latch.options),
+  barrier: Coordination.barrier("barrier", api.barrier.options),
+  election: Coordination.election("election"),
   twice: ServerFunction.make("twice", {
     ...api.twice.options,
     run: ({ value }) => (value < 0n ? Effect.fail("negative" as const) : Effect.succeed(2n * value))

@@ -1,13 +1,16 @@
 /** The script of a typical page. */
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import * as Redacted from "effect/Redacted"
 import * as Stream from "effect/Stream"
+import { any } from "@weft/tuplespace/TupleSpace"
 import * as Api from "../../src/Api.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
+import type { Remote } from "../../src/client/Remote.ts"
 import { api } from "./api.ts"
 
-const { leaders, players } = Api.remote(api)
+const { boards, leaders, players, turns } = Api.remote(api)
 
 /** Shows the leaders from now on. Returns what the page's buttons do. */
 export const start = (urls: ReadonlyArray<string>, token: string, show: (text: string) => void) => {
@@ -17,7 +20,33 @@ export const start = (urls: ReadonlyArray<string>, token: string, show: (text: s
     Effect.catch((error) => Effect.sync(() => show(error.reason._tag))),
     runtime.runFork
   )
+  let finished = Deferred.makeUnsafe<boolean>()
+  /** Shows a text until `finish` is called. Returns its argument. */
+  const showUntilFinished = (text: string) =>
+    Effect.suspend(() => {
+      finished = Deferred.makeUnsafe()
+      show(text)
+      return Deferred.await(finished)
+    })
+  const playTurn = Effect.gen(function* () {
+    const { done, returns, tuple } = yield* turns.takeLeased(["turn", any])
+    if (yield* showUntilFinished(`turn ${tuple[1]}, returned ${returns} times`)) yield* done
+  })
+  const run = <E>(effect: Effect.Effect<unknown, E, Remote>) =>
+    void runtime.runFork(
+      Effect.andThen(
+        effect,
+        Effect.sync(() => show("finished"))
+      )
+    )
   return {
+    lock: (path: string) => run(boards.write(path).withLock(showUntilFinished(`locked ${path}`))),
+    isAnyWaiting: () =>
+      runtime.runPromise(Effect.map(boards.status, (requests) => requests.some(({ state }) => state === "waits"))),
+    addTurn: (number: number) => runtime.runPromise(turns.out(["turn", number])),
+    playTurn: () => run(Effect.scoped(playTurn)),
+    countTurns: () => runtime.runPromise(turns.count(["turn", any])),
+    finish: (isDone = true) => void Deferred.doneUnsafe(finished, Effect.succeed(isDone)),
     score: (name: string, points: number) => runtime.runPromise(players.set(name, { points, seen: new Date(0) }))
   }
 }

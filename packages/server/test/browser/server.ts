@@ -2,6 +2,8 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as DMap from "@weft/domain/DMap"
+import * as Lock from "@weft/domain/Lock"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Api from "../../src/Api.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { api } from "./api.ts"
@@ -17,4 +19,9 @@ const leaders = ServerQuery.make("leaders", {
     Effect.map(players.by.points.entries({ reverse: true, limit }), (best) => best.map(([name]) => name))
 })
 
-export const game = Api.implement(api, { players, leaders })
+export const game = Api.implement(api, {
+  players,
+  leaders,
+  boards: Lock.make("boards"),
+  turns: StoreTupleSpace.make("turns", api.turns.options)
+})

@@ -20,7 +20,7 @@ import { hasNoSession } from "../../protocol/sessionHeaders.ts"
 import { timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { afterStart, Position, positionField } from "../changes.ts"
 import { callIdFields, optionsOf } from "../fields.ts"
-import { type Caller, feed, kind, type KindTypes, rpc, type ServerCall, type Types } from "../Kind.ts"
+import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "../Kind.ts"
 import { acquire, type LeaseCalls, LeaseId, leasing } from "../leases.ts"
 import { methodsOf, noticeOf, templateField, templateOf, type WithTemplate } from "./templates.ts"
 
@@ -94,7 +94,7 @@ const target = (name: string, server: ServerCall) =>
     return found === undefined ? Effect.fail(storeError(new InvalidInput({ message }))) : Effect.succeed(found.space)
   })
 
-export const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
+const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
   const template = templateField
   const tuples = Schema.Array(tuple)
   const using = usingTemplate(h)
@@ -219,7 +219,7 @@ const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => 
   return { waitAndTake, takeLeased }
 }
 
-export const storedTuplesHandle = (caller: Caller<StoredTuplesTable<any>>): TupleSpace<any, any, Remote> => {
+const storedTuplesHandle = (caller: Caller<StoredTuplesTable<any>>): TupleSpace<any, any, Remote> => {
   const { listen, name, send } = caller
   const method = methodsOf(name)
   const { takeLeased, waitAndTake } = waitingTakes(caller)
@@ -259,14 +259,14 @@ export interface StoredTuplesKind extends KindTypes {
     : never
 }
 
+/** A client has no `local`, and never runs the table. */
+export const storedTuplesMember = (
+  name: string,
+  { store, tuple }: Pick<SpaceForClients<any>, "store" | "tuple">,
+  local?: SpaceForClients<any>
+): Member => ({ name, store, table: storedTuplesTable(local!, wire(byLength(tuple))), client: storedTuplesHandle })
+
 export const storedTuplesKind = kind<StoredTuplesKind>((handle) => {
   const h = forClients(handle)
-  return (
-    h && {
-      name: h.space.name,
-      store: h.store,
-      table: storedTuplesTable(h, wire(byLength(h.tuple))),
-      client: storedTuplesHandle
-    }
-  )
+  return h && storedTuplesMember(h.space.name, h, h)
 })
