@@ -15,6 +15,7 @@ export {
   maxContended,
   maxContendedKeys
 } from "./transaction/engine/ContendedTransactions.ts"
+export { IsYielding } from "./transaction/engine/Policy.ts"
 export { inBackground } from "./transaction/engine/timers.ts"
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
 export { liveQuery, readOnly } from "./transaction/run/liveQuery.ts"

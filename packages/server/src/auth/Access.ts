@@ -28,7 +28,7 @@ import * as SystemKeys from "@weft/domain/core/SystemKeys"
 import { toCounter, type Value } from "@weft/domain/core/values/Value"
 import { checkAction } from "@weft/domain/internal"
 import { collectionRanges, isCovered, type KeyRange, keysBelow, latchRanges, ticketRanges } from "./keyRanges.ts"
-import type { Rights } from "./needs.ts"
+import { mayHaveSessions, type Rights } from "./needs.ts"
 
 const { cleanup, exists, heartbeat } = Cells.prefixes
 const { locks, modeLocks, waiterQuotas } = SystemKeys.shared
@@ -85,7 +85,7 @@ export class Access {
     const collections = collectionRanges(rights.write)
     const tickets = ticketRanges(rights)
     const own = [keysBelow(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
-    this.#mayOpenSessions = collections.length + tickets.writable.length > 0
+    this.#mayOpenSessions = mayHaveSessions(rights)
     this.#writable = [...collections, ...(this.#mayOpenSessions ? own : [])]
     this.#sessions = [exists, heartbeat, cleanup].map((prefix) => Cells.rangeOf(prefix, user))
     this.#tickets = tickets.writable

@@ -31,7 +31,13 @@ export type Rights = typeof Entry.Type
 
 /** A right that a call needs. */
 export type Need =
-  | { readonly kind: "collection"; readonly name: string; readonly isWrite: boolean }
+  /** `call`: the RPC by which the client has named the collection. It may not know more. */
+  | {
+      readonly kind: "collection"
+      readonly name: string
+      readonly isWrite: boolean
+      readonly call?: string | undefined
+    }
   | { readonly kind: "lock"; readonly tree: string; readonly path: ReadonlyArray<Part> }
   | { readonly kind: "coordination"; readonly name: string }
   | { readonly kind: "function"; readonly name: string }
@@ -58,19 +64,25 @@ export const covers = ({ coordination = [], functions = [], locks = [], read, wr
   return !need.name.startsWith(reserved) && (isNamedIn(write) || (!need.isWrite && isNamedIn(read)))
 }
 
-/** Tells a user which right is missing. It shows only what the user has sent. */
+/** Returns what a user may not do, and the field of the right. It shows nothing of a collection that the user has not sent. */
+const describe = (need: Need): readonly [what: string, field: keyof Rights] => {
+  if (need.kind === "lock") {
+    const path = `/${need.path.map(String).join("/")}`
+    return [`lock ${JSON.stringify(path)} in the tree ${JSON.stringify(need.tree)}`, "locks"]
+  }
+  const name = JSON.stringify(need.name)
+  if (need.kind !== "collection")
+    return need.kind === "function" ? [`call ${name}`, "functions"] : [`use ${name}`, "coordination"]
+  const what = need.call === undefined ? `use ${name}` : `use the collection of ${JSON.stringify(need.call)} like this`
+  return [what, need.isWrite ? "write" : "read"]
+}
+
+/** Tells a user which right is missing. */
 export const missingRight = (user: string, need: Need): string => {
-  const [what, field] =
-    need.kind === "lock"
-      ? [
-          `lock ${JSON.stringify(`/${need.path.map(String).join("/")}`)} in the tree ${JSON.stringify(need.tree)}`,
-          "locks"
-        ]
-      : need.kind === "function"
-        ? [`call ${JSON.stringify(need.name)}`, "functions"]
-        : [
-            `do this with ${JSON.stringify(need.name)}`,
-            need.kind === "coordination" ? need.kind : need.isWrite ? "write" : "read"
-          ]
+  const [what, field] = describe(need)
   return `User ${JSON.stringify(user)} may not ${what}. Nothing was read or written. Ask an administrator for the right ("${field}")`
 }
+
+/** Whether a user can hold anything under a session. One who may only read can't. */
+export const mayHaveSessions = ({ coordination = [], locks = [], write }: Rights): boolean =>
+  write.length + locks.length + coordination.length > 0

@@ -20,10 +20,19 @@ import { jsonOf } from "@weft/domain/core/values/JsonValue"
 import type { Value } from "@weft/domain/core/values/Value"
 import { decodeString } from "@weft/domain/core/values/ValueCodec"
 import { checkAction } from "@weft/domain/internal"
+import { LimitExceeded } from "@weft/domain/StoreError"
 import { isTicket, recordAt } from "./Access.ts"
 
-/** Sessions that the processes of one user may have open over the raw store. */
+/** Sessions that one user may have open over the raw store. Servers hold as many more for its clients. */
 export const maxSessions = 4096
+
+export const tooManySessions = (user: string): LimitExceeded =>
+  new LimitExceeded({
+    message: `User ${JSON.stringify(user)} has ${maxSessions} sessions open (maxSessions). No further one was opened. Wait until some have ended, or give some clients another user`,
+    limit: "maxSessions",
+    max: maxSessions,
+    actual: maxSessions + 1
+  })
 
 const { exists, heartbeat } = Cells.prefixes
 

@@ -9,7 +9,7 @@ import { Store } from "@weft/domain/Store"
 import { Denied, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { outsideTransactions } from "@weft/domain/internal"
-import { covers, missingRight, type Need, type Rights } from "./needs.ts"
+import { covers, mayHaveSessions, missingRight, type Need, type Rights } from "./needs.ts"
 import { rights, User } from "./Rights.ts"
 
 export type { Need } from "./needs.ts"
@@ -19,7 +19,11 @@ export interface Target {
   readonly kind?: "collection" | "coordination" | "function" | undefined
   /** The name by which users have the right. */
   readonly name: string
+  /** The tag of the RPC. */
+  readonly call?: string | undefined
   readonly isWrite: boolean
+  /** Whether the right to read is all that it needs. */
+  readonly isReading?: boolean | undefined
   /** `undefined` if the call runs outside of transactions. */
   readonly store: StoreKey<any> | undefined
   /** Whether the call may wait, for example until there is an item to take. */
@@ -28,7 +32,9 @@ export interface Target {
   readonly isUpkeep?: boolean | undefined
 }
 
-const needsOf = ({ isWrite, kind = "collection", name }: Target): ReadonlyArray<Need> => [{ kind, name, isWrite }]
+const needsOf = ({ call, isWrite, kind = "collection", name }: Target): ReadonlyArray<Need> => [
+  { kind, name, isWrite, call }
+]
 
 /** Rights are in `Store`. Without that service, users may do nothing. */
 export const rightsOf = (user: string): Effect.Effect<Option.Option<Rights>, StoreError> =>
@@ -44,12 +50,12 @@ const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, St
       : Effect.fail(storeError(new Denied({ message: missingRight(user, missing) })))
   })
 
-/** Fails with `Denied` if `Rights.User` has no right at all. */
+/** Fails with `Denied` if `Rights.User` has no right for which it would need a session. */
 export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(User, (user) => {
   if (user === undefined) return Effect.void
   return Effect.flatMap(rightsOf(user), (found) => {
-    if (Option.exists(found, (entry) => Object.values(entry).some(({ length }) => length > 0))) return Effect.void
-    const message = `User ${JSON.stringify(user)} has no rights, and so can't have a session. Ask an administrator for the right`
+    if (Option.exists(found, mayHaveSessions)) return Effect.void
+    const message = `User ${JSON.stringify(user)} may neither write nor lock, and so can't have a session. Ask an administrator for the right`
     return Effect.fail(storeError(new Denied({ message })))
   })
 })

@@ -18,6 +18,7 @@ import * as Sessions from "@weft/domain/Sessions"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import { Access } from "./Access.ts"
+import { mayHold } from "./heldNeeds.ts"
 import { noRights, type Rights } from "./needs.ts"
 import { rights } from "./Rights.ts"
 
@@ -37,10 +38,12 @@ const endForbidden = Effect.fnUntraced(function* (all: ReadonlyMap<string, Right
   for (let start = cleanup; ;) {
     const page = yield* Operation.make(Store, "rights.actions", (tx) => tx.peek({ start, end, limit: pageSize }))
     for (const { key, value } of page) {
-      const user = Cells.userOf(Cells.trySidOf(key, cleanup) ?? "")
+      const sid = Cells.trySidOf(key, cleanup) ?? ""
+      const user = Cells.userOf(sid) ?? Cells.clientUserOf(sid)
       if (user === undefined) continue
-      if (!known.has(user)) known.set(user, new Access(user, all.get(user) ?? noRights))
-      if (known.get(user)!.mayLeave(key, value)) continue
+      const entry = all.get(user) ?? noRights
+      if (!known.has(user)) known.set(user, new Access(user, entry))
+      if (Cells.userOf(sid) === undefined ? mayHold(entry, value) : known.get(user)!.mayLeave(key, value)) continue
       // The user may have got the right since `all` was read. The next round looks again then.
       if (!Equal.equals(yield* rightsOfAll, all)) return
       yield* Effect.catchCause(endSessionWith(Store, key), (cause) =>

@@ -22,7 +22,7 @@ import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
 import { Access } from "./Access.ts"
 import { noRights } from "./needs.ts"
-import { checkOwnCells, maxSessions, sessionsOf, type Stored, type Verdict } from "./ownCells.ts"
+import { checkOwnCells, sessionsOf, type Stored, tooManySessions, type Verdict } from "./ownCells.ts"
 import { rights } from "./Rights.ts"
 
 /** The rights of a user at a version. 0: they have never been set. */
@@ -92,7 +92,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
     if (verdict._tag !== "Allowed") {
       // Without a conflict, this may be a copy of a commit that took effect when the user still had the right.
       if (reply._tag !== "Conflict" && id !== undefined) return reply
-      if (verdict._tag === "TooManySessions") return tooManySessions(user)
+      if (verdict._tag === "TooManySessions") return beyondLimit(tooManySessions(user))
       const { key } = verdict
       return { _tag: "Refused", reason: "Denied", key, message: deniedWrite(user, key, known.access.mayRead(key)) }
     }
@@ -138,11 +138,11 @@ const verdictsOn = (
 
 const nothingStored: Stored = { records: new Map(), sessions: 0, version: 0 }
 
-const tooManySessions = (user: string): Reply => ({
+const beyondLimit = ({ actual, limit, max, message }: StoreError.LimitExceeded): Reply => ({
   _tag: "Refused",
   reason: "LimitExceeded",
-  message: `User ${JSON.stringify(user)} has ${maxSessions} sessions open (maxSessions). No further one was opened. Let a process share one session, or give some processes another user`,
-  exceeded: { limit: "maxSessions", max: maxSessions, actual: maxSessions + 1 }
+  message,
+  exceeded: { limit, max, actual }
 })
 
 const readableKeys = (

@@ -6,10 +6,13 @@ import type { Headers } from "effect/http/Headers"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { heldFor } from "@weft/domain/core/sessions/SessionCells"
-import type { StoreKey } from "@weft/domain/extension"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
+import { existsKey, heldFor, prefixes } from "@weft/domain/core/sessions/SessionCells"
+import { Operation, type StoreKey } from "@weft/domain/extension"
 import { ClientLocks, ClientSessions, type Fence, Fences } from "@weft/domain/internal"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { maxSessions, tooManySessions } from "../auth/ownCells.ts"
 import { requireAnyRight } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
 import * as Header from "../protocol/sessionHeaders.ts"
@@ -20,10 +23,23 @@ export type Stores = ReadonlyMap<string, StoreKey<any>>
 const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreError, any>) =>
   Effect.flatMap(User, (user) => use(heldFor(user, name)))
 
+/** Every process reads all sessions to find the dead ones, so a user must not open any number of them. */
+const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void, StoreError, any> =>
+  Effect.flatMap(User, (user) => {
+    if (user === undefined) return Effect.void
+    const start = prefixes.exists + encodeStringPrefix(heldFor(user, ""))
+    return Operation.make(store, "session.count", (tx) => {
+      const open = tx.peek({ start, end: prefixEnd(start), limit: maxSessions })
+      if (open.length === maxSessions && tx.get(existsKey(id)) === undefined) throw storeError(tooManySessions(user))
+    })
+  })
+
 /** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
 export const sessionsIn = (store: StoreKey<any>) => ({
   open: (name: string, leaseMillis: number | undefined) =>
-    withId(name, (id) => ClientSessions.open(store, id, leaseMillis, requireAnyRight)),
+    withId(name, (id) =>
+      ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyRight, belowMaxSessions(store, id)))
+    ),
   renew: (name: string, version: number) =>
     withId(name, (id) => Effect.andThen(requireAnyRight, ClientSessions.renew(store, id, version))),
   close: (name: string) => withId(name, (id) => ClientSessions.close(store, id))

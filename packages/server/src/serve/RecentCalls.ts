@@ -7,8 +7,10 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
+import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import type { StoreError } from "@weft/domain/StoreError"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
+import { User } from "../auth/Rights.ts"
 import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
 
 /** The last call of a series. */
@@ -32,12 +34,16 @@ export type Done<A> = (result: A, requeue?: Effect.Effect<unknown, StoreError, a
 /** After so many new series, those of clients that never came back are removed. */
 const seriesPerSweep = 1024
 
+/** Keeps the series of users apart. Otherwise one could ask for the result of another, or make its calls do nothing. */
+export const ownSeries = (fiber: Fiber.Fiber<unknown, unknown>, { series }: CallId): string =>
+  heldFor(fiber.getRef(User), series)
+
 export class RecentCalls {
   readonly #last = new Map<string, LastCall>()
 
-  /** Whether this call, or a later one of its series, has come. */
+  /** Whether this call of an administrator, or a later one of its series, has come. */
   knows({ sequence, series }: CallId): boolean {
-    return (this.#last.get(series)?.sequence ?? 0) >= sequence
+    return (this.#last.get(heldFor(undefined, series))?.sequence ?? 0) >= sequence
   }
 
   /** Runs a call at most once for its id. Without one, runs it in any case. */
@@ -47,9 +53,10 @@ export class RecentCalls {
   ): Effect.Effect<A, StoreError, R> {
     if (id === undefined) return run(identity)
     return Effect.withFiber((fiber) => {
-      const last = this.#last.get(id.series)
+      const own = { ...id, series: ownSeries(fiber, id) }
+      const last = this.#last.get(own.series)
       const begin = () => {
-        const call = this.#begin(id, fiber.getRef(Clock.Clock), fiber)
+        const call = this.#begin(own, fiber.getRef(Clock.Clock), fiber)
         return run((result, requeue) => {
           call.state = "done"
           call.result = result
@@ -73,16 +80,17 @@ export class RecentCalls {
    */
   requeue(id: CallId, permit: Permit): Effect.Effect<void, StoreError, any> {
     return Effect.withFiber((fiber) => {
-      const last = this.#last.get(id.series)
+      const own = { ...id, series: ownSeries(fiber, id) }
+      const last = this.#last.get(own.series)
       if (last === undefined) {
         const clock = fiber.getRef(Clock.Clock)
         return ifPermitted(
           permit,
-          Effect.sync(() => void (this.#begin(id, clock, undefined).state = "left"))
+          Effect.sync(() => void (this.#begin(own, clock, undefined).state = "left"))
         )
       }
       if (last.sequence > id.sequence) return Effect.void
-      const call = last.sequence === id.sequence ? last : this.#begin(id, fiber.getRef(Clock.Clock), undefined)
+      const call = last.sequence === id.sequence ? last : this.#begin(own, fiber.getRef(Clock.Clock), undefined)
       if (isRunning(call)) return Effect.andThen(Fiber.interrupt(call.fiber), this.requeue(id, permit))
       const { requeue = Effect.void } = call
       call.state = "left"

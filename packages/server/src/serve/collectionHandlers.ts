@@ -155,7 +155,9 @@ const handlerOf = (
   const target = {
     kind: member.need,
     name: member.name,
+    call: label,
     isWrite: right === "write",
+    isReading: right === "read",
     store,
     waits: waits(mode),
     isUpkeep

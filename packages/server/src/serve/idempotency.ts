@@ -25,11 +25,12 @@ import { attemptOf, JsonCodec } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { CommitUnknown, LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { reserved } from "../auth/needs.ts"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
 import type { Undo } from "../collections/Kind.ts"
 import { type CallId, late, deduplicationMillis } from "../protocol/callId.ts"
-import { type Done, RecentCalls } from "./RecentCalls.ts"
+import { type Done, ownSeries, RecentCalls } from "./RecentCalls.ts"
 
 /** The last call of a series. */
 interface LastCall {
@@ -65,12 +66,12 @@ type LastCalls = DMap.DMap<string, string, any>
 
 const maps = new Map<StoreKey<any>, LastCalls>()
 
-/** The last call of each series. */
+/** The last call of each series. No user may reach it: it has the results of others, and cells to put back. */
 export const lastCallsOf = (store: StoreKey<any>): LastCalls => {
   let map = maps.get(store)
   if (map === undefined) {
     const timeToLive = 2 * deduplicationMillis
-    map = DMap.make("@weft/server/calls", { key: Schema.String, value: Schema.String, store, timeToLive })
+    map = DMap.make(`${reserved}calls`, { key: Schema.String, value: Schema.String, store, timeToLive })
     maps.set(store, map)
   }
   return map
@@ -204,7 +205,7 @@ export const requeue = (
   permit: Permit,
   undo?: Undo
 ): Effect.Effect<void, StoreError, any> =>
-  Effect.withFiber((fiber) => recentOf(fiber, store, id)?.requeue(id, permit) ?? requeueStored(store, id, permit, undo))
+  Effect.withFiber((fiber) => recentOf(fiber, store, id)?.requeue(id, permit) ?? requeueStored(store, { ...id, series: ownSeries(fiber, id) }, permit, undo))
 
 const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
   Operation.make(store, "requeue", (tx) => void requeueTaken(tx, taken))
@@ -269,9 +270,9 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
   const calls = lastCallsOf(store)
   const options = { label, store }
   /** Runs a call, and stores its result in the same transaction. */
-  const inside = ({ sequence, series }: CallId, run: Effect.Effect<A, StoreError, any>, call: Taker) => {
+  const inside = ({ sequence, series }: CallId, key: string, run: Effect.Effect<A, StoreError, any>, call: Taker) => {
     // Combinators take a third less time here than a generator.
-    const body = Effect.flatMap(lastOf(calls, series), (last) => {
+    const body = Effect.flatMap(lastOf(calls, key), (last) => {
       if (last !== undefined && last.sequence >= sequence) {
         if (last.sequence > sequence || last.result === left) return late({ sequence, series })
         return Effect.mapError(decode(last.result), ({ message }) => unreadable({ sequence, series }, message))
@@ -279,7 +280,7 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
       return Effect.flatMap(run, (value) =>
         Effect.flatMap(Effect.orDie(encode(value)), (result) =>
           Effect.flatMap(takes ? takenBy(call) : nothingTaken, (taken) =>
-            Effect.as(storeResult(store, series, last, { sequence, result, taken }), value)
+            Effect.as(storeResult(store, key, last, { sequence, result, taken }), value)
           )
         )
       )
@@ -311,7 +312,7 @@ export const deduplicate = <A>({ label, store = Store, success, takes, transact 
     if (id === undefined) return transact ? Tx.transactWith(run, options) : run
     return Effect.withFiber((fiber) => {
       const recent = recentOf(fiber, store, id)
-      return recent === undefined ? inside(id, run, call) : recent.once(id, outside(run, call))
+      return recent === undefined ? inside(id, ownSeries(fiber, id), run, call) : recent.once(id, outside(run, call))
     })
   }
 }

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
-import { OnWait } from "@weft/domain/internal"
+import { IsYielding, OnWait } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { User } from "../auth/Rights.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
@@ -40,6 +40,10 @@ const laneOf = (target: Target | undefined): LaneName => {
   return target.isWrite ? "write" : "read"
 }
 
+/** Whether a user's call only reads. It must not make writers wait then. */
+const isOfReader = (user: string | undefined, target: Target | undefined): boolean =>
+  user !== undefined && target?.isReading === true
+
 /** Returns the guards of one server, for calls with one result and for streams. */
 export const guards = (
   limits: WorkLimits
@@ -70,9 +74,10 @@ export const guards = (
         const counted = Effect.withFiber((fiber) => {
           const user = fiber.getRef(User)
           const called = workload.call(workOf(name, lane, user, payload, call), (yieldTurn) => {
-            const handled = handler(payload, call, (run) =>
+            const begun = handler(payload, call, (run) =>
               user === undefined || target === undefined ? run : permitted(user, target, run)
             )
+            const handled = isOfReader(user, target) ? Effect.provideService(begun, IsYielding, true) : begun
             // Only the application knows whether its function waits.
             return target?.kind === "function" ? Effect.provideService(handled, OnWait, yieldTurn) : handled
           })
@@ -88,10 +93,11 @@ export const guards = (
             user === undefined || target === undefined ? run : permittedStream(user, target, run)
           )
         )
-        return workload.stream(
+        const work = workload.stream(
           workOf(name, "wait", user, payload, call),
           user === undefined ? parts : Stream.tapError(parts, reportError)
         )
+        return isOfReader(user, target) ? Stream.provideService(work, IsYielding, true) : work
       })
       return streamWithoutDefects(name, partsWhenRead(Stream.unwrap(opened)))
     }

@@ -72,6 +72,19 @@ describe("a user of a store", () => {
       })
     ))
 
+  it("makes the store read nothing but its rights, if it asks for what it may not read", () =>
+    run(
+      Effect.gen(function* () {
+        const { adaOn, mayRead } = yield* served
+        const ada = adaOn({ read: () => Effect.die("the store has read") })
+        yield* mayRead("prices")
+        const { reason } = yield* Effect.flip(
+          ada.read({ keys: [price], ranges: [{ start: secret, end: prefixEnd(secret) }] })
+        )
+        expect(reason._tag).toBe("Denied")
+      })
+    ))
+
   it("exports a collection with the right to read it, and not even the schema of another one", () =>
     run(
       Effect.gen(function* () {

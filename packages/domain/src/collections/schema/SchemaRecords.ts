@@ -68,13 +68,13 @@ export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff`
 const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
 
 const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
-  const byName = new Map<string, { records: Array<SchemaRecord>; history: History }>()
+  const byName = new Map<string, { records: Array<SchemaRecord>; history: Item | undefined }>()
   for (const { key, value } of cells) {
     const [, , name, number] = partsOf(key)
     if (typeof name !== "string") continue
-    const stored = byName.get(name) ?? { records: [], history: noHistory }
+    const stored = byName.get(name) ?? { records: [], history: undefined }
     byName.set(name, stored)
-    if (number === historyPart) stored.history = parse(value, key, (text) => JSON.parse(text) as History)
+    if (number === historyPart) stored.history = { key, value }
     if (typeof number !== "number") continue
     stored.records.push({
       key,
@@ -85,7 +85,19 @@ const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas
       }
     })
   }
-  return byName
+  return new Map(Array.from(byName, ([name, { history, records }]) => [name, withHistory(records, history)]))
+}
+
+/** A corrupted history throws only when it is used, so that it does not hide the other collections. */
+const withHistory = (records: ReadonlyArray<SchemaRecord>, cell: Item | undefined): StoredSchemas => {
+  let history: History | undefined
+  return {
+    records,
+    get history() {
+      return (history ??=
+        cell === undefined ? noHistory : parse(cell.value, cell.key, (text) => JSON.parse(text) as History))
+    }
+  }
 }
 
 /** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
@@ -105,11 +117,18 @@ export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchema
  * retired schemas come first, then those that a migration converts from, and otherwise the numbers rise.
  */
 export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
-  [...readByName(tx, prefix).values()].flatMap(({ history, records }) =>
-    records
-      .filter(({ number }) => !history.dropped.includes(number))
-      .sort((a, b) => rankOf(a, history) - rankOf(b, history))
-  )
+  [...readByName(tx, prefix).values()].flatMap((stored) => {
+    try {
+      const { history, records } = stored
+      return records
+        .filter(({ number }) => !history.dropped.includes(number))
+        .sort((a, b) => rankOf(a, history) - rankOf(b, history))
+    } catch (error) {
+      // Whoever uses that collection hears that it is corrupt. The list of all must go on.
+      if (prefix === schemasPrefix) return stored.records
+      throw error
+    }
+  })
 
 /** An import of old values may give an old schema the highest number. */
 const rankOf = (record: SchemaRecord, { migrations, retired }: History): number => {

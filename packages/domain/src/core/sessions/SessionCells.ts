@@ -45,15 +45,23 @@ const userPart = (user: string): string => encodeURIComponent(user.toWellFormed(
 /** What the ids of the sessions of a user's own processes begin with. Empty for an administrator. */
 export const ownPrefix = (user: string | undefined): string => (user === undefined ? "" : `${userPart(user)}/`)
 
-/** Returns the user whose own process has opened a session. `undefined` for all other sessions. */
-export const userOf = (sid: string): string | undefined => {
-  const [, part] = /^([^/:]*)\//.exec(sid) ?? []
+/** Returns the user before `separator` in the id of a session. */
+const userBefore = (separator: "/" | ":", sid: string): string | undefined => {
+  const part = sid.slice(0, Math.max(0, sid.search(/[/:]/)))
+  if (part === "" || sid[part.length] !== separator) return undefined
   try {
-    return part === undefined || userPart(decodeURIComponent(part)) !== part ? undefined : decodeURIComponent(part)
+    const user = decodeURIComponent(part)
+    return userPart(user) === part ? user : undefined
   } catch {
     return undefined
   }
 }
+
+/** Returns the user whose own process has opened a session. `undefined` for all other sessions. */
+export const userOf = (sid: string): string | undefined => userBefore("/", sid)
+
+/** Returns the user for whose client a server holds a session. `undefined` for all other sessions. */
+export const clientUserOf = (sid: string): string | undefined => userBefore(":", sid)
 
 /** Returns the cells with one of the `prefixes` that a user reaches. An administrator reaches all. */
 export const rangeOf = (prefix: Key, user: string | undefined): { readonly start: Key; readonly end: Key } => {

@@ -40,3 +40,6 @@ export const ProgramPolicy = Context.Reference<Policy | "default" | undefined>("
 /** For the background work of a store. A heartbeat or a cleanup must neither pause nor give up as a program may. */
 export const withDefaultPolicy = <R>(context: Context.Context<R>): Context.Context<R> =>
   Context.add(context, ProgramPolicy, "default")
+
+/** Whether a transaction neither queues for keys nor takes priority. So a server keeps readers from slowing writers. */
+export const IsYielding = Context.Reference<boolean>("@weft/domain/IsYielding", { defaultValue: () => false })

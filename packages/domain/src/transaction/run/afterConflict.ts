@@ -17,7 +17,7 @@ import { make as storeError, type StoreError, Unavailable } from "../../backend/
 import { RetriesExhausted } from "../TxError.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
-import { ProgramPolicy } from "../engine/Policy.ts"
+import { IsYielding, ProgramPolicy } from "../engine/Policy.ts"
 import type { Conflicts, RunningTransaction } from "./RunningTransaction.ts"
 
 /**
@@ -88,6 +88,7 @@ const prepareNextAttempt = (
   stale: Stale
 ): Effect.Effect<void, StoreError> => {
   const { engine, options } = transaction
+  if (Context.get(transaction.context, IsYielding)) return Effect.void
   const footprint = transaction.addToFootprint(attempt.journal)
   const hasManyKeys = conflicts.keys.size > maxQueuedKeys
   const needsSharedPriority =

@@ -1,0 +1,39 @@
+/** Tells from a cleanup action which rights a user needs for what it holds. Pure. */
+import { decode, decodePart } from "@weft/domain/core/keys/KeyDecode"
+import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { S } from "@weft/domain/core/locks/LockRules"
+import * as SystemKeys from "@weft/domain/core/SystemKeys"
+import type { Value } from "@weft/domain/core/values/Value"
+import { checkAction } from "@weft/domain/internal"
+import { covers, type Need, type Rights } from "./needs.ts"
+
+const { barriers, modeLocks } = SystemKeys.shared
+
+/** One of the needs is enough. None: the cell is only bookkeeping. */
+const needsOfCell = (prefix: string): ReadonlyArray<Need> => {
+  const { part: first } = decodePart(prefix, 0)
+  if (typeof first === "string") return [{ kind: "collection", name: first, isWrite: true }]
+  const nameAt = prefix.startsWith(modeLocks) ? 3 : prefix.startsWith(barriers) ? 2 : undefined
+  return nameAt === undefined ? [] : [{ kind: "coordination", name: String(decode(prefix)[nameAt]) }]
+}
+
+const needsOfNode = (tree: string, node: string): ReadonlyArray<Need> => {
+  const path = decode(node)
+  const isTool = tree === mutexTree || tree === electionTree
+  return [{ kind: "lock", tree, path }, ...(isTool ? [{ kind: "coordination", name: String(path[0]) } as const] : [])]
+}
+
+/** Whether the rights cover what an action gives back. A server must have written the action. */
+export const mayHold = (rights: Rights, value: Value): boolean => {
+  const checked = checkAction(value)
+  if (checked === undefined) return true
+  const { action, prefixes } = checked
+  const held =
+    action.kind === "unlock"
+      ? action.nodes.flatMap(({ mode, node }) =>
+          // A node in the mode SIX is read itself.
+          mode < S ? [] : [needsOfNode(String(decode(action.tree)[2]), node)]
+        )
+      : prefixes.map(needsOfCell)
+  return held.every((needs) => needs.length === 0 || needs.some((need) => covers(rights, need)))
+}

@@ -1,0 +1,186 @@
+/** The calls, sessions and transactions that a server runs for a user belong to that user. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as RpcClient from "effect/rpc/RpcClient"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import { describe, expect, it } from "vitest"
+import { DMap, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as Catalog from "@weft/domain/Catalog"
+import { priorityPrefix } from "@weft/domain/core/commits/Footprint"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import * as Cells from "@weft/domain/core/sessions/SessionCells"
+import { Value } from "@weft/domain/core/values/Value"
+import { Operation } from "@weft/domain/extension"
+import { ClientSessions, sessionOps } from "@weft/domain/internal"
+import * as Lock from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import { toData } from "@weft/tuplespace/TemplateData"
+import { maxSessions } from "../../src/auth/ownCells.ts"
+import { rights, User } from "../../src/auth/Rights.ts"
+import * as Collections from "../../src/Collections.ts"
+import { sessionsIn } from "../../src/locks/sessionHandlers.ts"
+import { toHeaders } from "../../src/protocol/callId.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { lastCallsOf } from "../../src/serve/idempotency.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { run } from "../support/served.ts"
+
+const tokens = { admin: Redacted.make("administrator"), ada: Redacted.make("a"), bob: Redacted.make("b") }
+const secrets = DMap.make("hidden name", { key: Schema.String, value: Schema.String })
+const space = LocalTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String]) })
+
+/** Runs between the two reads of the query. */
+let between: Effect.Effect<unknown> = Effect.void
+let reads = 0
+const both = ServerQuery.make("both", {
+  payload: {},
+  success: Schema.Void,
+  run: () =>
+    Effect.all([secrets.get("a"), Effect.suspend(() => between), Effect.suspend(() => secrets.get(`${reads++}`))], {
+      discard: true
+    })
+})
+const collections = { secrets, space, both }
+
+const served = Effect.fnUntraced(function* (backend: Backend["Service"] = MemoryBackend.make()) {
+  const { admin: token, ...users } = tokens
+  const server = StoreServer.layerWith(collections, { port: 0, token, users })
+  const { address } = Context.get(
+    yield* Layer.build(Layer.provide(server, Layer.succeed(Backend, backend))),
+    SocketServer
+  )
+  const as = (who: keyof typeof tokens) => ({
+    url: `weft://127.0.0.1:${"port" in address ? address.port : 0}`,
+    token: tokens[who]
+  })
+  return {
+    direct: Effect.provideContext(yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))),
+    raw: (who: keyof typeof tokens) => Effect.provide(Store.layer(RemoteStore.layer(as(who)))),
+    typed: (who: keyof typeof tokens) =>
+      Effect.flatMap(Layer.build(RemoteStore.layerConnection(as(who))), (connection) =>
+        Effect.provideContext(RpcClient.make(Collections.rpcs(collections)), connection)
+      )
+  }
+})
+
+const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(self), String)
+
+describe("a user of typed RPCs", () => {
+  it("gets no result of another one's call, and is not told the name of a collection", () =>
+    run(
+      Effect.gen(function* () {
+        const { direct, raw, typed } = yield* served()
+        yield* direct(rights.set("bob", { read: [], write: ["*"] }))
+        yield* direct(Effect.andThen(secrets.set("a", "secret"), space.out(["secret"])))
+        const [ada, bob] = [yield* typed("ada"), yield* typed("bob")]
+        const headers = toHeaders({ series: "same", sequence: 1 })
+        expect(yield* bob["secrets.remove"]({ key: "a" }, { headers })).toEqual(Option.some("secret"))
+        const message = yield* refusal(ada["secrets.remove"]({ key: "a" }, { headers }))
+        expect(message).toContain('may not use the collection of "secrets.remove"')
+        expect(message).not.toContain("hidden name")
+        const remote = { template: JSON.stringify(toData(["secret"])) }
+        yield* bob["space.take"](remote, { headers })
+        expect(yield* refusal(ada["space.take"](remote, { headers }))).toContain("Denied")
+        // Even with the right to all collections. A made-up result could name any cell to put back.
+        expect(yield* refusal(raw("bob")(lastCallsOf(Store).size))).toContain("Denied")
+      })
+    ))
+
+  it("who only reads takes no priority in the server, however often it loses", () =>
+    run(
+      Effect.gen(function* () {
+        const store = MemoryBackend.make()
+        let marks = 0
+        const { direct, typed } = yield* served({
+          capabilities: { ...store.capabilities, history: false },
+          read: (request) =>
+            Effect.map(store.read({ ...request, at: undefined }), (reply) => ({
+              ...reply,
+              changed: request.at === undefined || request.at === reply.version ? undefined : "unknown"
+            })),
+          commit: (requests) => {
+            const writes = requests.flatMap((request) => request.writes)
+            marks += writes.filter((write) => write._tag === "Append" && write.prefix === priorityPrefix).length
+            return store.commit(requests)
+          },
+          changes: (request) => store.changes(request),
+          outcome: (id) => store.outcome(id)
+        })
+        yield* direct(
+          Effect.andThen(secrets.set("a", ""), rights.set("ada", { read: [], write: [], functions: ["both"] }))
+        )
+        const marksOf = Effect.fnUntraced(function* (who: "ada" | "admin") {
+          let attempts = 0
+          const change = () =>
+            direct(
+              secrets.setMany([
+                ["a", `${attempts}`],
+                [`${reads}`, ""]
+              ])
+            )
+          between = Effect.promise(async () => ++attempts < 14 && marks === 0 && Effect.runPromise(change()))
+          yield* (yield* typed(who))["both.call"]({ args: {} })
+          return marks
+        })
+        expect([yield* marksOf("ada"), yield* marksOf("admin")]).toEqual([0, 1])
+      })
+    ))
+
+  it("has sessions only with a right that needs them, and only so many", () =>
+    run(
+      Effect.gen(function* () {
+        const { direct } = yield* served()
+        const open = (name: string) =>
+          direct(
+            Effect.provideService(sessionsIn(Store).open(name, 60_000) as Effect.Effect<unknown, unknown>, User, "ada")
+          )
+        yield* direct(rights.set("ada", { read: ["*"], write: [] }))
+        expect(yield* refusal(open("first"))).toContain("Denied")
+        yield* direct(rights.set("ada", { read: [], write: ["orders"] }))
+        yield* open("first")
+        const others = Operation.make(Store, "test", (tx) => {
+          for (let i = 1; i < maxSessions; i++) sessionOps.open(tx, Cells.heldFor("ada", `${i}`), 60_000)
+        })
+        yield* Effect.andThen(direct(others), open("first"))
+        expect(yield* refusal(open("last"))).toContain("maxSessions")
+      })
+    ))
+
+  it("loses the session that holds a lock without the right, and keeps its others", () =>
+    run(
+      Effect.gen(function* () {
+        const { direct } = yield* served()
+        const may = (...paths: ReadonlyArray<string>) =>
+          direct(rights.set("ada", { read: [], write: [], locks: paths.map((path) => ({ path })) }))
+        yield* may("/a", "/b")
+        for (const name of ["a", "b"]) {
+          const id = Cells.heldFor("ada", name)
+          yield* direct(ClientSessions.open(Store, id, 600_000, Effect.void))
+          yield* direct(Effect.provideContext(Lock.write(`/${name}/x`).scoped, ClientSessions.contextOf(Store, id)))
+        }
+        yield* may("/a")
+        const isFree = (path: string) => direct(Effect.map(Lock.write(path).withLockIfFree(Effect.void), Option.isSome))
+        yield* Effect.repeat(isFree("/b"), { until: (free) => free, schedule: Schedule.spaced(5) })
+        expect(yield* isFree("/a")).toBe(false)
+      })
+    ))
+})
+
+it("a malformed Schema of one collection hides no other collection", () =>
+  run(
+    Effect.gen(function* () {
+      const { direct, raw } = yield* served()
+      yield* direct(Effect.andThen(secrets.set("a", ""), rights.set("ada", { read: [], write: ["own"] })))
+      const history = encode([null, "schema", "own", "history"])
+      yield* raw("ada")(Operation.make(Store, "test", (tx) => tx.set(history, new Value(new Uint8Array(5)))))
+      expect(yield* direct(Catalog.names)).toContain("hidden name")
+    })
+  ))

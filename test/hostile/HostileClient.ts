@@ -1,0 +1,218 @@
+/** A client that sends generated requests as bytes, and searches all bytes that it receives for the canary. */
+import * as net from "node:net"
+import * as Arbitrary from "effect/Arbitrary"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import type * as Redacted from "effect/Redacted"
+import * as Rpc from "effect/rpc/Rpc"
+import type { FromServerEncoded } from "effect/rpc/RpcMessage"
+import * as RpcSchema from "effect/rpc/RpcSchema"
+import { RpcSerialization } from "effect/rpc/RpcSerialization"
+import * as Schema from "effect/Schema"
+import { Store } from "@weft/domain"
+import type { Prng } from "@weft/domain/testing/Prng"
+import { toData } from "@weft/tuplespace/TemplateData"
+import { planOf } from "../../packages/server/src/collections/plan.ts"
+import { CatalogRpcs } from "../../packages/server/src/protocol/CatalogRpcs.ts"
+import { introduce } from "../../packages/server/src/protocol/handshake.ts"
+import { MemberRpcs } from "../../packages/server/src/protocol/MemberRpcs.ts"
+import { waits } from "../../packages/server/src/protocol/Mode.ts"
+import { fencesHeader, sessionHeader, sessionsTag } from "../../packages/server/src/protocol/sessionHeaders.ts"
+import { layerSerialization, StoreRpcs } from "../../packages/server/src/protocol/StoreRpcs.ts"
+import { wire } from "../../packages/server/src/protocol/Wire.ts"
+import { oddNumbers, type RawRequests } from "./rawRequests.ts"
+import { canary } from "./world.ts"
+
+/** Victims use this name for their sessions and for their series of calls, too. */
+export const sharedName = "shared"
+
+const sharedCall = `${sharedName}:1`
+
+const template = JSON.stringify(toData(["a", 1]))
+
+const words = ["a", sharedName, "mine", "minds", "/mine", "/minds", "/", "", "weft.rights", "\ud800"]
+
+interface Request {
+  readonly tag: string
+  readonly payload: Uint8Array
+  /** Whether it may never end, so that the client interrupts it. */
+  readonly mayWait: boolean
+  /** Whether an encoded `Exit` tells that the call has worked. A commit must have taken effect. */
+  readonly hasSucceeded: (exit: unknown) => boolean
+}
+
+const byTag = <A>(make: (tag: string) => A): ((tag: string) => A) => {
+  const made = new Map<string, A>()
+  return (tag) => made.get(tag) ?? made.set(tag, make(tag)).get(tag)!
+}
+
+/** Makes the requests of all RPCs of a server from their Schemas. */
+export const makeRequests = Effect.fnUntraced(function* (served: object, prng: Prng, raw: RawRequests) {
+  const { codecFor } = yield* Effect.provide(RpcSerialization, layerSerialization)
+  const { group, served: members } = planOf(served)
+  const rpcs = new Map<string, Rpc.AnyWithProps>(
+    [StoreRpcs, MemberRpcs, CatalogRpcs, group].flatMap(({ requests }) => [...requests])
+  )
+  const waiting = new Set(
+    members.flatMap(([tag, { table }]) =>
+      Object.entries(table).flatMap(([name, { mode }]) => (waits(mode) ? [`${tag}.${name}`] : []))
+    )
+  )
+  const tags = [...rpcs.keys()]
+  const samples = new Map<string, ReadonlyArray<unknown>>()
+  // A payload on the wire has no transformations, so a generator can make all of its forms.
+  const schemaOf = (tag: string) => Schema.toEncoded(rpcs.get(tag)!.payloadSchema)
+  const encoder = byTag((tag) => Schema.encodeUnknownOption(codecFor(schemaOf(tag))))
+  const encoded = (tag: string, payload: unknown) => Option.filter(encoder(tag)(payload), Predicate.isUint8Array)
+  const decodeExit = byTag((tag) => Schema.decodeUnknownOption(wire(codecFor(Rpc.exitSchema(rpcs.get(tag)!)))))
+  /** Replaces most strings and numbers by those that mean something. */
+  const aimed = (value: unknown, field?: string | number): unknown => {
+    if (field === "template" && prng.chance(0.8)) return template
+    if (typeof value === "string") return prng.chance(0.8) ? prng.pick(words) : value
+    if (typeof value === "number") return prng.chance(0.9) ? prng.below(4) : prng.pick([value, ...oddNumbers])
+    if (Array.isArray(value)) return value.map(aimed)
+    if (!Predicate.isObject(value) || Predicate.isUint8Array(value)) return value
+    return Object.fromEntries(
+      Object.entries(value).map(([key, each]) => [key, key === "_tag" ? each : aimed(each, key)])
+    )
+  }
+  const generated = Effect.fnUntraced(function* (tag: string) {
+    if (!samples.has(tag) || prng.chance(0.1)) {
+      const options = { count: 4, size: 4, seed: prng.uint32() }
+      samples.set(tag, yield* Effect.orDie(Arbitrary.sampleEffect(Arbitrary.schema(schemaOf(tag)), options)))
+    }
+    const sample = prng.pick(samples.get(tag)!)
+    return Option.orElse(encoded(tag, aimed(sample)), () => encoded(tag, sample))
+  })
+  const damaged = (bytes: Uint8Array): Uint8Array =>
+    prng.chance(0.3)
+      ? bytes.slice(0, prng.below(bytes.length + 1))
+      : bytes.map((byte) => (prng.chance(2 / bytes.length) ? prng.below(256) : byte))
+  const request = (tag: string, payload: Option.Option<Uint8Array>): Request => ({
+    tag,
+    payload: Option.getOrElse(payload, () => new Uint8Array()),
+    mayWait: waiting.has(tag) || RpcSchema.isStreamSchema(rpcs.get(tag)!.successSchema),
+    hasSucceeded: (bytes) => {
+      const exit = Option.getOrUndefined(decodeExit(tag)(bytes))
+      if (!Exit.isExit(exit) || Exit.isFailure(exit)) return false
+      return !Predicate.hasProperty(exit.value, "replies") || JSON.stringify(exit.value.replies).includes("Committed")
+    }
+  })
+  let turn = 0
+  const order = prng.shuffle(tags)
+  const next = Effect.gen(function* () {
+    const [tag, payload] = prng.chance(0.5) ? raw.next() : [order[turn++ % order.length]!, undefined]
+    const made = request(tag, payload === undefined ? yield* generated(tag) : encoded(tag, payload))
+    if (prng.chance(0.1)) return { ...made, payload: damaged(made.payload) }
+    return prng.chance(0.01) ? { ...made, tag: prng.pick([`${tag}s`, "", "constructor"]) } : made
+  })
+  const openTag = `${sessionsTag(Store.key)}.open`
+  return { next, tags, openSession: request(openTag, encoded(openTag, { session: sharedName })) }
+})
+
+const headersOf = (prng: Prng, sequence: number): ReadonlyArray<readonly [string, string]> => {
+  const session = { store: Store.key, session: sharedName }
+  const fence = { ...session, kind: "lock", stamp: "0".repeat(11) }
+  const all = [
+    [0.7, "weft-call", prng.chance(0.1) ? sharedCall : `s${prng.below(64)}:${sequence}`],
+    [0.8, sessionHeader, JSON.stringify(session)],
+    [0.03, fencesHeader, JSON.stringify([fence])]
+  ] as const
+  return all.flatMap(([chance, name, value]) =>
+    prng.chance(chance) ? [[name, prng.chance(0.02) ? prng.pick(words.slice(0, -1)) : value] as const] : []
+  )
+}
+
+export class HostileClient {
+  /** What it has received around each canary. */
+  readonly leaks: Array<string> = []
+  /** The tags of the calls that have succeeded or sent a part of a stream, and how often. */
+  readonly successes = new Map<string, number>()
+  readonly sent = new Set<string>()
+  readonly #changed = Latch.makeUnsafe()
+  readonly #open = new Map<string, Request>()
+  readonly #prng: Prng
+  #link: { readonly socket: net.Socket; readonly send: (message: object) => void } | undefined
+  #ids = 0
+
+  readonly #port: number
+  readonly #token: Redacted.Redacted
+
+  constructor(port: number, token: Redacted.Redacted, prng: Prng) {
+    this.#port = port
+    this.#token = token
+    this.#prng = prng
+  }
+
+  readonly close = Effect.sync(() => void this.#link?.socket.destroy())
+
+  private readonly connect = Effect.gen({ self: this }, function* () {
+    const parser = (yield* Effect.provide(RpcSerialization, layerSerialization)).makeUnsafe()
+    const socket = net.connect(this.#port, "127.0.0.1").setNoDelay()
+    socket.on("error", () => {}).on("close", () => this.#changed.openUnsafe())
+    yield* Effect.orDie(introduce(socket, this.#token))
+    const send = (message: object) => void socket.write(parser.encode(message)!)
+    let tail = ""
+    socket.on("data", (bytes: Buffer) => {
+      const text = tail + bytes.toString("latin1")
+      const at = text.indexOf(canary)
+      if (at >= 0) this.leaks.push(JSON.stringify(text.slice(Math.max(0, at - 200), at + 100)))
+      tail = text.slice(1 - canary.length)
+      // The parser is that of the server's messages.
+      for (const message of parser.decode(bytes) as ReadonlyArray<FromServerEncoded>) this.#receive(message, send)
+      this.#changed.openUnsafe()
+    })
+    socket.resume()
+    return { socket, send }
+  })
+
+  #receive(message: FromServerEncoded, send: (message: object) => void): void {
+    // The server has ended all calls of the connection.
+    if (message._tag === "Defect") this.#open.clear()
+    if (message._tag !== "Exit" && message._tag !== "Chunk") return
+    const { requestId } = message
+    const request = this.#open.get(String(requestId))
+    if (request !== undefined && (message._tag === "Chunk" || request.hasSucceeded(message.exit)))
+      this.successes.set(request.tag, (this.successes.get(request.tag) ?? 0) + 1)
+    if (message._tag === "Chunk") send({ _tag: "Ack", requestId })
+    else this.#open.delete(String(requestId))
+  }
+
+  /** Sends the requests at once, and waits for those that can't wait. Interrupts what is left of the round before. */
+  readonly round = Effect.fnUntraced({ self: this }, function* (requests: ReadonlyArray<Request>) {
+    if (this.#link === undefined || this.#link.socket.destroyed) this.#link = yield* this.connect
+    const { send, socket } = this.#link
+    const before = [...this.#open.keys()]
+    for (const request of requests) {
+      const id = String(++this.#ids)
+      const headers = headersOf(this.#prng, this.#ids)
+      // Under an old id, a call gets the result that this user had before, whatever it asks for now.
+      const isCopy = headers.some(([, value]) => value === sharedCall)
+      this.#open.set(id, isCopy ? { ...request, hasSucceeded: () => false } : request)
+      this.sent.add(request.tag)
+      send({
+        _tag: "Request",
+        id,
+        tag: request.tag,
+        payload: request.payload,
+        headers
+      })
+    }
+    for (const requestId of before) {
+      this.#open.delete(requestId)
+      send({ _tag: "Interrupt", requestId })
+    }
+    while (!socket.destroyed && [...this.#open.values()].some(({ mayWait }) => !mayWait)) {
+      this.#changed.closeUnsafe()
+      yield* this.#changed.await
+    }
+  })
+
+  /** The tags of the calls that have no response yet. */
+  get unanswered(): ReadonlyArray<string> {
+    return [...this.#open.values()].filter(({ mayWait }) => !mayWait).map(({ tag }) => tag)
+  }
+}

@@ -1,0 +1,212 @@
+/**
+ * A hostile user sends generated requests, well-formed and not, to the raw and the typed RPCs of a server: 1,500 on each
+ * store, or 100,000 in full size. It has rights only to what is called `mine`.
+ */
+import * as fs from "node:fs"
+import * as os from "node:os"
+import * as path from "node:path"
+import * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Redacted from "effect/Redacted"
+import * as RpcClient from "effect/rpc/RpcClient"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import { expect, it, onTestFinished } from "vitest"
+import * as Backends from "@weft/backends/Backends"
+import { DCounter, DJobs, Sessions, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as Catalog from "@weft/domain/Catalog"
+import * as Coordination from "@weft/domain/Coordination"
+import type { Entry } from "@weft/domain/core/commits/Commit"
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import * as Cells from "@weft/domain/core/sessions/SessionCells"
+import * as SystemKeys from "@weft/domain/core/SystemKeys"
+import { endSessionWith } from "@weft/domain/internal"
+import * as Lock from "@weft/domain/Lock"
+import * as Prng from "@weft/domain/testing/Prng"
+import * as Collections from "@weft/server/Collections"
+import * as RemoteStore from "@weft/server/RemoteStore"
+import { rights } from "@weft/server/Rights"
+import * as StoreServer from "@weft/server/StoreServer"
+import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
+import { kinds } from "../../packages/server/src/collections/kinds.ts"
+import { toHeaders } from "../../packages/server/src/protocol/callId.ts"
+import { run, serve } from "../../packages/server/test/support/served.ts"
+import { HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
+import { isHers, RawRequests } from "./rawRequests.ts"
+import { canary, fill, makeWorld, type Members } from "./world.ts"
+
+const isFull = process.env["WEFT_SCALE"] === "full"
+const requests = Number(process.env["WEFT_REQUESTS"] ?? (isFull ? 100_000 : 1_500))
+const perRound = 50
+/** Rounds between two checks of the victims. */
+const perCheck = isFull ? 20 : 10
+const seed = Prng.chooseSeed()
+
+const tokens = { admin: Redacted.make("administrator"), eve: Redacted.make("e"), bob: Redacted.make("b") }
+const mine = ["mine*"]
+const ofEve = { read: [], write: mine, locks: [{ path: "/mine" }], coordination: mine, functions: mine }
+const ofBob = { read: [], write: ["*"], locks: [{ tree: "*", path: "/" }], coordination: ["*"], functions: ["*"] }
+
+/** Victims work on these all the time. */
+const busy = {
+  done: DCounter.make(`busy ${canary}`),
+  jobs: DJobs.make(`busy ${canary} jobs`, { value: Schema.String })
+}
+
+const work = Lock.write(`/busy/${canary}`).withLock(
+  Effect.andThen(
+    busy.jobs.add(canary),
+    busy.jobs.process(() => Store.runLocked(busy.done.increment))
+  )
+)
+
+/** Takes one thing of each kind, and holds them. It fails if it loses one. */
+const holdAll = (members: Members, name: string, has: Deferred.Deferred<void>) =>
+  Effect.gen(function* () {
+    yield* members.space.out([canary, 1])
+    yield* members.space.takeLeased([canary, 1])
+    yield* Lock.write(`/${name}/${canary}`).scoped
+    yield* Coordination.semaphore(name, { permits: 1 }).take().scoped
+    yield* Coordination.latch(name, { count: 2 }).countDown()
+    const forever = Effect.andThen(Deferred.succeed(has, undefined), Effect.never)
+    const leading = Coordination.mutex(name).withLock(name.includes(canary) ? Coordination.election(name).lead(() => forever, { owner: canary }) : forever)
+    return yield* members.queue.process(() => members.jobs.process(() => leading))
+  }).pipe(Effect.scoped)
+
+/** The cells that nobody but the hostile user would change during the run. */
+const ofVictims = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
+  cells
+    .filter((cell) => !isHers(cell) && !cell.key.includes(" busy") && !cell.key.startsWith(SystemKeys.shared.priority))
+    .filter(({ key }) => !key.includes("weft.calls\0\b") && !key.includes("weft.calls\0\x02"))
+    .filter(({ key }) => !key.includes(" waiters\0"))
+    .map(({ cell, key }) => `${format(key)} ${key.startsWith(Cells.prefixes.heartbeat) ? "" : cell.version}`)
+
+const start = Effect.fnUntraced(function* (address: string) {
+  const world = makeWorld()
+  const { admin: token, ...users } = tokens
+  const store = yield* Layer.build(Backends.layer(address))
+  const server = yield* Effect.provideContext(
+    Layer.build(StoreServer.layerWith(world.served, { port: 0, token, users })),
+    store
+  )
+  const { address: listening } = Context.get(server, SocketServer)
+  const port = "port" in listening ? listening.port : 0
+  const optionsOf = (who: keyof typeof tokens) => ({ url: `weft://127.0.0.1:${port}`, token: tokens[who] })
+  const open = (who: keyof typeof tokens) => Layer.build(Layer.fresh(Store.layer(RemoteStore.layer(optionsOf(who)))))
+  const [admin, bob] = [yield* open("admin"), yield* open("bob")]
+  const entries = [
+    ["eve", ofEve],
+    ["bob", ofBob]
+  ] as const
+  const prepare = [rights.setMany(entries), fill(world.known), fill(world.hidden)] as const
+  yield* Effect.provideContext(Effect.all(prepare), admin)
+  // The server keeps the result of this call, under a series that the hostile user names, too.
+  const connection = yield* Layer.build(RemoteStore.layerConnection(optionsOf("bob")))
+  const typed = yield* Effect.provideContext(RpcClient.make(Collections.rpcs(world.served)), connection)
+  const call = (typed as unknown as Record<string, (typeof typed)["map.remove"]>)["known map.remove"]!
+  yield* call({ key: canary }, { headers: toHeaders({ series: sharedName, sequence: 1 }) })
+  const holders = yield* Effect.forEach(
+    [
+      [bob, world.known, "minds"],
+      [admin, world.hidden, `minf ${canary}`]
+    ] as const,
+    Effect.fnUntraced(function* ([context, members, name]) {
+      const has = yield* Deferred.make<void>()
+      const fiber = yield* Effect.forkScoped(Effect.provideContext(holdAll(members, name, has), context))
+      return yield* Effect.as(Effect.raceFirst(Deferred.await(has), Fiber.join(fiber)), fiber)
+    })
+  )
+  const dump = Context.get(store, Backend).read({ keys: [], ranges: [{ start: "", end: "\xff" }] })
+  return { admin, bob, dump, holders, port, world }
+})
+
+const hostileRun = Effect.fnUntraced(function* (address: string) {
+  const { admin, bob, dump, holders, port, world } = yield* start(address)
+  const prng = new Prng.Prng(seed)
+  const raw = new RawRequests(prng)
+  const { next, openSession, tags } = yield* makeRequests(world.served, prng, raw)
+  const eve = new HostileClient(port, tokens.eve, prng)
+  yield* Effect.addFinalizer(() => eve.close)
+  const workOfBoth = Effect.forEach([admin, bob], (context) => Effect.provideContext(work, context), { concurrency: 2 })
+  yield* workOfBoth
+  let state = yield* dump
+  const before = ofVictims(state.ranges[0]!)
+  let checks = 0
+  for (; checks * perCheck * perRound < requests; checks++) {
+    const working = yield* Effect.forkScoped(workOfBoth)
+    for (let round = 0; round < perCheck; round++) {
+      if (round % 5 === 0) state = yield* dump
+      raw.learn(state.ranges[0]!, state.version)
+      const sent = [openSession, ...(yield* Effect.replicateEffect(next, perRound))]
+      yield* Effect.timeoutOrElse(eve.round(sent), {
+        duration: "100 seconds",
+        orElse: () => Effect.die(new Error(`No response to ${eve.unanswered.join(", ")}`))
+      })
+    }
+    yield* Fiber.join(working)
+    // An administrator's process runs all that the hostile user has left behind.
+    const { end, start: first } = Cells.rangeOf(Cells.prefixes.cleanup, "eve")
+    const actions = (yield* dump).ranges[0]!.filter(({ key }) => first <= key && key < end)
+    const cleanUp = Effect.forEach(actions, ({ key }) => Effect.exit(endSessionWith(Store, key)))
+    yield* Effect.provideContext(Effect.andThen(cleanUp, Catalog.list), admin)
+    expect(eve.leaks).toEqual([])
+    expect(ofVictims((yield* dump).ranges[0]!)).toEqual(before)
+    expect(holders.map((fiber) => fiber.pollUnsafe())).toEqual([undefined, undefined])
+  }
+  expect(yield* Effect.provideContext(busy.done.get, admin)).toBe(2 * checks + 2)
+  for (const { localSpace } of [world.known, world.hidden])
+    expect(yield* localSpace.readAll([canary, 1])).toHaveLength(1)
+
+  // The run has reached every RPC, and the allowed ones have worked.
+  expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(tags.length / 20)
+  const succeeded = [...eve.successes.keys()]
+  expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
+  expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !tag.endsWith(".requeue"))).toEqual([])
+  expect(eve.successes.get("Store.commit")).toBeGreaterThan(requests / 100)
+
+  // Once the user has lost its rights, none of its locks is left.
+  yield* Effect.andThen(eve.close, Fiber.interruptAll(holders))
+  const lockAll = Lock.write("/").withLock(Effect.void)
+  yield* Effect.provideContext(Effect.andThen(rights.remove("eve"), lockAll), admin)
+})
+
+const test = (name: string, address: () => string) =>
+  it(
+    `a hostile user learns and changes nothing of others, whose work goes on: ${name} (WEFT_SEED=${seed})`,
+    () => run(Effect.provideService(hostileRun(address()), Sessions.Lease, "10 minutes")),
+    isFull ? 7_200_000 : undefined
+  )
+
+it("the hostile run has a member of every kind", () => {
+  const members = Object.values(makeWorld().served)
+  expect(kinds.filter((kind) => members.every((member) => kind.memberOf(member) === undefined))).toEqual([])
+})
+
+test("in memory", () => "inproc")
+
+test("on a file", () => {
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-hostile-"))
+  onTestFinished(() => fs.rmSync(directory, { recursive: true, force: true }))
+  return `file:${path.join(directory, "store.weft")}`
+})
+
+onRedis("Redis", ({ address }) => {
+  test("on Redis", address)
+
+  it("a malformed read fails no read of another client, although Redis gets them in one call", () =>
+    run(
+      Effect.gen(function* () {
+        const port = yield* serve({}, Layer.orDie(Backends.layer(address())))
+        const open = Layer.build(RemoteStore.layer({ url: `weft://127.0.0.1:${port}` }))
+        const [one, other] = [yield* open, yield* open]
+        const fails = (client: typeof one, limit: number) =>
+          Effect.isFailure(Context.get(client, Backend).read({ keys: [], ranges: [{ start: " a", end: " b", limit }] }))
+        for (let i = 0; i < 20; i++)
+          expect(yield* Effect.all([fails(one, 1.5), fails(other, 1)], { concurrency: 2 })).toEqual([true, false])
+      })
+    ))
+})

@@ -1,0 +1,88 @@
+/** What a server offers in the hostile run: the same kinds of members for the hostile user and for its victims. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as D from "@weft/domain"
+import * as Coordination from "@weft/domain/Coordination"
+import * as Lock from "@weft/domain/Lock"
+import * as ServerFunction from "@weft/server/ServerFunction"
+import * as ServerQuery from "@weft/server/ServerQuery"
+import * as LocalTupleSpace from "@weft/tuplespace/LocalTupleSpace"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+
+/** It is in names, keys and values of the victims. The hostile user never sends it, and must never receive it. */
+export const canary = "CANARY"
+
+const value = Schema.String
+const tuple = Schema.Tuple([Schema.String, Schema.Int])
+
+/** One member of each kind. All names begin with `prefix`. */
+const membersOf = (prefix: string) => {
+  const indexes = { length: { key: Schema.Int, of: ({ length }: string) => [length] } }
+  const map = D.DMap.indexed(`${prefix} map`, { key: Schema.String, value, indexes })
+  const payload = { key: Schema.String }
+  const success = Schema.Option(value)
+  return {
+    map,
+    set: D.DSet.make(`${prefix} set`, { value }),
+    queue: D.DQueue.make(`${prefix} queue`, { value }),
+    ref: D.DRef.make(`${prefix} ref`, { value, initial: "" }),
+    counter: D.DCounter.make(`${prefix} counter`),
+    struct: D.DStruct.make(`${prefix} struct`, { fields: { field: value }, initial: { field: "" } }),
+    list: D.DList.make(`${prefix} list`, { value }),
+    jobs: D.DJobs.make(`${prefix} jobs`, { value }),
+    topic: D.DTopic.make(`${prefix} topic`, { value, timeToLive: "1 day" }),
+    bytes: D.DBytes.make(`${prefix} bytes`),
+    doc: D.DDoc.make(`${prefix} doc`, { value: Schema.Struct({ field: value }), initial: { field: "" } }),
+    localSpace: LocalTupleSpace.make(`${prefix} local space`, { tuple }),
+    space: StoreTupleSpace.make(`${prefix} space`, { tuple }),
+    query: ServerQuery.make(`${prefix.replace(canary, "")} query`, {
+      payload,
+      success,
+      run: ({ key }) => map.get(key)
+    }),
+    function: ServerFunction.make(`${prefix.replace(canary, "")} function`, {
+      payload,
+      success,
+      run: ({ key }) => map.remove(key)
+    })
+  }
+}
+
+export type Members = ReturnType<typeof membersOf>
+
+/** The hostile user shares these with its victims, and has a right to a part of each. */
+const shared = { tree: Lock.make("default"), tools: Coordination.make() }
+
+export const makeWorld = () => {
+  /** The hostile user knows the names of `known`, and aims at their keys. Of `hidden` it knows only the tags of the RPCs. */
+  const sets = { mine: membersOf("mine"), known: membersOf("minds"), hidden: membersOf(`minf ${canary}`) }
+  const served = Object.fromEntries(
+    Object.entries(sets).flatMap(([set, members]) =>
+      Object.entries(members).map(([kind, member]) => [`${set} ${kind}`, member])
+    )
+  )
+  // The run calls the members by their Schemas, so it needs no type for the record.
+  return { ...sets, served: { ...served, ...shared } as unknown as { readonly map: Members["map"] } }
+}
+
+export const fill = (members: Members) =>
+  Effect.all([
+    members.map.setMany([
+      ["a", canary],
+      [canary, canary]
+    ]),
+    members.set.add(canary),
+    members.queue.offerAll([canary, canary]),
+    members.ref.set(canary),
+    members.counter.increment,
+    members.struct.setField("field", canary),
+    members.list.append(canary),
+    members.jobs.add(canary),
+    members.jobs.add(canary),
+    members.topic.publish(canary),
+    members.bytes.write(0, new TextEncoder().encode(canary)),
+    members.doc.set({ field: canary }),
+    members.space.out([canary, 2]),
+    members.localSpace.out([canary, 1]),
+    members.map.by.length.get(canary.length)
+  ])
