@@ -13,6 +13,7 @@ import * as RpcSchema from "effect/rpc/RpcSchema"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import * as Schema from "effect/Schema"
 import { Store } from "@weft/domain"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
 import type { Prng } from "@weft/domain/testing/Prng"
 import { toData } from "@weft/tuplespace/TemplateData"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
@@ -67,9 +68,12 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
   const schemaOf = (tag: string) => Schema.toEncoded(rpcs.get(tag)!.payloadSchema)
   const encoder = byTag((tag) => Schema.encodeUnknownOption(codecFor(schemaOf(tag))))
   const encoded = (tag: string, payload: unknown) => Option.filter(encoder(tag)(payload), Predicate.isUint8Array)
+  const arbitraryOf = byTag((tag) => Arbitrary.schema(schemaOf(tag)))
   const decodeExit = byTag((tag) => Schema.decodeUnknownOption(wire(codecFor(Rpc.exitSchema(rpcs.get(tag)!)))))
   /** Replaces most strings and numbers by those that mean something. */
   const aimed = (value: unknown, field?: string | number): unknown => {
+    if (field === "queue") return prng.pick(["mine jobs", "minds jobs"])
+    if (field === "read" || field === "write") return prng.chance(0.5) ? [] : [encode([prng.pick(words.slice(0, -1))])]
     if (field === "template" && prng.chance(0.8)) return template
     if (typeof value === "string") return prng.chance(0.8) ? prng.pick(words) : value
     if (typeof value === "number") return prng.chance(0.9) ? prng.below(4) : prng.pick([value, ...oddNumbers])
@@ -82,7 +86,7 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
   const generated = Effect.fnUntraced(function* (tag: string) {
     if (!samples.has(tag) || prng.chance(0.1)) {
       const options = { count: 4, size: 4, seed: prng.uint32() }
-      samples.set(tag, yield* Effect.orDie(Arbitrary.sampleEffect(Arbitrary.schema(schemaOf(tag)), options)))
+      samples.set(tag, yield* Effect.orDie(Arbitrary.sampleEffect(arbitraryOf(tag), options)))
     }
     const sample = prng.pick(samples.get(tag)!)
     return Option.orElse(encoded(tag, aimed(sample)), () => encoded(tag, sample))

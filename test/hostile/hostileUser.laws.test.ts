@@ -33,6 +33,7 @@ import { rights } from "@weft/server/Rights"
 import * as StoreServer from "@weft/server/StoreServer"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { kinds } from "../../packages/server/src/collections/kinds.ts"
+import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { toHeaders } from "../../packages/server/src/protocol/callId.ts"
 import { run, serve } from "../../packages/server/test/support/served.ts"
 import { HostileClient, makeRequests, sharedName } from "./HostileClient.ts"
@@ -40,7 +41,7 @@ import { isHers, RawRequests } from "./rawRequests.ts"
 import { canary, fill, makeWorld, type Members } from "./world.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
-const requests = Number(process.env["WEFT_REQUESTS"] ?? (isFull ? 100_000 : 1_500))
+const requests = isFull ? 100_000 : 1_500
 const perRound = 50
 /** Rounds between two checks of the victims. */
 const perCheck = isFull ? 20 : 10
@@ -73,7 +74,9 @@ const holdAll = (members: Members, name: string, has: Deferred.Deferred<void>) =
     yield* Coordination.semaphore(name, { permits: 1 }).take().scoped
     yield* Coordination.latch(name, { count: 2 }).countDown()
     const forever = Effect.andThen(Deferred.succeed(has, undefined), Effect.never)
-    const leading = Coordination.mutex(name).withLock(name.includes(canary) ? Coordination.election(name).lead(() => forever, { owner: canary }) : forever)
+    const leading = Coordination.mutex(name).withLock(
+      name.includes(canary) ? Coordination.election(name).lead(() => forever, { owner: canary }) : forever
+    )
     return yield* members.queue.process(() => members.jobs.process(() => leading))
   }).pipe(Effect.scoped)
 
@@ -156,6 +159,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
     expect(eve.leaks).toEqual([])
     expect(ofVictims((yield* dump).ranges[0]!)).toEqual(before)
     expect(holders.map((fiber) => fiber.pollUnsafe())).toEqual([undefined, undefined])
+    if (isFull && checks % 5 === 4) process.stderr.write(`${(checks + 1) * perCheck * perRound} requests\n`)
   }
   expect(yield* Effect.provideContext(busy.done.get, admin)).toBe(2 * checks + 2)
   for (const { localSpace } of [world.known, world.hidden])
@@ -165,7 +169,11 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(tags.length / 20)
   const succeeded = [...eve.successes.keys()]
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
-  expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !tag.endsWith(".requeue"))).toEqual([])
+  // A call that only ends what the user holds needs no right, and finds nothing.
+  const upkeep = planOf(world.served).served.flatMap(([tag, { table }]) =>
+    Object.entries(table).flatMap(([name, { isUpkeep }]) => (isUpkeep === true ? [`${tag}.${name}`] : []))
+  )
+  expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !upkeep.includes(tag))).toEqual([])
   expect(eve.successes.get("Store.commit")).toBeGreaterThan(requests / 100)
 
   // Once the user has lost its rights, none of its locks is left.

@@ -78,7 +78,7 @@ export const fill = (members: Members) =>
     members.struct.setField("field", canary),
     members.list.append(canary),
     members.jobs.add(canary),
-    members.jobs.add(canary),
+    members.jobs.add(canary, { id: "a" }),
     members.topic.publish(canary),
     members.bytes.write(0, new TextEncoder().encode(canary)),
     members.doc.set({ field: canary }),

@@ -150,6 +150,23 @@ export const close = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<void, 
 export const contextOf = (store: StoreKey<any>, id: string): Context.Context<never> =>
   Context.make(OfClient, { store, session: attach(store, id) })
 
+/**
+ * Returns the session of the calling client. Fails with `InvalidInput` if the call names none in this store. Under the
+ * server's own session, what the call takes would outlive the client, and its user's rights.
+ */
+export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Sessions.Session, StoreError, Id> =>
+  Effect.flatMap(OfClient, (ofClient) =>
+    ofClient?.store.key === store.key
+      ? Sessions.current(store)
+      : Effect.fail(
+          storeError(
+            new InvalidInput({
+              message: "This call needs a session of its client. Nothing was done. Use the client of @weft/server"
+            })
+          )
+        )
+  )
+
 const attach = <Id>(store: StoreKey<Id>, id: string): Effect.Effect<Sessions.Session, StoreError, Id> =>
   Effect.flatMap(store, (shape: StoreShape) => {
     const { opening, sessions } = knownOf(shape.engine)

@@ -205,7 +205,11 @@ export const requeue = (
   permit: Permit,
   undo?: Undo
 ): Effect.Effect<void, StoreError, any> =>
-  Effect.withFiber((fiber) => recentOf(fiber, store, id)?.requeue(id, permit) ?? requeueStored(store, { ...id, series: ownSeries(fiber, id) }, permit, undo))
+  Effect.withFiber(
+    (fiber) =>
+      recentOf(fiber, store, id)?.requeue(id, permit) ??
+      requeueStored(store, { ...id, series: ownSeries(fiber, id) }, permit, undo)
+  )
 
 const requeueInto = (store: StoreKey<any>, taken: TakenItems): Effect.Effect<void, StoreError, any> =>
   Operation.make(store, "requeue", (tx) => void requeueTaken(tx, taken))

@@ -48,7 +48,7 @@ const both = ServerQuery.make("both", {
       discard: true
     })
 })
-const collections = { secrets, space, both }
+const collections = { secrets, space, both, tree: Lock.make("default") }
 
 const served = Effect.fnUntraced(function* (backend: Backend["Service"] = MemoryBackend.make()) {
   const { admin: token, ...users } = tokens
@@ -151,6 +151,23 @@ describe("a user of typed RPCs", () => {
         })
         yield* Effect.andThen(direct(others), open("first"))
         expect(yield* refusal(open("last"))).toContain("maxSessions")
+      })
+    ))
+
+  it("can't take a lock under the session of the server", () =>
+    run(
+      Effect.gen(function* () {
+        const { direct, typed } = yield* served()
+        yield* direct(rights.set("ada", { read: [], write: [], locks: [{ path: "/" }] }))
+        const request = {
+          read: [],
+          write: [""],
+          id: { series: "a", sequence: 1 },
+          holding: [],
+          owner: "",
+          ifFree: false
+        }
+        expect(yield* refusal((yield* typed("ada"))["tree.acquire"](request))).toContain("needs a session")
       })
     ))
 

@@ -14,7 +14,7 @@ import type { TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import { deliveriesOf } from "@weft/domain/core/values/ValueMetadata"
 import { outsideLocks, retry, type TxView, versionedOf } from "@weft/domain/extension"
-import { ClientRequests } from "@weft/domain/internal"
+import { ClientSessions, ClientRequests } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/Sessions"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { catchPredicateErrors, limitExceeded, predicateFailed, type TakeContext } from "./blockingTakes.ts"
@@ -57,7 +57,7 @@ export const requeue = <T extends Tuple>(cells: SpaceCells<T>, undo: string): St
     const all = Option.getOrUndefined(Schema.decodeOption(Undo)(undo)) as
       | ReadonlyArray<{ readonly bytes: Uint8Array; readonly restore: Restore }>
       | undefined
-    if (!all?.every(({ restore }) => isOfSpace(cells, restore))) throw ofOtherSpace(cells)
+    if (!all?.every(({ restore }) => isOfSpace(cells, restore))) throw ofOtherSpace()
     for (const { bytes, restore } of all) cells.requeue(tx, { restore, value: new Value(bytes) })
   })
 
@@ -67,8 +67,9 @@ const isOfSpace = ({ keys }: SpaceCells<any>, cleanup: CleanupAction): boolean =
     ? cleanup.prefix.startsWith(keys.tickets)
     : cleanup.kind === "restore" && cleanup.inFlight.startsWith(keys.inFlight)
 
-const ofOtherSpace = ({ base }: SpaceCells<any>): StoreError =>
-  storeError(new InvalidInput({ message: `This take was not one of space "${base.name}". Nothing was done` }))
+const ofOtherSpace = (): StoreError =>
+  // The caller may have no right to this space, so the message does not name it.
+  storeError(new InvalidInput({ message: "This id belongs to a take in another tuple space. Nothing was done" }))
 
 /** A take that its client has not ended. */
 interface OpenTake {
@@ -81,7 +82,7 @@ const takeAt = (tx: TxView, cells: SpaceCells<any>, session: Sessions.Session, s
   const value = tx.get(cleanupKey)
   if (value === undefined) return undefined
   const cleanup = cleanupOf(value)
-  if (!isOfSpace(cells, cleanup)) throw ofOtherSpace(cells)
+  if (!isOfSpace(cells, cleanup)) throw ofOtherSpace()
   return { cleanupKey, cleanup }
 }
 
@@ -105,7 +106,7 @@ export const lease = <T extends Tuple>(
   context: TakeContext<T>,
   id: RequestId
 ): StoreEffect<Option.Option<LeasedTuple<T>>> =>
-  Effect.flatMap(Sessions.current(context.cells.base.store), (session) => {
+  Effect.flatMap(ClientSessions.current(context.cells.base.store), (session) => {
     const { cells, compiled, name, watcher } = context
     const atOnce = cells.base.operation("takeLeased", (tx) => {
       const take = find(tx, cells, session, id)
@@ -165,7 +166,7 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
 
 /** Removes a leased tuple permanently. Returns none if the lease has ended. */
 export const receive = <T extends Tuple>(cells: SpaceCells<T>, id: RequestId): StoreEffect<Removed<T>> =>
-  Effect.flatMap(Sessions.current(cells.base.store), (session) =>
+  Effect.flatMap(ClientSessions.current(cells.base.store), (session) =>
     cells.base.operation("receive", (tx) => {
       const take = find(tx, cells, session, id)
       if (typeof take === "string") return removed([])
@@ -182,7 +183,7 @@ export const end = (
   id: RequestId,
   how: Extract<TakeEnd, "cancelled" | "released">
 ): StoreEffect<void> =>
-  Effect.flatMap(Sessions.current(cells.base.store), (session) =>
+  Effect.flatMap(ClientSessions.current(cells.base.store), (session) =>
     cells.base.operation("requeue", (tx) => {
       const stamp = ClientRequests.end(tx, session, id)
       const take = stamp === undefined ? undefined : takeAt(tx, cells, session, stamp)

@@ -13,6 +13,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { cleanupPrefix, cleanupValue } from "../../core/sessions/SessionCells.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import * as ClientSessions from "../../sessions/ClientSessions.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { transactWith } from "../../transaction/Tx.ts"
@@ -56,7 +57,9 @@ export class ClientLeases<H extends LeasedItem, B> {
     body: (session: Sessions.Session) => Effect.Effect<A, E, any>
   ): Effect.Effect<A, E | StoreError, any> {
     const { name, store } = this.#of.provider.base
-    return Effect.flatMap(Sessions.current(store), (session) => transactWith(body(session), { store, label: name }))
+    return Effect.flatMap(ClientSessions.current(store), (session) =>
+      transactWith(body(session), { store, label: name })
+    )
   }
 
   /**
@@ -65,7 +68,7 @@ export class ClientLeases<H extends LeasedItem, B> {
    */
   take(id: ClientRequests.RequestId): Effect.Effect<Option.Option<H>, StoreError, any> {
     const { handlers, provider, referenceOf } = this.#of
-    const taken = Effect.flatMap(Sessions.current(provider.base.store), (session) =>
+    const taken = Effect.flatMap(ClientSessions.current(provider.base.store), (session) =>
       provider.base.operation("lease", (tx) => {
         tx.prefetch([session.existsKey], [ClientRequests.rangeOf(session, id)])
         if (!Sessions.exists(tx, session)) return { ended: session }

@@ -21,7 +21,8 @@ import * as lockOps from "../../locks/internal/lockOps.ts"
 import * as Lock from "../../locks/LockTree.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import type { ClientRequest, RequestId } from "../../sessions/ClientRequests.ts"
-import * as Sessions from "../../sessions/Sessions.ts"
+import * as ClientSessions from "../../sessions/ClientSessions.ts"
+import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
@@ -71,7 +72,7 @@ export const request = <A, Id>(
   client: ClientRequest,
   self: Effect.Effect<A, Failure, Id>
 ): Effect.Effect<A, Failure, Id> => {
-  const requested = Effect.flatMap(Sessions.current(store), (session) => {
+  const requested = Effect.flatMap(ClientSessions.current(store), (session) => {
     const released = lastReleases.get(session)
     const own = Effect.provideService(self, ClientRequests.Current, client)
     return released === undefined ? own : Effect.andThen(Deferred.await(released), own)
@@ -84,7 +85,7 @@ export const request = <A, Id>(
 
 /** Reads those of the client's locks in a tree that it still has. Their tokens are as of now. */
 const load = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, tree: string, stamps: ReadonlyArray<Key>) {
-  const session = yield* Sessions.current(store)
+  const session = yield* ClientSessions.current(store)
   const { engine } = Context.getUnsafe(yield* Effect.context(), store)
   const target = { tree, prefix: Cells.treePrefix(tree), store, engine }
   const { value: records, version } = yield* versioned(store, `lock.${tree}.held`, (tx) => {
@@ -112,7 +113,7 @@ export const release = <Id>(
   kind: RecordKind,
   id: RequestId
 ): Effect.Effect<void, StoreError, Id> =>
-  Effect.flatMap(Sessions.current(store), (session) => {
+  Effect.flatMap(ClientSessions.current(store), (session) => {
     const released = Deferred.makeUnsafe<void>()
     return Effect.acquireUseRelease(
       Effect.sync(() => lastReleases.set(session, released)),
@@ -173,7 +174,7 @@ export const downgrade = <Id>(
   id: RequestId,
   abandoned: RequestId | undefined
 ): Effect.Effect<void, Failure, Id> =>
-  Effect.flatMap(Sessions.current(store), (session) => {
+  Effect.flatMap(ClientSessions.current(store), (session) => {
     const nodes = nodesOf(claims)
     const key = recordKey(session.id, "lock", stamp)
     const reduce = Operation.make(store, `lock.${tree}.downgrade`, (tx) => {
