@@ -35,6 +35,11 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     needs: [redis],
     load: () => workloadsOf(import("./applications/jobs.ts"))
   },
+  "job-groups": {
+    title: "groups of jobs beside BullMQ's plain jobs, and flows beside its flows",
+    needs: [redis],
+    load: async () => (await import("./applications/jobs.ts")).groupWorkloads
+  },
   ycsb: {
     title: "YCSB's reads, updates and scans, beside SQLite and ioredis",
     needs: [redis],

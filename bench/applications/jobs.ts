@@ -11,9 +11,10 @@ import { rateOfCallers, withCounts } from "../support/callers.ts"
 import { type Child, withChildren } from "../support/children.ts"
 import { type Counts, growth, now, sum } from "../support/counts.ts"
 import { onSystem, type Options } from "../support/systems.ts"
-import type { Api } from "./jobsChild.ts"
+import type { Api, Backlog } from "./jobsChild.ts"
 
 const BACKLOG = 30_000
+const LARGE_GROUP = 1_000_000
 const LIGHT_JOBS_PER_SECOND = 10
 const IDLE_SECONDS = 2
 
@@ -52,19 +53,21 @@ const finish = async ({ producer, workers }: Processes) => {
 }
 
 /** Jobs per second. The first third of the backlog is the warm-up. */
-const backlog: Scenario = async (processes, _seconds, scale) => {
-  const count = Math.ceil(BACKLOG * scale)
-  await processes.producer.call("fill", count)
-  await startWork(processes)
-  const first = await untilStarted(processes, count / 3)
-  const before = await countsOf(processes)
-  const last = await untilStarted(processes, count * 0.9)
-  const jobs = last.jobs - first.jobs
-  assert.ok(jobs > 0, "The backlog was gone before the measurement began. Raise --scale.")
-  const perJob = growth(before, await countsOf(processes), jobs)
-  await finish(processes)
-  return withCounts((jobs / (last.at - first.at)) * 1000, perJob)
-}
+const backlogOf =
+  (kind: Backlog): Scenario =>
+  async (processes, _seconds, scale) => {
+    const count = Math.ceil(BACKLOG * scale)
+    await processes.producer.call("fill", count, kind)
+    await startWork(processes)
+    const first = await untilStarted(processes, count / 3)
+    const before = await countsOf(processes)
+    const last = await untilStarted(processes, count * 0.9)
+    const jobs = last.jobs - first.jobs
+    assert.ok(jobs > 0, "The backlog was gone before the measurement began. Raise --scale.")
+    const perJob = growth(before, await countsOf(processes), jobs)
+    await finish(processes)
+    return withCounts((jobs / (last.at - first.at)) * 1000, perJob)
+  }
 
 /** The median time from `add` to the start of the handler, while most workers are idle. */
 const lightLoad: Scenario = async (processes, seconds, scale) => {
@@ -85,6 +88,26 @@ const lightLoad: Scenario = async (processes, seconds, scale) => {
   const { details, value } = latencies((await finish(processes)).slice(warm).map((job) => job.waitedMillis))
   const p99Micros = details!["p99Micros"]!
   return withCounts(value, { ...growth(before, after, count), p99Micros, idleMessagesPerSecond: idle["messages"]! })
+}
+
+const backlog = backlogOf("plain")
+
+/** The median time from `add` to the start of a job in a small group, while the workers run those of a large one. */
+const behindLargeGroup: Scenario = async (processes, _seconds, scale) => {
+  const { producer, workers } = processes
+  await producer.call("fill", Math.ceil(LARGE_GROUP * scale), "one group")
+  await startWork(processes)
+  await untilStarted(processes, 100 * scale)
+  const waits: Array<number> = []
+  while (waits.length < 30) {
+    const id = await producer.call("addAlone")
+    const waited = await until(`the start of job ${id}`, async () => {
+      const each = await Promise.all(workers.map((worker) => worker.call("waitedMillis", id)))
+      return each.find((millis) => millis !== null)
+    })
+    waits.push(waited)
+  }
+  return latencies(waits)
 }
 
 /** Jobs per second that 16 callers add, without workers. */
@@ -117,4 +140,16 @@ export const workloads: ReadonlyArray<Workload> = [
   { name: "Redis, 10 jobs a second, 8 workers: from add to start", unit: "micros", ...subjects(lightLoad, 8) },
   { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(adding, 0) },
   { name: "file, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1, "file") }
+]
+
+export const groupWorkloads: ReadonlyArray<Workload> = [
+  { name: "Redis, 1,000 groups, 1 worker", unit: "perSecond", ...subjects(backlogOf("1,000 groups"), 1) },
+  { name: "Redis, 1,000 groups, 4 workers", unit: "perSecond", ...subjects(backlogOf("1,000 groups"), 4) },
+  { name: "Redis, flows of 100 children, 1 worker", unit: "perSecond", ...subjects(backlogOf("flows"), 1) },
+  { name: "Redis, flows of 100 children, 4 workers", unit: "perSecond", ...subjects(backlogOf("flows"), 4) },
+  {
+    name: "Redis, from add to start behind 1,000,000 jobs of another group",
+    unit: "micros",
+    ours: subjects(behindLargeGroup, 1).ours
+  }
 ]

@@ -15,9 +15,15 @@ interface Mail {
   readonly addedAt: number
 }
 
+/** What a backlog consists of. BullMQ has no groups without its paid version, so it gets plain jobs there. */
+export type Backlog = "plain" | "1,000 groups" | "one group" | "flows"
+
+const CHILDREN = 100
+
 interface Jobs {
-  readonly add: (mail: Mail) => Promise<unknown>
-  readonly addAll: (mails: ReadonlyArray<Mail>) => Promise<unknown>
+  readonly add: (mail: Mail, group?: string) => Promise<unknown>
+  readonly addAll: (mails: ReadonlyArray<Mail>, groupOf: (mail: Mail) => string | undefined) => Promise<unknown>
+  readonly addFlow: (parent: Mail, children: ReadonlyArray<Mail>) => Promise<unknown>
   readonly work: (handler: (mail: Mail) => void) => void
   /** Jobs that wait or run, or have failed. */
   readonly unfinished: () => Promise<number>
@@ -32,9 +38,13 @@ const weft = async (address: Address): Promise<Jobs> => {
   const { counts, run } = await (await import("../support/store.ts")).openStoreAt(address)
   const value = Schema.Struct({ to: Schema.String, id: Schema.Int, addedAt: Schema.Finite })
   const jobs = DJobs.make("mails", { value })
+  const addAll = (mails: ReadonlyArray<Mail>, groupOf?: (mail: Mail) => string | undefined) =>
+    Effect.forEach(mails, (mail) => jobs.add(mail, { group: groupOf?.(mail) }))
   return {
-    add: (mail) => run(jobs.add(mail)),
-    addAll: (mails) => run(Tx.transact(Effect.forEach(mails, (mail) => jobs.add(mail), { discard: true }))),
+    add: (mail, group) => run(jobs.add(mail, { group })),
+    addAll: (mails, groupOf) => run(Tx.transact(addAll(mails, groupOf))),
+    addFlow: (parent, children) =>
+      run(Tx.transact(Effect.flatMap(addAll(children), (ids) => jobs.add(parent, { children: ids.map(jobs.ref) })))),
     work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency: HANDLERS })),
     unfinished: () => run(Effect.map(jobs.counts, total)),
     counts
@@ -42,14 +52,19 @@ const weft = async (address: Address): Promise<Jobs> => {
 }
 
 const bullMq = async ({ port }: Address): Promise<Jobs> => {
-  const { Queue, Worker } = await import("bullmq")
+  const { FlowProducer, Queue, Worker } = await import("bullmq")
   const connection = { host: "127.0.0.1", port, maxRetriesPerRequest: null }
   // These options are the defaults of DJobs.
-  const queue = new Queue<Mail>("mails", { connection, defaultJobOptions: { removeOnComplete: true, attempts: 36 } })
+  const opts = { removeOnComplete: true, attempts: 36 }
+  const queue = new Queue<Mail>("mails", { connection, defaultJobOptions: opts })
+  let flows: InstanceType<typeof FlowProducer> | undefined
+  const node = (data: Mail) => ({ name: "mail", queueName: "mails", data, opts })
   await queue.waitUntilReady()
   return {
     add: (mail) => queue.add("mail", mail),
     addAll: (mails) => queue.addBulk(mails.map((data) => ({ name: "mail", data }))),
+    addFlow: (parent, children) =>
+      (flows ??= new FlowProducer({ connection })).add({ ...node(parent), children: children.map(node) }),
     work: (handler) =>
       void new Worker<Mail>("mails", async ({ data }) => handler(data), { connection, concurrency: HANDLERS }),
     unfinished: async () => total(await queue.getJobCounts()),
@@ -65,11 +80,21 @@ const newMail = (): Mail => ({ to: "someone@example.org", id: added++, addedAt: 
 const started: Array<{ readonly id: number; readonly waitedMillis: number }> = []
 
 const api = {
-  fill: async (count: number) => {
-    for (let left = count; left > 0; left -= BATCH) {
-      await jobs.addAll(Array.from({ length: Math.min(BATCH, left) }, newMail))
+  fill: async (count: number, backlog: Backlog) => {
+    const groupOf = ({ id }: Mail) => ({ "1,000 groups": `g${id % 1000}`, "one group": "large" })[backlog as string]
+    const batch = backlog === "flows" ? CHILDREN + 1 : BATCH
+    for (let left = count; left > 0; left -= batch) {
+      const mails = Array.from({ length: Math.min(batch, left) }, newMail)
+      await (backlog === "flows" ? jobs.addFlow(mails.pop()!, mails) : jobs.addAll(mails, groupOf))
     }
   },
+  /** Adds a job in a group of its own, and returns its id. */
+  addAlone: async () => {
+    const mail = newMail()
+    await jobs.add(mail, `small ${mail.id}`)
+    return mail.id
+  },
+  waitedMillis: (id: number) => started.findLast((job) => job.id === id)?.waitedMillis ?? null,
   /** Adds jobs at even intervals, however long each `add` takes. */
   trickle: async (count: number, perSecond: number) => {
     const adds = Array.from({ length: count }, (_, i) => sleep((i * 1000) / perSecond).then(() => jobs.add(newMail())))

@@ -59,6 +59,17 @@ export const flowLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a flow needs no ids",
+    run: Effect.gen(function* () {
+      const { parts, runParts, sums } = make("law-flow-unnamed")
+      const id = yield* Tx.transact(
+        Effect.flatMap(parts.add(1), (child) => sums.add(0, { children: [parts.ref(child)] }))
+      )
+      yield* runParts
+      assert.deepEqual(yield* drain(sums), [id])
+    })
+  },
+  {
     name: "a parent waits for a dead child until that is retried, unless it may continue",
     run: Effect.gen(function* () {
       const { addFlow, outcomes, parts, runParts, sums } = make("law-flow-dead")

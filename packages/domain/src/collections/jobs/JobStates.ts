@@ -53,9 +53,9 @@ export class JobStates extends JobCells {
     checkRoomToGrow(tx, this.jobs, job.value, maxRecordBytes)
     if (children === undefined) return this.#add(tx, before, job)
     if (before !== undefined) this.delete(tx, before)
-    const failure = Flows.link(tx, this, job.id, children)
+    const { failure, isPending } = Flows.link(tx, this, job.id, children)
     const record = { ...job.record, children: children.jobs.length }
-    if (failure === undefined) this.#enter(tx, undefined, { ...job, record })
+    if (failure === undefined) this.#enter(tx, undefined, { ...job, record }, isPending)
     else
       this.replace(tx, undefined, { ...job, record: { ...record, state: "dead", failure, finished: tx.nowMillis() } })
   }
@@ -71,11 +71,15 @@ export class JobStates extends JobCells {
     else this.#enter(tx, job, { id: job.id, value: job.value, record })
   }
 
-  #enter(tx: TxView, before: StoredJob | undefined, after: StoredJob): void {
+  /**
+   * `isPending`: whether a child has not ended, if the caller knows. A job without a given id gets another one each time its
+   * operation runs, so a read under that id would never be in memory.
+   */
+  #enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
     let { record } = after
     // A job that has run, or has a slot, has passed both tests before.
     if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
-      if (record.children !== undefined && Flows.hasPending(tx, this, after.id))
+      if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, this, after.id)))
         record = { ...record, state: "blocked" }
       else if (record.group !== undefined) record = Groups.join(tx, this, record)
     }

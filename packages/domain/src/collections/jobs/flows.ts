@@ -131,10 +131,11 @@ const cellsByQueue = (): ((queue: string) => JobCells) => {
 }
 
 /**
- * Makes jobs the children of a new one. Returns why that must not start, if so. Throws `StoreError`: `InvalidInput` if a
+ * Makes jobs the children of a new one. Returns whether one is pending, and why that job must not start, if so.
+ * Throws `StoreError`: `InvalidInput` if a
  * child does not exist, `LimitExceeded`.
  */
-export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children): string | undefined => {
+export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children) => {
   if (jobs.length > maxChildren)
     throw limitExceeded("A job would have", "children", "maxChildren", maxChildren, jobs.length)
   const cellsOf = cellsByQueue()
@@ -142,6 +143,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     tx,
     jobs.map(({ id, queue }) => [cellsOf(queue), id])
   )
+  let isPending = false
   const failures = jobs.map(({ id: childId, queue }, index) => {
     const parent: ParentLink = { queue: cells.name, id, index }
     const child: StoredChild = {
@@ -161,11 +163,12 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     const parents = [...stillWaiting(tx, job, parent), parent]
     if (parents.length > maxParents)
       throw limitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
+    isPending = true
     tx.set(childKey(parent, false, index), jsonValue(child))
     cellsOf(queue).replace(tx, job, { ...job, record: { ...job.record, parents } })
     return undefined
   })
-  return failures.find((failure) => failure !== undefined)
+  return { isPending, failure: failures.find((failure) => failure !== undefined) }
 }
 
 /** The parents of a job besides a new one. Those that were removed are left out once they are in the way. */

@@ -328,7 +328,9 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   prefetch(keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     this.check()
-    this.reader.prefetch(this, keys, ranges)
+    // A read of an own write needs no store.
+    const isOwn = this.journal.hasWrites && this.engine.sync === undefined
+    this.reader.prefetch(this, isOwn ? keys.filter((key) => !this.determines(key)) : keys, ranges)
   }
 
   // Writes -----------------------------------------------------------------------------------------------------------
