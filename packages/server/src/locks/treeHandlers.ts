@@ -32,6 +32,9 @@ interface Change extends Claims<Key> {
  */
 const maxTicketBytes = 2 ** 22
 
+/** What a ticket counts beside its path. So a request has at most about 10,000. */
+const bytesPerTicket = 400
+
 const tooDeep = (actual: number): StoreError =>
   storeError(
     new LimitExceeded({
@@ -56,7 +59,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
     let bytes = 0
     const claims = mapClaims(name, keys, (key) => {
       const path = bytes > maxTicketBytes || key.length > maxTicketBytes ? [null] : partsOf(key)
-      bytes += (path.length + 1) * (key.length + 1)
+      bytes += (path.length + 1) * (key.length + bytesPerTicket)
       return path
     })
     if (claims instanceof StoreError) return Effect.fail(claims)

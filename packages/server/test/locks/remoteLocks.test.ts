@@ -30,6 +30,7 @@ import * as StoreServer from "../../src/StoreServer.ts"
 import { protocol, proxy, serve, throughCuts } from "../support/connection.ts"
 import { clientOf, locks, remote, Traffic } from "../support/lockModule.ts"
 import { run } from "../support/served.ts"
+import { twoServers, until } from "../support/twoServers.ts"
 
 const full = process.env["WEFT_SCALE"] === "full"
 const seed = Prng.chooseSeed()
@@ -59,9 +60,6 @@ const connect = <E>(client: Layer.Layer<Collections.Remote, E>) =>
       <A, E2, R>(self: Effect.Effect<A, E2, R>) =>
         Effect.provideContext(self, context)
   )
-
-const until = <A, E, R>(self: Effect.Effect<A, E, R>, isDone: (value: A) => boolean) =>
-  Effect.repeat(self, { schedule: Schedule.spaced(2), until: isDone })
 
 /** Waits until so many requests hold or wait for a path of one step. */
 const untilRequests = (count: number) =>
@@ -152,6 +150,33 @@ it(`every request takes effect once while connections are cut (seed ${seed})`, (
       expect(yield* as(tools.latch("count", { count: 1e9 }).count)).toBe(1e9 - 2 * rounds)
       expect(terms).toEqual(terms.map((_, i) => terms[0]! + i))
       expect(yield* as(Effect.all([desk.status, remote.slots.available, barrier.waiting]))).toEqual([[], 2, 0])
+    })
+  ))
+
+it("holders keep their locks and waiters their positions at another server", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local } = yield* twoServers(locks)
+      const [moving, staying] = [yield* client(), yield* client()]
+      const order: Array<number> = []
+      const waiters = yield* Effect.scoped(
+        Effect.gen(function* () {
+          const held = yield* moving.use(desk.write("/a").scoped)
+          const waiting = yield* Effect.forEach([moving, staying, moving, staying], ({ use }, i) => {
+            const request = use(desk.write("/a").withLock(Effect.sync(() => order.push(i))))
+            return Effect.tap(Effect.forkDetach(request), () => local(untilRequests(i + 2)))
+          })
+          const before = yield* local(locks.desk.status)
+          yield* moving.failOver
+          yield* moving.use(held.guard(writes.add(1)))
+          const impatient = desk.request({ write: ["/a"] }, { timeout: 0 }).withLock(Effect.void)
+          expect(yield* staying.use(reasonOf(impatient))).toBe("LockTimeout")
+          expect(yield* moving.use(desk.status)).toEqual(before)
+          return waiting
+        })
+      )
+      yield* Fiber.joinAll(waiters)
+      expect(order).toEqual([0, 1, 2, 3])
     })
   ))
 

@@ -294,20 +294,23 @@ const blocksUpgrade = (
 }
 
 /** Returns all tickets of a tree, for `status`. */
-export const list = (tx: TxView, tree: Key) =>
-  tx.range({ start: tree, end: prefixEnd(tree) }).map(({ key, value }) => {
+export const list = (tx: TxView, tree: Key) => {
+  // By stamp. A request may have thousands of tickets, and its state depends on all of them.
+  const known = new Map<Key, { readonly owner: string; readonly state: "holds" | "waits" }>()
+  return tx.range({ start: tree, end: prefixEnd(tree) }).map(({ key, value }) => {
     const { mode, node, stamp } = Cells.ticketOf(key, tree)
-    const request = requestOf(tx, tree, key, value)
-    const holds = request !== undefined && latestBlocker(tx, tree, request.cleanup.nodes, stamp) === undefined
-    const { version } = KeyDecode.decodePart(stamp, 0).part as { readonly version: number }
-    return {
-      path: KeyDecode.decode(node),
-      mode: Rules.modeNames[mode],
-      owner: request?.cleanup.owner ?? "a session that has ended",
-      state: holds ? ("holds" as const) : ("waits" as const),
-      stamp: version
+    if (!known.has(stamp)) {
+      const request = requestOf(tx, tree, key, value)
+      const holds = request !== undefined && latestBlocker(tx, tree, request.cleanup.nodes, stamp) === undefined
+      known.set(stamp, {
+        owner: request?.cleanup.owner ?? "a session that has ended",
+        state: holds ? "holds" : "waits"
+      })
     }
+    const { version } = KeyDecode.decodePart(stamp, 0).part as { readonly version: number }
+    return { path: KeyDecode.decode(node), mode: Rules.modeNames[mode], ...known.get(stamp)!, stamp: version }
   })
+}
 
 /** The names of all trees with requests. */
 export const names = (tx: TxView): ReadonlyArray<string> => {
