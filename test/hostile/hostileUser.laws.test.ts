@@ -138,6 +138,9 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   yield* workOfBoth
   let state = yield* dump
   const before = ofVictims(state.ranges[0]!)
+  // The server opens a session of its own when it needs one.
+  const isNewSession = (cell: string) =>
+    /^\(null, "session", (true|false), "[\w-]+"\)/.test(cell) && !before.includes(cell)
   let checks = 0
   for (; checks * perCheck * perRound < requests; checks++) {
     const working = yield* Effect.forkScoped(workOfBoth)
@@ -157,7 +160,7 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
     const cleanUp = Effect.forEach(actions, ({ key }) => Effect.exit(endSessionWith(Store, key)))
     yield* Effect.provideContext(Effect.andThen(cleanUp, Catalog.list), admin)
     expect(eve.leaks).toEqual([])
-    expect(ofVictims((yield* dump).ranges[0]!)).toEqual(before)
+    expect(ofVictims((yield* dump).ranges[0]!).filter((cell) => !isNewSession(cell))).toEqual(before)
     expect(holders.map((fiber) => fiber.pollUnsafe())).toEqual([undefined, undefined])
     if (isFull && checks % 5 === 4) process.stderr.write(`${(checks + 1) * perCheck * perRound} requests\n`)
   }
