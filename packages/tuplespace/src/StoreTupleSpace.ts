@@ -19,6 +19,7 @@ import {
   codecOf,
   Collection,
   inSmallSteps,
+  isExpiredNow,
   retry,
   type StoreKey,
   type StoreShape,
@@ -284,16 +285,20 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   private notices(template: unknown, options: Changes.Options | undefined) {
     const started = Effect.map(this.prepare(template), ({ compiled }) => {
       const stampOf = (key: Key) => decodePart(key, this.cells.keys.tuples.length).part as Stamp
-      const decode = (tx: TxView, value: Found<T>["value"], key: Key) => this.base.decode(tx, value, key)
-      return Changes.items<Stamp, T>(this.base, stampOf, decode, options).pipe(
+      const decode = (tx: TxView, value: Found<T>["value"], key: Key) => ({
+        tuple: this.base.decode(tx, value, key),
+        hasExpired: isExpiredNow(tx, value)
+      })
+      return Changes.items(this.base, stampOf, decode, options).pipe(
         Stream.map((change): ReadonlyArray<PlacedNotice<T>> => {
           if (change._tag === "Gap")
             return [{ position: change.to, notice: { _tag: "Missed", count: change.to - change.from } }]
           // A tuple that was requeued keeps its old stamp. Listeners got it when it was added.
           if (change._tag !== "Added" || change.key.version !== change.version) return []
-          const { index, origin, value: tuple, version } = change
+          const { index, origin, value, version } = change
+          const { hasExpired, tuple } = value
           return Template.matchesSafely(compiled, tuple)
-            ? [{ position: { index, origin, version }, notice: { _tag: "Out", tuple } }]
+            ? [{ position: { index, origin, version }, notice: { _tag: "Out", tuple }, hasExpired }]
             : []
         }),
         Stream.flattenIterable,

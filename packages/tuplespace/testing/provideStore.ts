@@ -5,18 +5,23 @@
 import type * as Duration from "effect/Duration"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
 import { withUnboundMethods } from "@weft/domain/testing/internal/withUnboundMethods"
 import type { TupleSpace } from "../src/TupleSpace.ts"
 
-/** Returns the space with the store of `context`. Such spaces can be passed to `collect`. */
-export const provideStore = <T extends ReadonlyArray<unknown>, Ps>(
-  spaceInStore: TupleSpace<T, Ps, Store>,
-  context: Context.Context<Store>
+/** Returns the space with the store of `context`. Such spaces can be passed to `collect`. `beforeEach` sees each operation begin. */
+export const provideStore = <T extends ReadonlyArray<unknown>, Ps, S = Store>(
+  spaceInStore: TupleSpace<T, Ps, S>,
+  context: Context.Context<S>,
+  beforeEach?: (fiber: Fiber.Fiber<unknown, unknown>) => void
 ): TupleSpace<T, Ps> => {
-  const provide = <A, E, R>(self: Effect.Effect<A, E, R | Store>): Effect.Effect<A, E, Exclude<R, Store>> =>
-    Effect.provideContext(self, context) as Effect.Effect<A, E, Exclude<R, Store>>
+  const provide = <A, E>(self: Effect.Effect<A, E, any>) => {
+    const observed = beforeEach === undefined ? self : Effect.withFiber((fiber) => (beforeEach(fiber), self))
+    return Effect.provideContext(observed, context) as Effect.Effect<A, E>
+  }
   // The methods are called without their object, to check that users may do so.
   const space = withUnboundMethods(spaceInStore)
   const unwrap = (into: TupleSpace<T, any, any>): TupleSpace<T, any, any> => originals.get(into) ?? into
@@ -33,7 +38,7 @@ export const provideStore = <T extends ReadonlyArray<unknown>, Ps>(
     takeLeased: (template) => provide(space.takeLeased(template)),
     collect: (template, into) => provide(space.collect(template, unwrap(into))),
     copyCollect: (template, into) => provide(space.copyCollect(template, unwrap(into))),
-    notify: (template) => Stream.provideContext(space.notify(template), context),
+    notify: (template) => Stream.provideContext(space.notify(template), context) as Stream.Stream<any, StoreError>,
     interests: provide(Effect.suspend(() => space.interests)),
     takeDeadLetters: provide(Effect.suspend(() => space.takeDeadLetters))
   }

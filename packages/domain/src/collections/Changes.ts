@@ -308,7 +308,7 @@ export const follow = <K, V>(
 
 /** Changes of the items of a collection whose keys have no Schema. */
 export const items = <K, V>(
-  base: Collection<V>,
+  base: Collection<any>,
   keyOf: (key: Key) => K,
   valueOf: (tx: TxView, value: Value, key: Key) => V,
   options: Options | undefined

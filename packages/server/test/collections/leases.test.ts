@@ -74,6 +74,21 @@ describe("a tuple space in a store", () => {
       })
     ))
 
+  it("a reader gets a tuple that came and was taken while it had no connection", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { disconnect, failOver, use } = yield* client()
+        const reader = yield* Effect.forkChild(use(space.read(["n", any])))
+        yield* use(until(space.interests, ({ length }) => length === 1))
+        yield* disconnect
+        yield* local(all.space.out(["n", 0], { timeToLive: 0 }))
+        yield* local(Effect.andThen(all.space.out(["n", 1]), all.space.take(["n", 1])))
+        yield* failOver
+        expect(yield* Fiber.join(reader)).toEqual(["n", 1])
+      })
+    ))
+
   it("a user needs the right to both spaces of a move, and can't end a lease by another space", () =>
     run(
       Effect.gen(function* () {

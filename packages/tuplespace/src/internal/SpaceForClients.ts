@@ -18,6 +18,8 @@ type Position = NonNullable<Changes.Options["from"]>
 export interface PlacedNotice<T> {
   readonly position: Position
   readonly notice: Notice<T>
+  /** Whether the time to live of its tuple is over by now. */
+  readonly hasExpired?: boolean
 }
 
 export interface SpaceForClients<T extends ReadonlyArray<unknown>> {

@@ -2,6 +2,7 @@
 import { it } from "@effect/vitest"
 import { Clock, Effect } from "effect"
 import type { Scope } from "effect"
+import { MomentStep } from "@weft/domain/testing/internal/Interruptions"
 import { withUnboundMethods } from "@weft/domain/testing/internal/withUnboundMethods"
 import type { WorkerRuntime } from "../../src/Workers.ts"
 import { predicates, type SuiteSpace, tuple } from "./suiteSpace.ts"
@@ -33,6 +34,8 @@ export interface Options {
   /** Number of waiting takes in the test of long series, and number of steps of a random program. */
   readonly seriesLength?: number | undefined
   readonly steps?: number | undefined
+  /** Distance between two moments at which takes are interrupted. More than 1 saves time on slow spaces. */
+  readonly momentStep?: number | undefined
 }
 
 export type Limits = Omit<SuiteDefinition, "tuple" | "predicates">
@@ -43,12 +46,16 @@ export interface Helpers {
   readonly test: <E>(title: string, body: Body<E>, limits?: Limits) => void
 }
 
-export const makeHelpers = ({ make }: Options): Helpers => ({
+export const makeHelpers = ({ make, momentStep = 1 }: Options): Helpers => ({
   test: (title, body, limits) =>
     it.live(title, () =>
       Effect.scoped(
         Effect.flatMap(make({ tuple, predicates, ...limits }), (tested) =>
-          body(withUnboundMethods(tested.space), withUnboundMethods(tested.other), tested)
+          Effect.provideService(
+            body(withUnboundMethods(tested.space), withUnboundMethods(tested.other), tested),
+            MomentStep,
+            momentStep
+          )
         )
       )
     )

@@ -7,6 +7,7 @@
 import * as Array from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
@@ -86,6 +87,54 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
   }
 }
 
+/** The first element of these streams has only the position. From there they go on after a lost connection. */
+const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
+  const payload = { ...templateField, ...positionField }
+  const resume = <P>(p: P, { position }: { readonly position: typeof Position.Type }) => ({ ...p, from: position })
+  const following = <A>(
+    p: WithTemplate & { readonly from?: typeof Position.Type | undefined },
+    server: ServerCall,
+    rest: (template: any, from: typeof Position.Type) => Stream.Stream<A, StoreError, any>
+  ) =>
+    Stream.unwrap(
+      Effect.map(templateOf(h.space.name, p), (fields) =>
+        afterStart(
+          p.from,
+          server,
+          (position) => ({ position }),
+          (from) => rest(fields, from)
+        )
+      )
+    )
+  /** Tuples that came while the client had no connection. They may have been taken since. */
+  const missed = (template: unknown, from: typeof Position.Type) =>
+    Stream.flatMap(h.notices(template, from), ({ hasExpired, notice }) =>
+      notice._tag === "Out" && hasExpired !== true ? Stream.succeed(notice.tuple) : Stream.empty
+    )
+  return {
+    read: feed(
+      payload,
+      Schema.Struct({ position: Position, tuple: Schema.optionalKey(tuple) }),
+      (p, server) =>
+        following(p, server, (fields, position) => {
+          const found: Stream.Stream<any, StoreError, any> = Stream.fromEffect(h.space.read(fields))
+          const any = p.from === undefined ? found : Stream.take(Stream.merge(found, missed(fields, position)), 1)
+          return Stream.map(any, (tuple) => ({ position, tuple }))
+        }),
+      { resume }
+    ),
+    notify: feed(
+      payload,
+      Schema.Struct({ position: Position, notice: Schema.optionalKey(noticeOf(tuple)) }),
+      (p, server) =>
+        following(p, server, (fields, from) =>
+          Stream.map(h.notices(fields, from), ({ notice, position }) => ({ notice, position }))
+        ),
+      { resume }
+    )
+  }
+}
+
 /** Returns the space that tuples are moved to. */
 const target = (name: string, server: ServerCall) =>
   Effect.flatMap(server.writable(name), (handles) => {
@@ -102,13 +151,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
   return {
     out: rpc("write", { tuple, ...timeToLive }, Schema.Void, (p) => h.space.out(p.tuple, optionsOf(p))),
     ...takeTable(h, tuple),
-    read: rpc(
-      "wait",
-      template,
-      tuple,
-      using((fields): Effect.Effect<any, StoreError, any> => h.space.read(fields)),
-      { runs: "standalone" }
-    ),
+    ...streamTable(h, tuple),
     readIfPresent: rpc(
       "read",
       template,
@@ -145,24 +188,7 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
     interests: rpc("read", {}, Schema.Array(Interest), () =>
       Effect.map(h.space.interests, (all) => all.map((each) => ({ ...each, template: shown(each.template) })))
     ),
-    takeDeadLetters: rpc("write", {}, tuples, () => h.space.takeDeadLetters),
-    /** The first element has only the position. */
-    notify: feed(
-      { ...template, ...positionField },
-      Schema.Struct({ position: Position, notice: Schema.optionalKey(noticeOf(tuple)) }),
-      (p, server) =>
-        Stream.unwrap(
-          Effect.map(templateOf(h.space.name, p), (fields) =>
-            afterStart(
-              p.from,
-              server,
-              (position) => ({ position }),
-              (from) => h.notices(fields, from)
-            )
-          )
-        ),
-      { resume: (p, { position }) => ({ ...p, from: position }) }
-    )
+    takeDeadLetters: rpc("write", {}, tuples, () => h.space.takeDeadLetters)
   }
 }
 
@@ -231,7 +257,12 @@ const storedTuplesHandle = (caller: Caller<StoredTuplesTable<any>>): TupleSpace<
         found === undefined ? waitAndTake(p) : Effect.succeed(found)
       )
     ),
-    read: method((p) => send("read", p)),
+    read: method((p) =>
+      Effect.map(
+        Stream.runHead(Stream.filter(listen("read", p), (each) => "tuple" in each)),
+        (found) => Option.getOrThrow(found).tuple
+      )
+    ),
     takeIfPresent: method((p) => Effect.map(send("take", { ...p, which: "first" }), Array.head)),
     readIfPresent: method((p) => send("readIfPresent", p)),
     takeAll: method((p) => send("take", { ...p, which: "all" })),

@@ -1,0 +1,25 @@
+/** The spaces of the suite of tuple spaces, for each set of limits that its tests use. */
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { predicates, tuple } from "@weft/tuplespace/testing/tuples/suiteSpace"
+import type { Limits } from "@weft/tuplespace/testing/tuples/testHelpers"
+
+const allLimits: ReadonlyArray<Limits> = [
+  {},
+  { maxReturns: 2 },
+  { maxWaiters: 3 },
+  { maxTuples: 2 },
+  { maxTuples: 20 },
+  { maxTuples: 1, maxReturns: 0 }
+]
+
+export const nameOf = (which: "space" | "other", { maxReturns, maxTuples, maxWaiters }: Limits): string =>
+  [which, maxReturns, maxTuples, maxWaiters].join("-")
+
+export const spaces = Object.fromEntries(
+  allLimits.flatMap((limits) =>
+    [nameOf("space", limits), nameOf("other", limits)].map((name) => [
+      name,
+      StoreTupleSpace.make(name, { tuple, predicates, ...limits })
+    ])
+  )
+)
