@@ -49,8 +49,8 @@ export interface ServerCall {
   requeue(id: CallId, undo?: Undo): Effect.Effect<void, StoreError, any>
   /** For a take that does more than delete its items. `requeue` gives `taken` to `undo`, unless it is empty. */
   undoBy(taken: string, undo: Undo): void
-  /** Returns the handles of the members with a name. Fails with `Denied` unless the user may write them. */
-  writable(name: string): Effect.Effect<ReadonlyArray<unknown>, StoreError, any>
+  /** Returns the handles of the members with a name. It checks no right. */
+  named(name: string): ReadonlyArray<unknown>
 }
 
 /**

@@ -10,7 +10,7 @@ import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import { failIfInterruptedByItself, messageOf, runWhileLeased, type SessionLost } from "@weft/domain/internal/client"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { Remote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/callId.ts"
@@ -98,7 +98,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
     for (;;) {
       const session = yield* remote.session(calls.store)
       const id = session.requests.next()
-      const end = (how: End<B>): Effect.Effect<boolean> =>
+      const end = (how: End<B>, refusal?: StoreError): Effect.Effect<boolean> =>
         Effect.suspend(() => {
           if (session.isLost()) return Effect.succeed(false)
           const sent = Effect.catchIf(
@@ -107,7 +107,9 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
             (error) => calls.end(id, toEnd<B>(Exit.fail(error)))
           )
           const ending = session.settle(
-            Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id)))
+            Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
+            // A server that refuses both, such as one without this member, holds nothing. The session need not end.
+            (error) => error instanceof StoreError && !error.isRetryable && error.reason._tag === refusal?.reason._tag
           )
           return Effect.map(withinGrace(ending), () => {
             const exit = ending.pollUnsafe()
@@ -119,7 +121,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
         const call = (call: Calling<boolean>) => orIfLost(session.run(provided(call)), false)
         return { item: taken.value.value, id, session, call, end }
       }
-      yield* end({ _tag: "Cancelled" })
+      yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
       yield* taken
     }
   })

@@ -71,7 +71,9 @@ class MemberCall implements ServerCall {
 
   requireWrite(names: ReadonlyArray<string>) {
     const needs = Array.from(new Set(names), (name) => ({ kind: "collection", name, isWrite: true }) as const)
-    return needs.length === 0 ? Effect.void : requireRights(needs)
+    if (needs.length === 0) return Effect.void
+    // A transaction on another store can't read the rights.
+    return this.#member.store === Store ? requireRights(needs) : outsideTransactions(requireRights(needs))
   }
 
   check(condition: boolean) {
@@ -92,9 +94,8 @@ class MemberCall implements ServerCall {
     this.took = { taken, undo }
   }
 
-  writable(name: string) {
-    const check = requireRights([{ kind: "collection", name, isWrite: true }])
-    return Effect.as(this.#member.store === Store ? check : outsideTransactions(check), this.#others.named(name))
+  named(name: string) {
+    return this.#others.named(name)
   }
 }
 

@@ -198,6 +198,20 @@ it("a queue delivers the item of a failed handler again, and then makes it a dea
     })
   ))
 
+it("a take from a queue that the server does not offer fails, and the client keeps its other leases", () =>
+  run(
+    Effect.gen(function* () {
+      const { client, local } = yield* twoServers({ queue: all.queue })
+      const { use } = yield* client({ collections: all })
+      yield* local(all.queue.offer(1))
+      const refused = Effect.flip(chores.process(() => Effect.void))
+      const errors = yield* use(
+        queue.process((_, { deliveries }) => Effect.map(refused, ({ reason }) => [reason._tag, deliveries]))
+      )
+      expect([errors, yield* local(all.queue.size)]).toEqual([["Denied", 1], 0])
+    })
+  ))
+
 describe("a worker in a client", () => {
   it("obeys the limit and the schedule of its queue, and reports progress and results", () =>
     run(

@@ -1,4 +1,5 @@
 /** One port serves a store, its collections and its functions, over TCP and WebSockets. */
+import * as path from "node:path"
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -14,6 +15,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Api from "../../src/Api.ts"
 import * as Rights from "../../src/auth/Rights.ts"
 import * as BrowserClient from "../../src/BrowserClient.ts"
+import { loadModule } from "../../src/cli/userModule.ts"
 import * as Client from "../../src/Client.ts"
 import * as Collections from "../../src/Collections.ts"
 import { toHeaders } from "../../src/protocol/callId.ts"
@@ -128,6 +130,16 @@ it("WebSockets have the server's TLS, and certificates name their users", () =>
       expect(yield* size("wss", { ca: authority, ...eve }, 300)).toBe("Unavailable")
       expect(yield* size("wss", certificateOfAda, 300)).toBe("Unavailable")
       expect(yield* size("ws", { ca: authority })).toBe("InvalidInput")
+    })
+  ))
+
+it("weft serve --module offers the exports that it can, and says what is wrong with a module", () =>
+  run(
+    Effect.gen(function* () {
+      const load = (name: string) => loadModule(path.join(import.meta.dirname, "../support", name))
+      expect(Object.keys(yield* load("shop.ts")).toSorted()).toEqual(["accounts", "book", "letters"])
+      expect((yield* Effect.flip(load("freePort.ts"))).message).toContain("exports no collection")
+      expect((yield* Effect.flip(load("missing.ts"))).message).toContain("can't be loaded")
     })
   ))
 

@@ -18,10 +18,12 @@ export const twoServers = Effect.fnUntraced(function* (collections: object, opti
     return "port" in address ? address.port : 0
   })
   const ports = [yield* start, yield* start]
-  const client = Effect.fnUntraced(function* (given: Client.Options & { readonly leaseMillis?: number } = {}) {
+  const client = Effect.fnUntraced(function* (
+    given: Client.Options & { readonly leaseMillis?: number; readonly collections?: object } = {}
+  ) {
     let target = ports[0]!
     const line = yield* proxy(() => target)
-    const layer = Client.layer(collections as {}, `weft://127.0.0.1:${line.port}`, given)
+    const layer = Client.layer((given.collections ?? collections) as {}, `weft://127.0.0.1:${line.port}`, given)
     const context = yield* Layer.build(Layer.provide(layer, Layer.succeed(Sessions.Lease, given.leaseMillis)))
     const cutAndGoTo = (port: number) =>
       Effect.sync(() => {

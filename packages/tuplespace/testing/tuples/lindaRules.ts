@@ -119,7 +119,7 @@ export const lindaRuleTests = ({ test }: Helpers, { seriesLength = 10_000, steps
 
     test("if a taker is cancelled during the delivery, the tuple is neither lost nor duplicated", (space) =>
       Effect.gen(function* () {
-        for (let n = 0; n < 100; n++) {
+        for (let n = 0; n < Math.min(100, seriesLength); n++) {
           const taker = yield* Effect.forkChild(Effect.exit(space.take(["done", n])))
           yield* waitUntilWaiting(space, 1)
           const race = yield* Effect.forkChild(Fiber.interrupt(taker))

@@ -137,8 +137,11 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => 
 
 /** Returns the space that tuples are moved to. */
 const target = (name: string, server: ServerCall) =>
-  Effect.flatMap(server.writable(name), (handles) => {
-    const found = handles.map(forClients).find((each) => each !== undefined)
+  Effect.flatMap(server.requireWrite([name]), () => {
+    const found = server
+      .named(name)
+      .map(forClients)
+      .find((each) => each !== undefined)
     const message = `The server has no space "${name}" in a store. Nothing was moved or copied. Take or read the tuples, then use out`
     return found === undefined ? Effect.fail(storeError(new InvalidInput({ message }))) : Effect.succeed(found.space)
   })
