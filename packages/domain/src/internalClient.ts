@@ -12,6 +12,8 @@ export {
 export { Lease, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./collections/jobs/JobSchemas.ts"
+export { CancelWatch } from "./collections/jobs/control/CancelWatch.ts"
+export { withTimeLimit } from "./collections/jobs/control/timeLimit.ts"
 export { JobLost } from "./collections/jobs/JobTypes.ts"
 export { runWorker } from "./collections/jobs/runWorker.ts"
 export { failIfInterruptedByItself, messageOf, runWhileLeased } from "./collections/leases/leasedRuns.ts"

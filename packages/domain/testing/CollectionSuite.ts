@@ -28,6 +28,7 @@ import { bulkLaws } from "./collections/bulkLaws.ts"
 import { copyLaws } from "./collections/copyLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
+import { cancelLaws } from "./jobs/cancelLaws.ts"
 import { jobLaws } from "./jobs/jobLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
 import { groupLaws } from "./jobs/groupLaws.ts"
@@ -117,6 +118,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...migrationLaws,
       ...newFieldLaws,
       ...jobRunLaws,
+      ...cancelLaws,
       ...groupLaws,
       ...flowLaws
     ]) {

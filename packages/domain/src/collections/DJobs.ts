@@ -36,6 +36,7 @@ import { JobLimits } from "./jobs/JobLimits.ts"
 import { JobsImpl } from "./jobs/JobsImpl.ts"
 import type { DJobs } from "./jobs/JobTypes.ts"
 import { defaultRetry } from "./jobs/backoffAfter.ts"
+import { timeoutMillisOf } from "./jobs/newJob.ts"
 import { resultCodec } from "./jobs/reportCodec.ts"
 import { KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
@@ -47,6 +48,7 @@ export {
   type Job,
   JobLost,
   type JobRef,
+  JobTimedOut,
   type OnChildFailure,
   type Run,
   type State,
@@ -74,6 +76,10 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id> {
   readonly keepCompleted?: Duration.Input | undefined
   /** How long dead jobs are kept. Default: forever. */
   readonly keepDead?: Duration.Input | undefined
+  /** How long cancelled jobs are kept. Default: one day. */
+  readonly keepCancelled?: Duration.Input | undefined
+  /** How long a handler may run. Then it is interrupted, and the attempt fails with `JobTimedOut`. Default: unlimited. */
+  readonly timeout?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
 
@@ -101,8 +107,11 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
     retry,
     keepMillis: {
       completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? (result === undefined ? 0 : "1 day")),
-      dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY)
+      dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
+      cancelled: millisOf(`keepCancelled of ${label}`, options.keepCancelled ?? "1 day")
     },
+    timeoutMillis:
+      options.timeout === undefined ? undefined : timeoutMillisOf(`The timeout of ${label}`, options.timeout),
     result: result && resultCodec(result, label)
   })
   return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result })

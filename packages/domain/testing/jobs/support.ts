@@ -5,6 +5,7 @@ import * as Option from "effect/Option"
 import type * as DJobs from "../../src/collections/DJobs.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { Store } from "../../src/transaction/Store.ts"
+import { waitUntil } from "./jobLaws.ts"
 
 type Jobs<A = any> = DJobs.DJobs<A, any, Store>
 
@@ -15,6 +16,13 @@ export const expectStates = (jobs: Jobs, expected: Readonly<Record<string, DJobs
       Effect.map(jobs.get(id), (job) => [id, Option.getOrUndefined(job)?.state] as const)
     ),
     (found) => assert.deepEqual(Object.fromEntries(found), expected)
+  )
+
+/** Waits until a job has a state. `undefined`: until it is gone. */
+export const waitForState = (jobs: Jobs, id: string, state: DJobs.State | undefined) =>
+  waitUntil(
+    `job ${id} is ${state ?? "gone"}`,
+    Effect.map(jobs.get(id), (job) => Option.getOrUndefined(job)?.state === state)
   )
 
 /** Completes jobs until none waits. Returns their ids in that order. */

@@ -138,7 +138,7 @@ const queueParts = (queue: DQueue.DQueue<unknown>, value: Pick<Json, "encode">):
   ]
 }
 
-const jobStates = ["waiting", "active", "delayed", "blocked", "dead", "completed"] as const
+const jobStates = ["waiting", "active", "delayed", "blocked", "dead", "cancelled", "completed"] as const
 
 const jobPart = (jobs: DJobs.DJobs<unknown, unknown>, state: DJobs.State, value: Pick<Json, "encode">): Part => ({
   name: state,

@@ -33,6 +33,7 @@ const add = Command.make(
       Flag.withDefault(0)
     ),
     delay: duration("delay", "Starts the job after this time, such as `5 minutes`"),
+    timeout: duration("timeout", "Interrupts its handler after this time, such as `30 seconds`"),
     group: Flag.String("group").pipe(
       Flag.withDescription("Runs the job after the others with this key"),
       Flag.optional
@@ -42,7 +43,7 @@ const add = Command.make(
       Flag.atLeast(0)
     )
   },
-  Effect.fnUntraced(function* ({ children, delay, group, id, json, name, priority, value, ...options }) {
+  Effect.fnUntraced(function* ({ children, delay, group, id, json, name, priority, timeout, value, ...options }) {
     const write = Effect.gen(function* () {
       const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
       const job: unknown = yield* fromText("value", schema, value)
@@ -51,6 +52,7 @@ const add = Command.make(
         id: asked,
         priority,
         delay: delayBy,
+        timeout: Option.getOrUndefined(timeout),
         group: Option.getOrUndefined(group),
         children: children.map((child) => refOf(name, child))
       })
@@ -95,7 +97,7 @@ const list = Command.make(
 ).pipe(Command.withDescription("Prints jobs, or how many there are"))
 
 /** A command for jobs with given ids. `missing` says what is wrong with jobs that it can't be used for. */
-const commandForIds = (command: "retry" | "remove", description: string, missing: (ids: string) => string) =>
+const commandForIds = (command: "retry" | "cancel" | "remove", description: string, missing: (ids: string) => string) =>
   Command.make(
     command,
     { ...target, name, ids: Argument.String("id").pipe(Argument.atLeast(1)) },
@@ -109,15 +111,20 @@ const commandForIds = (command: "retry" | "remove", description: string, missing
   ).pipe(Command.withDescription(description))
 
 export const job = Command.make("job").pipe(
-  Command.withDescription("Adds, lists, retries and removes jobs"),
+  Command.withDescription("Adds, lists, retries, cancels and removes jobs"),
   Command.withSubcommands([
     add,
     list,
     commandForIds(
       "retry",
-      "Starts delayed, completed or dead jobs as soon as possible",
-      (ids) => `No delayed, completed or dead job is called ${ids}. Others need no retry.`
+      "Starts delayed, completed, dead or cancelled jobs as soon as possible",
+      (ids) => `No delayed, completed, dead or cancelled job is called ${ids}. Others need no retry.`
     ),
-    commandForIds("remove", "Removes jobs", (ids) => `There is no job ${ids}.`)
+    commandForIds(
+      "cancel",
+      "Cancels jobs, and interrupts their handlers",
+      (ids) => `There is no job ${ids}, or it is done already.`
+    ),
+    commandForIds("remove", "Removes jobs, and interrupts their handlers", (ids) => `There is no job ${ids}.`)
   ])
 )

@@ -7,11 +7,12 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
-import type { AddOptions, DJobs, Run, WorkerOptions } from "@weft/domain/DJobs"
+import type { AddOptions, DJobs, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
-import { JobLost, JobSchemas, runWorker } from "@weft/domain/internal/client"
+import { CancelWatch, JobLost, JobSchemas, runWorker, withTimeLimit } from "@weft/domain/internal/client"
 import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import type { ClientSession } from "../client/ClientSession.ts"
 import type { Remote } from "../client/Remote.ts"
 import { upkeep } from "../locks/sessionTable.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
@@ -40,7 +41,15 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>) 
     lease: rpc(
       "wait",
       id,
-      Schema.Option(Schema.Struct({ id: Schema.String, value, attempts: Schema.Int })),
+      Schema.Option(
+        Schema.Struct({
+          id: Schema.String,
+          value,
+          attempts: Schema.Int,
+          started: Schema.Number,
+          timeoutMillis: Schema.UndefinedOr(Schema.Number)
+        })
+      ),
       (p) => h.forClients.take(p.id),
       leasing
     ),
@@ -64,6 +73,20 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>) 
       Schema.Boolean,
       (p) => h.forClients.use(p.id, (run) => run.progress(p.progress)),
       own
+    ),
+    postpone: rpc(
+      "write",
+      { ...id, delayMillis: Schema.Number },
+      Schema.Boolean,
+      (p) => h.forClients.use(p.id, (run) => run.postpone(p.delayMillis)),
+      own
+    ),
+    cancellations: rpc(
+      "wait",
+      { seen: Schema.Number },
+      Schema.Struct({ version: Schema.Number, runs: Schema.Array(Schema.String) }),
+      (p) => h.forClients.cancellations(p.seen),
+      leasing
     ),
     /** Makes delayed jobs ready and adds those of schedules, for as long as a worker runs. */
     schedule: rpc("wait", {}, Schema.Void, () => h.forClients.schedule, leasing)
@@ -90,6 +113,7 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
         delayMillis: maybeNumber,
         atMillis: maybeNumber,
         uniqueForMillis: maybeNumber,
+        timeout: maybeNumber,
         group: Schema.optional(Schema.Struct({ key: Schema.String, concurrency: maybeNumber })),
         children: Schema.optional(Schema.Array(JobSchemas.JobRef)),
         onChildFailure: Schema.optional(JobSchemas.OnChildFailure)
@@ -113,6 +137,7 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
     ),
     counts: rpc("read", {}, JobSchemas.Counts, () => h.counts),
     childrenOf: rpc("read", JobSchemas.JobRef.fields, Schema.Array(JobSchemas.childOf(result)), (p) => h.childrenOf(p)),
+    cancel: rpc("write", id, Schema.Boolean, (p) => h.cancel(p.id)),
     remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
     retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id))
   }
@@ -121,7 +146,7 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
 type JobsTable<A, B> = ReturnType<typeof jobsTable<A, B>>
 
 /** Times are sent in milliseconds. */
-const timesOf = ({ at, delay, uniqueFor }: AddOptions) =>
+const timesOf = ({ at, delay, timeout, uniqueFor }: AddOptions) =>
   Effect.gen(function* () {
     const start = at === undefined ? Option.none() : DateTime.make(at)
     if (at !== undefined && Option.isNone(start)) {
@@ -131,6 +156,7 @@ const timesOf = ({ at, delay, uniqueFor }: AddOptions) =>
     }
     return {
       ...(Option.isSome(start) ? { atMillis: start.value.epochMilliseconds } : {}),
+      ...(timeout === undefined ? {} : { timeout: yield* inMillis("The timeout of a job", timeout) }),
       ...(delay === undefined ? {} : { delayMillis: yield* inMillis("A delay", delay) }),
       ...(uniqueFor === undefined ? {} : { uniqueForMillis: yield* inMillis("The time of uniqueFor", uniqueFor) })
     }
@@ -153,11 +179,13 @@ export interface RemoteJobs<in out A, in out B> extends Omit<DJobs<A, B, Remote>
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, Remote | R>
   /** As `DJobs.process`. The handler runs here. */
-  readonly process: <C extends B, E, R>(handler: Handler<A, B, C, E, R>) => Effect.Effect<C, E | StoreError, Remote | R>
+  readonly process: <C extends B, E, R>(
+    handler: Handler<A, B, C, E, R>
+  ) => Effect.Effect<C, E | JobLost | JobTimedOut | StoreError, Remote | R>
 }
 
 export const jobLost = (queue: string, id: string): JobLost => {
-  const message = `Job queue ${JSON.stringify(queue)}: job ${JSON.stringify(id)} does not belong to this handler any more. It was completed or removed, or its client lost its lease. Nothing was done`
+  const message = `Job queue ${JSON.stringify(queue)}: job ${JSON.stringify(id)} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its client lost its lease. Nothing was done`
   return new JobLost({ id, message })
 }
 
@@ -166,28 +194,33 @@ const workersOf = <A, B>({
   send,
   store
 }: Caller<JobsTable<A, B>>): Pick<RemoteJobs<A, B>, "process" | "worker"> => {
-  type Taken = { readonly id: string; readonly value: A; readonly attempts: number }
+  type Taken = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, B>["take"]>>>
   const label = `Job queue ${JSON.stringify(name)}`
   const { handle, handleNext } = remoteHandlers<Taken, B>(
     { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
   )
+  const cancels = new CancelWatch<ClientSession>(label, (session, seen) => session.run(send("cancellations", { seen })))
+  const runOf = ({ item, session }: Lease<Taken, B>) => ({ session, id: item.id, started: item.started })
   const withRun =
-    <C, E, R>(handler: Handler<A, B, C, E, R>) =>
-    ({ call, id, item, session }: Lease<Taken, B>) => {
+    <C, E, R>(handler: Handler<A, B, C, E, R>, { call, id, item, session }: Lease<Taken, B>) =>
+    () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
-      return handler(item.value, {
+      const handled = handler(item.value, {
         queue: name,
         id: item.id,
         attempts: item.attempts,
         lease: { job: item.id, session: session.id, id },
         complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
-        progress: (progress) => orLost(send("progress", { id, progress }))
+        progress: (progress) => orLost(send("progress", { id, progress })),
+        postpone: (delay) =>
+          Effect.flatMap(inMillis("A delay", delay), (delayMillis) => orLost(send("postpone", { id, delayMillis })))
       })
+      return withTimeLimit(handled, item.id, item.timeoutMillis)
     }
   return {
-    process: (handler) => handle(withRun(handler)),
+    process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(handler, lease))),
     worker: (handler, options) =>
       runWorker({
         label,
@@ -195,7 +228,9 @@ const workersOf = <A, B>({
         isClosing: Effect.succeed(false),
         scheduler: () => ({ begin: Effect.void, loops: [send("schedule", {})], stop: Effect.void }),
         start: (length, running) => ({
-          loops: Array.from({ length }, () => handleNext(withRun(handler), running)),
+          loops: Array.from({ length }, () =>
+            handleNext((lease) => cancels.run(runOf(lease), withRun(handler, lease)), running)
+          ),
           stop: Effect.void
         })
       })
@@ -218,6 +253,7 @@ export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable
   counts: send("counts", {}),
   ref: (id) => ({ queue: name, id }),
   childrenOf: ({ id, queue }) => send("childrenOf", { queue, id }),
+  cancel: (id) => send("cancel", { id }),
   remove: (id) => send("remove", { id }),
   retry: (id) => send("retry", { id })
 })

@@ -272,6 +272,33 @@ describe("a worker in a client", () => {
       })
     ))
 
+  it("is interrupted by a cancel at another server, has a timeout, and puts a job off", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const { failOver, use } = yield* client()
+        yield* local(jobs.add(1, { id: "a" }))
+        const running = yield* Effect.forkChild(Effect.flip(use(remote.jobs.process(() => Effect.never))))
+        yield* local(jobIn("a", "active"))
+        yield* Effect.sleep(100)
+        yield* failOver
+        expect(yield* use(remote.jobs.cancel("a"))).toBe(true)
+        expect((yield* Fiber.join(running))._tag).toBe("JobLost")
+        expect((yield* local(jobIn("a", "cancelled"))).attempts).toBe(0)
+
+        const handler = (n: number, run: DJobs.Run<number, Remote>) =>
+          n === 0 ? Effect.as(run.postpone("1 hour"), 0) : Effect.never
+        yield* Effect.forkChild(use(remote.jobs.worker(handler, { grace: 0 })))
+        yield* use(remote.jobs.add(1, { id: "slow", timeout: 5 }))
+        expect((yield* local(jobIn("slow", "dead"))).failure).toContain("timeout of 5 ms")
+        yield* use(remote.jobs.retry("a"))
+        yield* local(jobIn("a", "active"))
+        yield* use(remote.jobs.remove("a"))
+        yield* use(remote.jobs.add(0, { id: "a" }))
+        expect((yield* local(jobIn("a", "delayed"))).attempts).toBe(0)
+      })
+    ))
+
   it("gives its jobs back after its grace, which is no attempt", () =>
     run(
       Effect.gen(function* () {

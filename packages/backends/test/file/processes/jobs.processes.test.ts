@@ -65,7 +65,7 @@ describe("jobs on one file", () => {
           assert.deepStrictEqual(wrong.slice(0, 10), [], `results that were not recorded once; ${replay}`)
           assert.deepStrictEqual(
             yield* orders.counts,
-            { waiting: 0, delayed: 0, blocked: 0, active: 0, completed: 0, dead: 0 },
+            { waiting: 0, delayed: 0, blocked: 0, active: 0, completed: 0, dead: 0, cancelled: 0 },
             replay
           )
         })

@@ -33,6 +33,8 @@ const record = {
   uniqueUntil: optionalMillis,
   /** Only of a completed job. */
   started: optionalMillis,
+  timeout: optionalMillis,
+  cancel: Schema.optionalKey(Schema.Literals(["cancelled", "removed"])),
   cron: Schema.optionalKey(StoredCron),
   hasNext: Schema.optionalKey(Schema.Literal(true)),
   group: Schema.optionalKey(Group),
@@ -43,7 +45,17 @@ const record = {
 }
 
 const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
-const finished = Schema.Literals(["completed", "dead"])
+const finished = Schema.Literals(["completed", "dead", "cancelled"])
+
+/**
+ * The record of an active job without its run. One that is cancelled is delayed and due. So the scheduler ends it, and tells
+ * its group and its parents, whose lines may come later.
+ */
+const afterRun = (active: JobRecord): JobRecord => {
+  const { postponed, ...record } = withoutRun(active)
+  if (record.cancel !== undefined) return { ...record, state: "delayed" }
+  return postponed === undefined ? { ...record, state: "waiting" } : { ...record, state: "delayed", ready: postponed }
+}
 
 export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
@@ -73,7 +85,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
         return { id, index, child: jsonOf(stored) }
       }
       const { record, value } = decodeJob(stored)
-      const { state, ...rest } = record.state === "active" ? { ...withoutRun(record), state: "waiting" } : record
+      const { state, ...rest } = record.state === "active" ? afterRun(record) : record
       const isNext = key.startsWith(cells.next)
       return {
         id: decodePart(key, (isNext ? cells.next : cells.jobs).length).part,

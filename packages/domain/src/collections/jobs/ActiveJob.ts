@@ -8,6 +8,10 @@ import type { JobRecord } from "./JobValue.ts"
 export interface ActiveJob<A> extends LeasedItem {
   readonly id: string
   readonly value: A
+  /** When the run began. */
+  readonly started: number
+  /** How long it may take. */
+  readonly timeoutMillis: number | undefined
   /** The record as it was when the run began. */
   readonly record: JobRecord
   /** The key of its entry in the active list. */

@@ -34,10 +34,11 @@ export class IdleWorkers {
    * The key that a worker watches. `began` is when it first looked for jobs. `since` must be unique within the session.
    */
   keyOf(running: number, began: number, since: number, session: string): Key {
-    return this.list + encode([running, began, since]) + this.#endOf(session)
+    return this.list + encode([running, began, since]) + this.endOf(session)
   }
 
-  #endOf(session: string): Key {
+  /** The last parts of the signals for a session. They share a channel. */
+  endOf(session: string): Key {
     return encodePart(session) + signalPart(this.list + session)
   }
 
@@ -52,7 +53,7 @@ export class IdleWorkers {
 
   /** Removes the workers of a session that has ended. One of them may have got a wake-up, so this passes one on. */
   removeSession(tx: TxView, session: string): void {
-    const suffix = this.#endOf(session)
+    const suffix = this.endOf(session)
     for (const { key } of tx.peek({ start: this.list, end: prefixEnd(this.list) })) {
       if (key.endsWith(suffix)) this.leave(tx, key)
     }

@@ -20,6 +20,7 @@ import { encodeString } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Range } from "../../core/commits/Commit.ts"
+import { CancelledRuns } from "./control/CancelledRuns.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
 import * as JobSchemas from "./JobSchemas.ts"
 import type { Job, State } from "./JobTypes.ts"
@@ -48,15 +49,19 @@ export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): num
   failures + crashes + (state === "active" || state === "completed" ? 1 : 0)
 
 /** Whether a job has ended permanently. */
-export const isDone = ({ state }: JobRecord): boolean => state === "completed" || state === "dead" || state === "used"
+export const isDone = ({ state }: JobRecord): boolean =>
+  state === "completed" || state === "dead" || state === "cancelled" || state === "used"
+
+/** Whether it is settled what becomes of an active job, however its handler ends. */
+export const isDecided = ({ cancel, postponed }: JobRecord): boolean => cancel !== undefined || postponed !== undefined
 
 /** Whether a job with this id can be added again. */
 export const isReplaceable = (record: JobRecord, now: number): boolean =>
   isDone(record) && (record.uniqueUntil ?? 0) <= now
 
 /** Whether a job that is added with this id runs after this one, whose handler may have read older data. */
-export const canRunAgain = ({ state, uniqueUntil = 0 }: JobRecord, now: number): boolean =>
-  uniqueUntil <= now && state === "active"
+export const canRunAgain = ({ cancel, state, uniqueUntil = 0 }: JobRecord, now: number): boolean =>
+  uniqueUntil <= now && (state === "active" || cancel !== undefined)
 
 /** The part of a job that determines its position in a list. */
 export const listPositionOf = (
@@ -84,7 +89,7 @@ interface JobPage {
 }
 
 /** Lists in the order of a time. */
-export type TimedState = "delayed" | "completed" | "dead" | "used"
+export type TimedState = "delayed" | "completed" | "dead" | "cancelled" | "used"
 
 /** Bytes of a number in a key. */
 const numberLength = 9
@@ -121,6 +126,7 @@ export class JobCells {
   /** `(name, null, "scheduler", signal)`: which worker watches the clock for all (`Maintenance.ts`). */
   readonly scheduler: Key
   readonly idleWorkers: IdleWorkers
+  readonly cancelledRuns: CancelledRuns
   /** `(name, null, "slot", group, slot)`: a cell for each job that counts towards the limit of its group, with that limit. */
   readonly slots: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
@@ -136,6 +142,7 @@ export class JobCells {
     this.next = encode([name, null, "next"])
     this.scheduler = encode([name, null, "scheduler"]) + signalPart(name)
     this.idleWorkers = new IdleWorkers(name)
+    this.cancelledRuns = new CancelledRuns(name, this.idleWorkers)
     this.#counters = encode([name, null])
   }
 
@@ -244,6 +251,7 @@ export class JobCells {
       this.#adjustCount(tx, state, 1)
     }
     if (state === "waiting" && from !== to) this.idleWorkers.wakeOne(tx)
+    this.cancelledRuns.update(tx, before, after)
     tx.set(this.jobs + encodePart(after.id), stored)
   }
 
@@ -255,6 +263,7 @@ export class JobCells {
   protected erase(tx: TxView, job: StoredJob): void {
     if (job.record.slot !== undefined) tx.delete(this.#slotKey(job.record))
     tx.delete(this.listKey(job.id, job.record))
+    this.cancelledRuns.update(tx, job, undefined)
     this.#adjustCount(tx, job.record.state, -1)
     tx.delete(this.jobs + encodePart(job.id))
   }

@@ -1,7 +1,7 @@
 /** The Schemas of what a job queue shows of its jobs. Servers, clients, the command line and the web page share them. */
 import * as Schema from "effect/Schema"
 
-export const states = ["waiting", "delayed", "blocked", "active", "completed", "dead"] as const
+export const states = ["waiting", "delayed", "blocked", "active", "completed", "dead", "cancelled"] as const
 
 export const State = Schema.Literals(states)
 
@@ -33,6 +33,8 @@ export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(
     startedMillis: maybe(Schema.Number),
     finishedMillis: maybe(Schema.Number),
     repeats: Schema.Boolean,
+    isCancelling: Schema.Boolean,
+    timeoutMillis: maybe(Schema.Number),
     session: maybe(Schema.String),
     group: maybe(Schema.Struct({ ...Group.fields, position: maybe(Schema.Int) })),
     children: Schema.Int,

@@ -9,7 +9,7 @@ import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import * as Flows from "./flows.ts"
 import * as Groups from "./groups.ts"
-import { isDone, JobCells, maxRecordBytes, type StoredJob, withoutRun } from "./JobCells.ts"
+import { isDecided, isDone, JobCells, maxRecordBytes, type StoredJob, withoutRun } from "./JobCells.ts"
 import { decodeJob, encodeJob, type JobContent, type JobRecord } from "./JobValue.ts"
 import { finiteMillis } from "./newJob.ts"
 import { nextTime } from "./StoredCron.ts"
@@ -36,6 +36,8 @@ const maxLateMillis = 60_000
 
 /** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
 const unreadableMillis = { min: 1_000, max: 60_000 }
+
+const removed = { state: "removed" }
 
 export class JobStates extends JobCells {
   // Every change -----------------------------------------------------------------------------------------------------
@@ -67,7 +69,8 @@ export class JobStates extends JobCells {
 
   /** Changes the record of a job. A job that should wait is blocked instead, if its children or its group say so. */
   move(tx: TxView, job: StoredJob, record: JobRecord): void {
-    if (isDone(record)) this.#end(tx, job, record, true)
+    if (isDecided(job.record) && record.state !== job.record.state) this.#endAsDecided(tx, job)
+    else if (isDone(record)) this.#end(tx, job, record, true)
     else this.#enter(tx, job, { id: job.id, value: job.value, record })
   }
 
@@ -89,7 +92,7 @@ export class JobStates extends JobCells {
   /** Ends a job. Unless it `isKept`, it is removed at once. The next job with its id takes its place in any case. */
   #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): void {
     const stays = isKept && job.record.hasNext !== true
-    const { parents, settled } = Flows.settle(tx, this, job, record, stays)
+    const { parents, settled } = Flows.settle(tx, this, job, job.record.cancel === "removed" ? removed : record, stays)
     const { position: _1, slot: _2, ...rest } = record
     if (stays) this.replace(tx, job, { ...job, record: { ...rest, parents } })
     else this.#discard(tx, job)
@@ -100,7 +103,7 @@ export class JobStates extends JobCells {
 
   /** Deletes a job, and the next one with its id. */
   delete(tx: TxView, job: StoredJob): void {
-    const { settled } = Flows.settle(tx, this, job, { state: "removed" }, false)
+    const { settled } = Flows.settle(tx, this, job, removed, false)
     if (job.record.hasNext === true) tx.delete(this.next + encodePart(job.id))
     this.#discard(tx, job)
     Groups.leave(tx, this, job.record)
@@ -136,6 +139,7 @@ export class JobStates extends JobCells {
 
   /** Completes an active job. `result` has the fields of its result, if the queue has a Schema for it. */
   complete(tx: TxView, job: StoredJob, result: Partial<JobRecord> | undefined, isKept: boolean): void {
+    if (isDecided(job.record)) return this.#endAsDecided(tx, job)
     const finished = tx.nowMillis()
     this.#end(tx, job, { ...job.record, state: "completed", session: undefined, finished, ...result }, isKept)
   }
@@ -152,6 +156,37 @@ export class JobStates extends JobCells {
     if (linked.length === 0) return
     const { keys, ranges } = Flows.readsOfEnds(linked)
     tx.prefetch(keys, [...ranges, ...Groups.readsOfEnds(this, linked)])
+  }
+
+  // Cancelling and putting off ---------------------------------------------------------------------------------------
+
+  /** Cancels a job that is not done, and drops the next one with its id. An active job stays so until its run ends. */
+  cancel(tx: TxView, job: StoredJob): void {
+    this.#stop(tx, job, { ...job.record, cancel: job.record.cancel ?? "cancelled" })
+  }
+
+  /** Removes a job for a caller. An active one stays until its run ends. */
+  remove(tx: TxView, job: StoredJob): void {
+    if (job.record.state !== "active") return this.delete(tx, job)
+    this.#stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
+  }
+
+  #stop(tx: TxView, job: StoredJob, { hasNext, ...record }: JobRecord): void {
+    if (hasNext === true) tx.delete(this.next + encodePart(job.id))
+    if (record.state === "active") this.replace(tx, job, { ...job, record })
+    else this.#endAsDecided(tx, { ...job, record })
+  }
+
+  /** Ends a job that is cancelled or removed, or delays one that is put off. Its last run does not count. */
+  #endAsDecided(tx: TxView, job: StoredJob): void {
+    const { cancel, postponed, ...record } = withoutRun(job.record)
+    const now = tx.nowMillis()
+    if (cancel !== undefined) {
+      const { progress } = job.record
+      return this.#end(tx, job, { ...record, progress, state: "cancelled", finished: now }, cancel === "cancelled")
+    }
+    const ready = postponed!
+    this.#enter(tx, job, { ...job, record: { ...record, state: ready > now ? "delayed" : "waiting", ready } })
   }
 
   // The next job with an id ------------------------------------------------------------------------------------------
@@ -198,11 +233,11 @@ export class JobStates extends JobCells {
     else this.move(tx, job, { ...record, ready: next })
   }
 
-  /** Starts a delayed, completed or dead job as if it was new. */
+  /** Starts a job that is delayed or done as if it was new. */
   restart(tx: TxView, job: StoredJob): void {
-    const { added, children, cron, group, hasNext, parents, priority, slot, uniqueUntil } = job.record
+    const { added, children, cron, group, hasNext, parents, priority, slot, timeout, uniqueUntil } = job.record
     const ready = tx.nowMillis()
-    const kept = { priority, added, uniqueUntil, hasNext, group, slot, children, parents }
+    const kept = { priority, added, uniqueUntil, hasNext, group, slot, children, parents, timeout }
     if (cron === undefined) this.move(tx, job, { ...kept, state: "waiting", ready })
     else this.makeJobReady(tx, job, ready)
   }
@@ -244,6 +279,7 @@ export class JobStates extends JobCells {
     tx.prefetch([...keys, this.scheduler], [])
     const jobs = keys.flatMap((key) => this.activeJob(tx, key) ?? [])
     this.idleWorkers.removeSession(tx, session)
+    this.cancelledRuns.removeSession(tx, session)
     if (this.schedulerOf(tx)?.session === session) tx.delete(this.scheduler)
     const suspects = jobs.filter(({ record: { crashes = 0 } }) => crashes + 1 >= maxCrashes / 2)
     for (const job of jobs) {

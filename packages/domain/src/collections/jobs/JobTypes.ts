@@ -15,6 +15,7 @@ import type * as JobSchemas from "./JobSchemas.ts"
 /**
  * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, or for
  * other jobs of its group. `active`: a handler runs. `completed`: its handler has succeeded. `dead`: it has failed too often.
+ * `cancelled`: `cancel` has ended it.
  */
 export type State = typeof JobSchemas.State.Type
 
@@ -72,6 +73,8 @@ export interface AddOptions {
    * the same transaction. A job may be the child of up to 64 others. `DJobs.childrenOf` returns their results.
    */
   readonly children?: ReadonlyArray<JobRef> | undefined
+  /** Replaces the `timeout` of the queue for this job. `Duration.infinity` means none. */
+  readonly timeout?: Duration.Input | undefined
   /** Default: `wait`. */
   readonly onChildFailure?: OnChildFailure | undefined
 }
@@ -99,6 +102,10 @@ export interface Job<out A, out B = unknown> {
   readonly finishedMillis: number | undefined
   /** Whether this is a schedule (`repeat`). `readyMillis` is the time of its next job. */
   readonly repeats: boolean
+  /** Whether it was cancelled or removed, and its handler has not ended yet. */
+  readonly isCancelling: boolean
+  /** Its own `timeout`, if it has one. */
+  readonly timeoutMillis: number | undefined
   /** The session of the process that runs the job. */
   readonly session: string | undefined
   /** `position` orders the jobs that are blocked by their group. It is `undefined` for all others. */
@@ -111,10 +118,17 @@ export interface Job<out A, out B = unknown> {
   readonly parents: ReadonlyArray<JobRef>
 }
 
-/** The job does not belong to this handler any more: it was completed or removed, or its process lost its lease. */
+/** The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process lost its lease. */
 export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
   message: Schema.String,
   id: Schema.String
+}) {}
+
+/** A handler has run for longer than its `timeout`, and was interrupted. The attempt has failed. */
+export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut", {
+  message: Schema.String,
+  id: Schema.String,
+  timeoutMillis: Schema.Number
 }) {}
 
 /** One run of a job, for its handler. */
@@ -126,6 +140,11 @@ export interface Run<in out B = unknown, out R = Store> extends JobRef {
    * does, and nothing is stored twice. Without it, the job is completed after the handler has succeeded.
    */
   readonly complete: (...result: unknown extends B ? [] : [result: B]) => Effect.Effect<void, JobLost | StoreError, R>
+  /**
+   * Puts the job off, without using an attempt. Then end the handler in any way: its result or error is ignored, and the
+   * job runs again `delay` after this call. It stays active until the handler has ended, and `complete` fails with `JobLost`.
+   */
+  readonly postpone: (delay: Duration.Input) => Effect.Effect<void, JobLost | StoreError, R>
   /** Shows others how far the handler is, as `Job.progress`. Takes anything that is JSON. */
   readonly progress: (progress: Schema.Json) => Effect.Effect<void, JobLost | StoreError, R>
 }
@@ -172,10 +191,10 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> {
     handler: (value: A, run: Run<B, R>) => Effect.Effect<B, E, R2>,
     options?: WorkerOptions
   ) => Effect.Effect<never, StoreError, R | R2>
-  /** Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. */
+  /** Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. Fails with `JobLost` if a cancel interrupts the handler. */
   readonly process: <C extends B, E, R2>(
     handler: (value: A, run: Run<B, R>) => Effect.Effect<C, E, R2>
-  ) => Effect.Effect<C, E | StoreError, R | R2>
+  ) => Effect.Effect<C, E | JobLost | JobTimedOut | StoreError, R | R2>
   /**
    * Returns a job. `View.make(jobs.get(id))` follows it. Fails with `Undecodable` if its result was written under a Schema
    * that `result` can't read. So does `list`.
@@ -199,12 +218,18 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> {
   /** Returns how many jobs are in each state. */
   readonly counts: Effect.Effect<Readonly<Record<State, number>>, StoreError, R>
   /**
-   * Removes a job or a schedule, and frees its id. Returns whether there was one. If the job is active, its handler
-   * continues, but can't complete it.
+   * Cancels a job, and one that was added to follow it under its id. Returns `false` if there is none, or it is done. After
+   * `true`, the job ends as `cancelled`, whatever its handler does. A running handler is interrupted in its process, and
+   * the job is active until that has ended. Fails (`InvalidInput`) for a schedule, which `remove` ends.
+   */
+  readonly cancel: (id: string) => Effect.Effect<boolean, StoreError, R>
+  /**
+   * Removes a job or a schedule, and frees its id. Returns whether there was one. A running handler is interrupted as by
+   * `cancel`, and the job is active until that has ended. A job that you add with its id meanwhile starts after that.
    */
   readonly remove: (id: string) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Starts a delayed, completed or dead job as soon as possible, as if it was new. A schedule adds a job now. Returns
+   * Starts a delayed, completed, dead or cancelled job as soon as possible, as if it was new. A schedule adds a job now. Returns
    * `false` if there is no such job.
    */
   readonly retry: (id: string) => Effect.Effect<boolean, StoreError, R>

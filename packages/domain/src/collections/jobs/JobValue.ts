@@ -40,6 +40,12 @@ export interface JobRecord {
   readonly session?: string | undefined
   readonly started?: number | undefined
   readonly finished?: number | undefined
+  /** How long a run may take, if the job has a limit of its own. */
+  readonly timeout?: number | undefined
+  /** What becomes of an active job when its run ends, however it ends. */
+  readonly cancel?: "cancelled" | "removed" | undefined
+  /** The same for a job that its handler has put off: it is delayed until this time. */
+  readonly postponed?: number | undefined
   readonly cron?: StoredCron | undefined
   /** Whether a job with this id was added during a run. It has a cell of its own, and starts when this one is done. */
   readonly hasNext?: boolean | undefined

@@ -7,12 +7,15 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as Schedule from "effect/Schedule"
+import * as Struct from "effect/Struct"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import { successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { RequestId } from "../../sessions/ClientRequests.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import { millisOf } from "../../transaction/run/durations.ts"
+import { outsideLocks } from "../../transaction/run/eventually.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
@@ -21,8 +24,19 @@ import { type ItemProvider, LeasedHandlers, type Unreadable } from "../leases/Le
 import { messageOf } from "../leases/leasedRuns.ts"
 import { ClientLeases } from "../leases/ClientLeases.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
+import { type Cancellations, CancelWatch } from "./control/CancelWatch.ts"
+import { withTimeLimit } from "./control/timeLimit.ts"
 import { Dispatcher } from "./Dispatcher.ts"
-import { attemptsOf, canRunAgain, isCopy, isDone, isReplaceable, listPositionOf, type StoredJob } from "./JobCells.ts"
+import {
+  attemptsOf,
+  canRunAgain,
+  isCopy,
+  isDecided,
+  isDone,
+  isReplaceable,
+  listPositionOf,
+  type StoredJob
+} from "./JobCells.ts"
 import * as Flows from "./flows.ts"
 import { states } from "./JobSchemas.ts"
 import type { JobStates } from "./JobStates.ts"
@@ -40,7 +54,7 @@ import {
 } from "./JobTypes.ts"
 import type { JobRecord } from "./JobValue.ts"
 import { decodeProgress, encodeProgress, type ResultCodec } from "./reportCodec.ts"
-import { invalidInput, newJob, startMillis } from "./newJob.ts"
+import { finiteMillis, invalidInput, newJob, startMillis } from "./newJob.ts"
 import { backoffAfter } from "./backoffAfter.ts"
 import { nextTime, storedCron, timeAfterReplacing } from "./StoredCron.ts"
 import { isTemporary, runWorker } from "./runWorker.ts"
@@ -56,8 +70,9 @@ const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
 export interface Settings<B> {
   readonly retry: Schedule.Schedule<unknown>
-  /** How long completed and dead jobs are kept. */
-  readonly keepMillis: { readonly completed: number; readonly dead: number }
+  /** How long jobs are kept that are done. */
+  readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
+  readonly timeoutMillis: number | undefined
   /** Converts results to JSON and back. `undefined`: results are not kept. */
   readonly result: ResultCodec<B> | undefined
 }
@@ -67,7 +82,7 @@ export interface JobsForClients<A, B> {
   readonly take: (
     id: RequestId
   ) => Effect.Effect<
-    Option.Option<{ readonly id: string; readonly value: A; readonly attempts: number }>,
+    Option.Option<Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> & { readonly attempts: number }>,
     StoreError,
     any
   >
@@ -77,6 +92,8 @@ export interface JobsForClients<A, B> {
     id: RequestId,
     step: (run: Run<B, any>) => Effect.Effect<void, JobLost | StoreError, any>
   ) => Effect.Effect<boolean, StoreError, any>
+  /** Waits until the cancellations of the client's runs have another version than `seen`. */
+  readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
   /** Does what is due, as a part of each worker does. */
   readonly schedule: Effect.Effect<never, StoreError, any>
 }
@@ -92,6 +109,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   /** What it is called in messages. */
   readonly #label: string
   readonly #maintenance: Maintenance
+  readonly #cancels: CancelWatch<Sessions.Session>
   readonly forClients: JobsForClients<A, B>
 
   constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<B>) {
@@ -110,6 +128,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     }
     this.#handlers = new LeasedHandlers(provider)
     this.#maintenance = new Maintenance(base, cells, settings.keepMillis)
+    const cancellations = ({ id }: Sessions.Session, seen: number) =>
+      outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
+    this.#cancels = new CancelWatch(this.#label, cancellations)
     const leases = new ClientLeases<ActiveJob<A>, B>({
       provider,
       handlers: this.#handlers,
@@ -124,7 +145,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       take: (id) =>
         Effect.map(
           Effect.andThen(this.#maintenance.runAtTimes, leases.take(id)),
-          Option.map((job) => ({ id: job.id, value: job.value, attempts: attemptsOf(job.record) }))
+          Option.map((job) => ({
+            ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
+            attempts: attemptsOf(job.record)
+          }))
         ),
       end: (id, exit) => leases.end(id, exit),
       use: (id, step) =>
@@ -133,6 +157,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
           "JobLost",
           () => Effect.succeed(false)
         ),
+      cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
       schedule: Effect.suspend(() => {
         const { begin, loops, stop } = this.#maintenance.scheduler()
         return Effect.ensuring(Effect.andThen(begin, Effect.forever(Effect.all(loops))), stop)
@@ -300,6 +325,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       label: labelOf(id),
       session,
       sinceMillis: tx.nowMillis(),
+      started: record.started!,
+      timeoutMillis: record.timeout ?? this.#settings.timeoutMillis,
       value,
       record,
       key,
@@ -315,9 +342,11 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     return stored !== undefined
   }
 
-  #complete(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
+  /** `isRunning`: the handler has not ended. Then a job that is cancelled or put off must stay active. */
+  #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
       job.entry = undefined
+      if (isRunning && isDecided(this.#cells.activeJob(tx, job.key)?.record ?? job.record)) return false
       return this.#completeIn(tx, job, result)
     })
   }
@@ -348,10 +377,14 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
         now
       })
       const failure = messageOf(cause)
+      let isFailure = false
       const isOurs = yield* this.#base.operation("failed", (tx) =>
-        this.#ifStillOurs(tx, job, (stored) => cells.endFailed(tx, stored, failure, backoff))
+        this.#ifStillOurs(tx, job, (stored) => {
+          isFailure = !isDecided(stored.record)
+          cells.endFailed(tx, stored, failure, backoff)
+        })
       )
-      if (isOurs && backoff === undefined) {
+      if (isOurs && isFailure && backoff === undefined) {
         yield* Effect.logWarning(
           `${this.#label}: ${job.label} is dead after ${attemptsOf(job.record)} attempts. \`retry\` starts it again. ${failure}`
         )
@@ -361,8 +394,15 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   }
 
   readonly process = <C extends B, E, R2>(handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) => {
-    const run = this.#handlers.handle((job) => handler(job.value, this.#runOf(job)), this.#endRun)
+    const run = this.#handlers.handle(
+      (job) => this.#cancels.runOrFail(job, () => this.#handle(job, handler)),
+      this.#endRun
+    )
     return Effect.andThen(this.#maintenance.runAtTimes, run)
+  }
+
+  #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) {
+    return withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis)
   }
 
   readonly worker = <E, R2>(
@@ -376,7 +416,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       scheduler: () => this.#maintenance.scheduler(),
       start: (concurrency, running, context) => {
         const handlers = this.#handlers
-        const handle = (job: ActiveJob<A>) => handler(job.value, this.#runOf(job))
+        const handle = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
         // A limit must be read before a take, so these workers take as `process` does.
         if (this.#limits.isAny) {
           const loops = Array.from({ length: concurrency }, () => handlers.handleNext(handle, this.#endRun, running))
@@ -410,26 +450,30 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   #runOf(job: ActiveJob<A>): Run<B, any> {
     const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
       Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(this.#jobLost(job))))
+    const change = (label: string, fields: (tx: TxView) => Partial<JobRecord>) =>
+      failIfLost(
+        this.#base.operation(label, (tx) => {
+          const stored = this.#cells.activeJob(tx, job.key)
+          if (stored === undefined || stored.record.cancel !== undefined) return false
+          job.entry = undefined
+          this.#cells.move(tx, stored, { ...stored.record, ...fields(tx) })
+          return true
+        })
+      )
     return {
       queue: this.name,
       id: job.id,
       attempts: attemptsOf(job.record),
       complete: (...[result]: ReadonlyArray<unknown>) =>
-        failIfLost(Effect.map(this.#complete(job, result as B), (isOurs) => (job.isCompleted = isOurs))),
-      progress: (progress) =>
-        failIfLost(
-          this.#base.operation("progress", (tx) =>
-            this.#ifStillOurs(tx, job, (stored) => {
-              job.entry = undefined
-              this.#cells.move(tx, stored, { ...stored.record, progress: encodeProgress(progress) })
-            })
-          )
-        )
+        failIfLost(Effect.map(this.#complete(job, result as B, true), (isOurs) => (job.isCompleted = isOurs))),
+      progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
+      postpone: (delay) =>
+        change("postpone", (tx) => ({ postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)) }))
     }
   }
 
   #jobLost({ id, label }: ActiveJob<A>): JobLost {
-    const message = `${this.#label}: ${label} does not belong to this handler any more. It was completed or removed, or its process lost its lease. Nothing was done`
+    const message = `${this.#label}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`
     return new JobLost({ id, message })
   }
 
@@ -460,6 +504,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       startedMillis: started,
       finishedMillis: finished,
       repeats: record.cron !== undefined,
+      isCancelling: record.cancel !== undefined,
+      timeoutMillis: record.timeout,
       session,
       group: record.group && { ...record.group, position: record.position },
       children: record.children ?? 0,
@@ -505,11 +551,22 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   // Changing ---------------------------------------------------------------------------------------------------------
 
+  readonly cancel = (id: string) => {
+    return this.#base.operation("cancel", (tx) => {
+      const job = this.#findJob(tx, id)
+      if (job === undefined || isDone(job.record)) return false
+      if (job.record.cron !== undefined)
+        throw invalidInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
+      this.#cells.cancel(tx, job)
+      return true
+    })
+  }
+
   readonly remove = (id: string) => {
     return this.#base.operation("remove", (tx) => {
       const job = this.#findJob(tx, id)
       if (job === undefined) return false
-      this.#cells.delete(tx, job)
+      this.#cells.remove(tx, job)
       return job.record.state !== "used"
     })
   }
@@ -517,7 +574,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   readonly retry = (id: string) => {
     return this.#base.operation("retry", (tx) => {
       const job = this.#findJob(tx, id)
-      if (job === undefined || !["delayed", "completed", "dead"].includes(job.record.state)) return false
+      if (job === undefined || !["delayed", "completed", "dead", "cancelled"].includes(job.record.state)) return false
       this.#cells.restart(tx, job)
       return true
     })

@@ -58,13 +58,14 @@ export class Maintenance {
   constructor(
     base: Collection<any>,
     cells: JobStates,
-    keepMillis: { readonly completed: number; readonly dead: number }
+    keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
   ) {
     this.#base = base
     this.#cells = cells
     this.#kept = [
       ["completed", keepMillis.completed],
       ["dead", keepMillis.dead],
+      ["cancelled", keepMillis.cancelled],
       ["used", 0]
     ]
   }

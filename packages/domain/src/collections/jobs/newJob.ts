@@ -1,5 +1,6 @@
 /** Makes the id and the record of a new job from the options of `DJobs.add`. Checks the options first. */
 import * as DateTime from "effect/DateTime"
+import type * as Duration from "effect/Duration"
 import * as Option from "effect/Option"
 import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
@@ -62,6 +63,13 @@ export const limitExceeded = (
   return storeError(new LimitExceeded({ message, limit, max, actual }))
 }
 
+/** Throws `StoreError` (`InvalidInput`) unless the time is longer than 0. */
+export const timeoutMillisOf = (subject: string, timeout: Duration.Input): number => {
+  const millis = millisOf(subject, timeout)
+  if (millis <= 0) throw invalidInput(`${subject} must be longer than 0 ms, not ${millis}`)
+  return finiteMillis(millis)
+}
+
 const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
   const { concurrency = 1, key } = typeof given === "string" ? { key: given } : given
   if (typeof key !== "string" || !key.isWellFormed())
@@ -73,7 +81,7 @@ const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
 
 /** Throws `StoreError` (`InvalidInput`, `LimitExceeded`). The id is checked again when it is encoded. */
 export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
-  const { at, delay, group, id, priority = 0, uniqueFor } = options
+  const { at, delay, group, id, priority = 0, timeout, uniqueFor } = options
   // Wrong types can come from callers without types.
   if (!Number.isFinite(priority)) throw invalidInput(`The priority of a job must be a finite number, not ${priority}`)
   if (id !== undefined && id.length > maxJobIdCharacters)
@@ -99,6 +107,7 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
       added: now,
       ready: start > now ? finiteMillis(start + (unique - added.millis)) : unique,
       uniqueUntil,
+      timeout: timeout === undefined ? undefined : timeoutMillisOf("The timeout of a job", timeout),
       group: group === undefined ? undefined : groupOf(group)
     }
   }

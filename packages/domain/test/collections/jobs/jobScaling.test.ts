@@ -225,6 +225,7 @@ it("jobs that the store has just handed out can be exported, migrated and remove
       expect(lines.filter((line) => line.includes('"waiting"'))).toHaveLength(3)
       expect(yield* run(jobs.retry("1"))).toBe(false)
       expect(yield* run(jobs.remove("2"))).toBe(true)
+      yield* Effect.sleep(20)
       expect((yield* run(Migrations.migrate(texts))).rewritten).toBe(2)
       expect(yield* run(texts.get("1"))).toMatchObject({ value: { state: "active", value: { value: "1" } } })
       expect(yield* run(texts.counts)).toMatchObject({ waiting: 0, active: 2 })

@@ -30,7 +30,7 @@ type Jobs = DJobs.DJobs<number, number, Store>
 const ids = ["a", "b", "c", "d", "e", "f"]
 /** Pauses after failures, in milliseconds. Then the job is dead. */
 const pauses = [5, 10]
-const states = ["waiting", "delayed", "blocked", "active", "completed", "dead"] as const
+const states = ["waiting", "delayed", "blocked", "active", "completed", "dead", "cancelled"] as const
 
 const findJob = (m: Model, id: string): Entry | undefined => m.jobs.find((job) => job.id === id)
 
@@ -74,7 +74,7 @@ const addStep = (jobs: Jobs, random: Prng.Prng): Step<Model> => {
     effect: jobs.add(value, { id, priority, delay, uniqueFor }),
     model: (m, now) => {
       const before = findJob(m, id)
-      const isDone = before !== undefined && ["completed", "dead"].includes(before.state)
+      const isDone = before !== undefined && ["completed", "dead", "cancelled"].includes(before.state)
       if (before !== undefined && !(isDone && before.uniqueUntil <= now)) return id
       const isDelayed = delay !== undefined && delay > 0
       const readyMillis = now + (isDelayed ? delay : 0)
@@ -99,7 +99,7 @@ const addStep = (jobs: Jobs, random: Prng.Prng): Step<Model> => {
 const singleJobStep = (jobs: Jobs, random: Prng.Prng): Step<Model> => {
   const id = random.pick(ids)
   const state = random.pick(states)
-  switch (random.below(4)) {
+  switch (random.below(5)) {
     case 0:
       return {
         text: `get(${id})`,
@@ -136,13 +136,24 @@ const singleJobStep = (jobs: Jobs, random: Prng.Prng): Step<Model> => {
           return job !== undefined
         }
       }
+    case 3:
+      return {
+        text: `cancel(${id})`,
+        effect: jobs.cancel(id),
+        model: (m) => {
+          const job = findJob(m, id)
+          if (job === undefined || !["waiting", "delayed"].includes(job.state)) return false
+          replaceJob(m, { ...job, state: "cancelled" })
+          return true
+        }
+      }
     default:
       return {
         text: `retry(${id})`,
         effect: jobs.retry(id),
         model: (m, now) => {
           const job = findJob(m, id)
-          if (job === undefined || !["delayed", "completed", "dead"].includes(job.state)) return false
+          if (job === undefined || !["delayed", "completed", "dead", "cancelled"].includes(job.state)) return false
           replaceJob(m, {
             ...job,
             state: "waiting",
