@@ -27,7 +27,8 @@ ${loadLua}
     return sub(k, 1, n) == sub(s, 1, n) and not isBelow(k, s, n + 1) and isBelow(k, e, n + 1)
   end
   local function changesRange(c, s, e, n)
-    for j = 2, #c do if isInRange(c[j], s, e, n) then return true end end
+    local common = sub(s, 1, n)
+    for j = 2, #c do if sub(c[j], 1, n) == common and isInRange(c[j], s, e, n) then return true end end
     return false
   end
   -- Whether a commit before the batch changed a key of a range since a version; nil if the commits are forgotten.
@@ -115,14 +116,21 @@ ${loadLua}
 
   -- The keys of [s, e) that may be among its first "limit", in order. Some of them may be absent by now.
   local function candidates(s, e, n, limit, keys)
-    local own, isListed = {}, {}
+    local own, isListed, common = {}, {}, sub(s, 1, n)
     for _, list in ipairs({ changed, keys }) do
-      for _, k in ipairs(list) do if isInRange(k, s, e, n) then own[#own + 1] = k end end
+      for j = 1, #list do
+        local k = list[j]
+        if sub(k, 1, n) == common and isInRange(k, s, e, n) then own[#own + 1] = k end
+      end
     end
     local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, limit + #own)
     local stored = #found
     for _, k in ipairs(found) do isListed[k] = true end
-    for _, k in ipairs(own) do if not isListed[k] then found[#found + 1], isListed[k] = k, true end end
+    -- If there are so many, enough of them are left. Then later keys don't matter, and mostly there is nothing to sort.
+    local last = stored == limit + #own and found[stored]
+    for _, k in ipairs(own) do
+      if not isListed[k] and not (last and isBelow(last, k, n + 1)) then found[#found + 1], isListed[k] = k, true end
+    end
     if #found > stored then table.sort(found, function(a, b) return isBelow(a, b, n + 1) end) end
     return found
   end

@@ -11,9 +11,7 @@ local version, kept = meta[3], meta[5]
 local keys, rangeParts = ARGUMENT[6][1], ARGUMENT[6][2]
 if not keys then return mpack({ 0, now, server, meta[2], version, kept }) end
 ${loadLua}${missedLua("version")}
-local cells, ranges = {}, {}
-load(keys)
-for j = 1, #keys do cells[j] = currentCells[keys[j]] end
+local cells, ranges, keysByRange, asked = {}, {}, {}, #keys
 for j = 1, #rangeParts, 4 do
   local found
   if rangeParts[j + 3] then
@@ -21,7 +19,12 @@ for j = 1, #rangeParts, 4 do
   else
     found = call('ZRANGEBYLEX', ORDER, '[' .. rangeParts[j], '(' .. rangeParts[j + 1], 'LIMIT', 0, rangeParts[j + 2])
   end
-  load(found)
+  keysByRange[#keysByRange + 1] = found
+  for t = 1, #found do keys[#keys + 1] = found[t] end
+end
+load(keys)
+for j = 1, asked do cells[j] = currentCells[keys[j]] end
+for _, found in ipairs(keysByRange) do
   local flat = {}
   for t = 1, #found do
     flat[2 * t - 1] = found[t]

@@ -82,7 +82,7 @@ export class JobStates extends JobCells {
     let { record } = after
     // A job that has run, or has a slot, has passed both tests before.
     if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
-      if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, this, after.id)))
+      if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
         record = { ...record, state: "blocked" }
       else if (record.group !== undefined) record = Groups.join(tx, this, record)
     }
@@ -127,8 +127,8 @@ export class JobStates extends JobCells {
 
   /** Kills a parent whose child has ended without a result, or starts it after its last child. */
   static #tellParent(tx: TxView, { failure, id, queue }: Flows.Settled): void {
+    if (failure === undefined && Flows.hasPending(tx, { queue, id })) return
     const states = new JobStates(queue)
-    if (failure === undefined && Flows.hasPending(tx, states, id)) return
     const parent = states.getJob(tx, id)
     if (parent === undefined || isDone(parent.record)) return
     const { record } = parent

@@ -54,7 +54,13 @@ type Ending = Pick<JobRecord, "failure" | "result" | "resultShape"> & { readonly
 
 const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of ${JSON.stringify(queue)}`
 
-const childrenOf = ({ id, queue }: JobRef): Key => encode([queue, null, "children", id])
+/** The last parent and its prefix. Children of one parent mostly end together. */
+let last = { queue: "", id: "", prefix: encode(["", null, "children", ""]) }
+
+const childrenOf = ({ id, queue }: JobRef): Key => {
+  if (id !== last.id || queue !== last.queue) last = { queue, id, prefix: encode([queue, null, "children", id]) }
+  return last.prefix
+}
 
 export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
   childrenOf(parent) + encode([isSettled, index])
@@ -65,8 +71,7 @@ const lastPending = (parent: JobRef, limit: number): Range => ({
   limit
 })
 
-export const hasPending = (tx: TxView, { name }: JobCells, id: string): boolean =>
-  tx.range(lastPending({ queue: name, id }, 1)).length > 0
+export const hasPending = (tx: TxView, parent: JobRef): boolean => tx.range(lastPending(parent, 1)).length > 0
 
 /** What `settle` and `hasPending` read. After a write of its own, a transaction reads one entry more (`readMerged.ts`). */
 export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
