@@ -8,6 +8,7 @@ import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as RpcClient from "effect/rpc/RpcClient"
 import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
@@ -16,7 +17,8 @@ import * as Backup from "@weft/domain/Backup"
 import * as Coordination from "@weft/domain/Coordination"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
-import { Holding, type LockError } from "@weft/domain/Lock"
+import * as LocalLock from "@weft/domain/LocalLock"
+import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Sessions from "@weft/domain/Sessions"
 import { Store } from "@weft/domain/Store"
@@ -180,6 +182,28 @@ it("holders keep their locks and waiters their positions at another server", () 
     })
   ))
 
+it("a tree may have a store and a Schema of its own, and only trees and tools of a store are members", () => {
+  class Billing extends Store.named<Billing>()("billing") {}
+  const bills = Lock.make("bills", { store: Billing, path: Schema.Tuple([Schema.String, Schema.BigInt]) })
+  const record = { bills, desk: locks.desk, writes: locks.writes }
+  const client = Collections.remote(record)
+  // @ts-expect-error Its tree is the member.
+  expect(() => Collections.rpcs({ one: Lock.write("/a") })).toThrow("no collection")
+  // @ts-expect-error It has no store.
+  expect(() => Collections.rpcs({ local: LocalLock.make("local") })).toThrow("no collection")
+  return run(
+    Effect.gen(function* () {
+      const stores = yield* Layer.build(Layer.merge(Store.layerMemory, Billing.layerMemory))
+      const handlers = Layer.provide(Collections.layerHandlers(record), Layer.succeedContext(stores))
+      const port = yield* Effect.provideContext(serve(Collections.rpcs(record), handlers, "ndjson"), stores)
+      const as = yield* connect(Layer.provide(Collections.layerRemote(record), protocol(port, "ndjson")))
+      const inside = client.desk.write("/a").withLock(Effect.andThen(client.writes.add(1), client.bills.status))
+      const status = yield* as(client.bills.write(["ada", 7n]).withLock(inside))
+      expect(status.at(-1)).toMatchObject({ path: ["ada", 7n], mode: "X", state: "holds" })
+    })
+  )
+})
+
 /** Sends the calls of `desk` as they are given, in the session of that name. */
 const rawClient = (port: number, session: string, token?: Redacted.Redacted) =>
   Effect.gen(function* () {
@@ -303,7 +327,7 @@ describe("a client's session", () => {
             .write("/a")
             .withLock(
               Effect.tap(
-                Effect.forkDetach(Effect.provideService(desk.write("/a").withLock(Effect.never), Holding, [])),
+                Effect.forkDetach(Effect.provideService(desk.write("/a").withLock(Effect.never), Lock.Holding, [])),
                 () => untilRequests(2)
               )
             )
@@ -341,7 +365,7 @@ describe("a user", () => {
         const held = yield* ada!(desk.write("/a/secret").scoped)
         yield* bob!(desk.read("/b").scoped)
         const latch = tools.latch("ada's", { count: 1 })
-        const refused: ReadonlyArray<Effect.Effect<unknown, LockError | StoreError, Collections.Remote>> = [
+        const refused: ReadonlyArray<Effect.Effect<unknown, Lock.LockError | StoreError, Collections.Remote>> = [
           desk.read("/").withLock(Effect.void),
           desk.request({ read: ["/b"], write: ["/a"] }).withLockIfFree(Effect.void),
           remote.attic.write("/b").withLock(Effect.void),
