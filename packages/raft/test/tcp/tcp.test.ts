@@ -278,15 +278,15 @@ describe("connections without the password", () => {
       const members = { a: a.address, b: b.address }
       const first = yield* startNode({ id: "a", transport: a, members })
       const closings = yield* Effect.forEach(Array.from({ length: 8 }), () =>
-        Effect.callback<Promise<unknown>>((resume) => {
-          const socket = connect(parseAddress(a.address)!, () => resume(Effect.succeed(closed)))
+        Effect.callback<{ readonly closed: Promise<unknown> }>((resume) => {
+          const socket = connect(parseAddress(a.address)!, () => resume(Effect.succeed({ closed })))
           const closed = new Promise((resolve) => socket.on("error", () => {}).on("close", resolve))
           socket.resume()
         })
       )
       const second = yield* startNode({ id: "b", transport: b, members })
       assert.strictEqual(yield* (yield* awaitLeader([first, second])).add(1), 1)
-      yield* Effect.promise(() => Promise.all(closings))
+      yield* Effect.promise(() => Promise.all(closings.map(({ closed }) => closed)))
     })
   )
 })

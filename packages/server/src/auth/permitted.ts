@@ -92,13 +92,6 @@ export const whileAllowed = <A, E, R>(
       : Effect.andThen(outsideTransactions(check(user, needs)), interruptedBy(lossOfRight(user, needs), call))
   )
 
-/** As `whileAllowed`, for a stream. */
-export const streamWhileAllowed = <A, E, R>(
-  needs: ReadonlyArray<Need>,
-  stream: Stream.Stream<A, E, R>
-): Stream.Stream<A, E | StoreError, R> =>
-  Stream.unwrap(Effect.map(User, (user) => (user === undefined ? stream : guardedStream(user, needs, stream))))
-
 const guardedStream = <A, E, R>(user: string, needs: ReadonlyArray<Need>, stream: Stream.Stream<A, E, R>) =>
   Stream.unwrap(Effect.as(check(user, needs), Stream.interruptWhen(stream, lossOfRight(user, needs))))
 
