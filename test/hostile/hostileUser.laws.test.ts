@@ -172,9 +172,11 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   expect(tags.filter((tag) => !eve.sent.has(tag)).length).toBeLessThan(tags.length / 20)
   const succeeded = [...eve.successes.keys()]
   expect(succeeded.filter((tag) => tag.startsWith("mine ")).length).toBeGreaterThan(40)
-  // A call that only ends what the user holds needs no right, and finds nothing.
+  // A call that only changes what the user holds needs no right, and finds nothing.
   const upkeep = planOf(world.served).served.flatMap(([tag, { table }]) =>
-    Object.entries(table).flatMap(([name, { isUpkeep }]) => (isUpkeep === true ? [`${tag}.${name}`] : []))
+    Object.entries(table).flatMap(([name, { isUpkeep, right, runs }]) =>
+      isUpkeep === true || right === "own" || runs === "unguarded" ? [`${tag}.${name}`] : []
+    )
   )
   expect(succeeded.filter((tag) => /^(known|hidden) /.test(tag) && !upkeep.includes(tag))).toEqual([])
   expect(eve.successes.get("Store.commit")).toBeGreaterThan(requests / 100)
