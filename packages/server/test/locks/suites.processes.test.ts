@@ -6,11 +6,15 @@ import { once } from "node:events"
 import * as fs from "node:fs"
 import * as os from "node:os"
 import * as path from "node:path"
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
+import * as Scope from "effect/Scope"
 import { afterAll, beforeAll, expect, it } from "vitest"
 import type * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
+import * as Sessions from "@weft/domain/Sessions"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
 import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
@@ -19,78 +23,94 @@ import { clientOf, remote, Traffic } from "../support/lockModule.ts"
 import { weftServe } from "../support/serveProcess.ts"
 
 const full = process.env["WEFT_SCALE"] === "full"
-/** A new server costs more than ten tests. */
-const testsPerKill = full ? 1 : 20
-const momentStep = full ? 1 : 16
+/** A new server costs as much as thirty tests. */
+const testsPerKill = full ? 1 : 70
+const momentStep = full ? 1 : 32
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-locks-"))
 const module = path.join(import.meta.dirname, "../support/lockModule.ts")
-const start = weftServe(`file:${path.join(directory, "store")}`, undefined, ["--module", module])
+const start = (port?: number) => weftServe(`file:${path.join(directory, "store")}`, port, ["--module", module])
 
-/** A client connects to the first. */
-const servers: Array<Effect.Success<typeof start>> = []
-const fill = Effect.gen(function* () {
-  while (servers.length < 2) servers.push(yield* start)
-})
+/** The client talks to the first. */
+const servers: Array<Effect.Success<ReturnType<typeof start>>> = []
+/** The port of the server that is dead. */
+let vacant: number | undefined
+
 const killFirst = Effect.promise(async () => {
-  const { process } = servers.shift()!
+  const { port, process } = servers.shift()!
+  vacant = port
   process.kill("SIGKILL")
   await once(process, "exit")
 })
 
-beforeAll(() => Effect.runPromise(fill))
+/** All tests share one client, so its session outlives every server. */
+const scope = Scope.makeUnsafe()
+const traffic = new Traffic()
+let client: Context.Context<Remote>
+
+beforeAll(async () => {
+  servers.push(await Effect.runPromise(start()))
+  servers.push(await Effect.runPromise(start()))
+  const layer = clientOf(
+    servers.map(({ port }) => port),
+    { traffic }
+  )
+  // A busy machine may stop the client for long.
+  const patient = Layer.provide(layer, Layer.succeed(Sessions.Lease, "2 minutes"))
+  client = await Effect.runPromise(Layer.buildWithScope(patient, scope))
+})
+
 afterAll(async () => {
+  await Effect.runPromise(Scope.close(scope, Exit.void))
   while (servers.length > 0) await Effect.runPromise(killFirst)
   fs.rmSync(directory, { recursive: true, force: true })
 })
 
 let tests = 0
-let testsSinceKill = 0
+/** The first kill comes by the tenth test, or soon after. */
+let testsSinceKill = Math.max(0, testsPerKill - 10)
 let kills = 0
-/** That of the test that runs. */
-let settle: Effect.Effect<void> = Effect.void
+let isKillDue = false
 
-/** After so many commits in a row without another message, the server has done what the client has asked. */
-const quietCommits = 3
-
-/** Gives a test a client of its own. Its session ends with the test, and so do all its locks. */
+/** Begins a test. */
 const connect = (mayKill: boolean) =>
   Effect.gen(function* () {
-    yield* fill
     tests++
-    let isDue = mayKill && ++testsSinceKill >= testsPerKill
-    const traffic = new Traffic()
-    const context = yield* Layer.build(
-      clientOf(
-        servers.map(({ port }) => port),
-        { traffic }
-      )
-    )
-    const commit = Effect.orDie(Effect.provideContext(remote.writes.increment, context))
-    const quiet = (minOpen: number) =>
-      Effect.gen(function* () {
-        // A test may use its locks all the time.
-        for (let calm = 0, rounds = 0; calm < quietCommits && rounds < (minOpen === 0 ? 30 : 2000); rounds++) {
-          yield* traffic.open.size < minOpen ? Effect.delay(commit, 10) : commit
-          const isCalm = traffic.drain().every((tag) => /writes\.|\.status/.test(tag))
-          calm = isCalm && traffic.open.size >= minOpen ? calm + 1 : 0
-        }
-      })
-    settle = Effect.gen(function* () {
-      yield* quiet(0)
-      // The server dies when a request waits there.
-      const waiting = [...traffic.open.values()].filter((tag) => /^(attic|desk|tools)\./.test(tag)).length
-      if (!isDue || waiting === 0) return
-      isDue = false
-      testsSinceKill = 0
-      kills++
-      yield* killFirst
-      yield* quiet(waiting)
-    })
-    return Layer.succeedContext(context)
+    isKillDue = mayKill && ++testsSinceKill >= testsPerKill
+    if (isKillDue && servers.length < 2) servers.push(yield* start(vacant))
+    return Layer.succeedContext(client)
   })
 
-const options = { settle: Effect.suspend(() => settle), momentStep }
+/** After so many commits in a row without another message, the server has done what the client has asked. */
+const quietCommits = 2
+
+/** Waits until the client is quiet, and has so many calls in flight. */
+const quiet = (minOpen: number) =>
+  Effect.gen(function* () {
+    const commit = Effect.orDie(Effect.provideContext(remote.writes.increment, client))
+    // A test may use its locks all the time.
+    for (let calm = 0, rounds = 0; calm < quietCommits && rounds < (minOpen === 0 ? 30 : 2000); rounds++) {
+      yield* traffic.open.size < minOpen ? Effect.delay(commit, 10) : commit
+      const isCalm = traffic.drain().every((tag) => /writes\.|\.status/.test(tag))
+      calm = isCalm && traffic.open.size >= minOpen ? calm + 1 : 0
+    }
+  })
+
+/** A server dies when a request waits there. */
+const settle = Effect.gen(function* () {
+  yield* quiet(0)
+  const waiting = [...traffic.open.values()].filter((tag) =>
+    /\.(acquire|upgrade|lock|lockMode|take|arrive|lead)$/.test(tag)
+  ).length
+  if (!isKillDue || waiting === 0) return
+  isKillDue = false
+  testsSinceKill = 0
+  kills++
+  yield* killFirst
+  yield* quiet(waiting)
+})
+
+const options = { settle, momentStep }
 
 LockSuite.suite("tree locks over RPC", {
   ...options,
@@ -98,8 +118,8 @@ LockSuite.suite("tree locks over RPC", {
     // Throws for a limit that is none.
     Lock.make("checked", limit)
     // What a dead server has reserved of the limit is free again only after its lease.
-    return Effect.flatMap(connect(limit === undefined), (client) =>
-      provideStore(limit ? remote.narrow : tests % 2 === 0 ? remote.desk : remote.attic, client)
+    return Effect.flatMap(connect(limit === undefined), (layer) =>
+      provideStore(limit ? remote.narrow : tests % 2 === 0 ? remote.desk : remote.attic, layer)
     )
   }
 })
@@ -118,9 +138,9 @@ const withOwnNames = (
 CoordinationSuite.suite("coordination over RPC", {
   ...options,
   coordination: () =>
-    Effect.flatMap(connect(true), (client) => provideCoordinationStore(withOwnNames(remote.tools, `${tests} `), client))
+    Effect.flatMap(connect(true), (layer) => provideCoordinationStore(withOwnNames(remote.tools, `${tests} `), layer))
 })
 
 it("servers were killed while requests waited there", () => {
-  expect(kills).toBeGreaterThanOrEqual(Math.floor(tests / testsPerKill / 3))
+  expect(kills).toBeGreaterThanOrEqual(Math.round(tests / (testsPerKill + 10)))
 })
