@@ -1,6 +1,6 @@
 /** Commits that the file refuses, for example because the disk is full, leave no trace in the store's memory. */
 import * as path from "node:path"
-import { assert, it } from "@effect/vitest"
+import { assert, it, vi } from "@effect/vitest"
 import { Effect } from "effect"
 import type { CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
@@ -103,6 +103,29 @@ it.live("random commits, of which the file refuses many, have the right results 
       }
     }
     assert.isAbove(refusals, steps / 4)
+    store.close()
+  }).pipe(Effect.scoped)
+)
+
+it.live("a deleted key stays deleted after a refused batch has deleted it and set it again", () =>
+  Effect.gen(function* () {
+    const file = path.join(yield* memoryDirectory, "desk.weft")
+    const open = () => new FileStore(new Database({ path: file, journal: "wal", pageBytes: 4096, version: 0 }), options)
+    const { request } = client({ commit: () => Effect.succeed([]) })
+    const set = (text: string) => request([{ _tag: "Set", key: "k", value: value(text) }])
+    const remove = () => request([{ _tag: "Delete", key: "k" }])
+    const first = open()
+    first.commit([[set("in the table")]])
+    first.close()
+    const store = open()
+    store.commit([[set("in the log")]])
+    vi.spyOn(store.database, "commit").mockImplementationOnce(() => {
+      throw Object.assign(new Error("database or disk is full"), { errcode: 13 })
+    })
+    assert.throws(() => store.commit([[remove(), set("refused")]]), /full/)
+    store.database.rollback()
+    store.commit([[remove()]])
+    assert.deepStrictEqual(textsIn(store), new Map())
     store.close()
   }).pipe(Effect.scoped)
 )

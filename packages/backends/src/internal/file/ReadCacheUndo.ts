@@ -22,8 +22,11 @@ export class ReadCacheUndo {
     for (const { changes } of commits) {
       const cells = changes.map(({ key }) => this.unflushed.get(key))
       this.steps.push(() => {
-        // If the table has no row of this key, a later deletion finds none. That does no harm.
-        changes.forEach(({ key }, i) => this.unflushed.apply({ key, before: cells[i], after: cells[i] }))
+        changes.forEach(({ key }, i) => {
+          // The rollback may have brought a row of this key back. If not, a later deletion finds none, which does no harm.
+          this.unflushed.remove(key)
+          this.unflushed.apply({ key, before: cells[i], after: cells[i] })
+        })
       })
     }
     for (const { id } of outcomes) {
