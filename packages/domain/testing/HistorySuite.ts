@@ -187,6 +187,24 @@ const readerTests = (test: Test, loss: Loss): void => {
       assert.deepStrictEqual(read, ["2 true", "3 false"])
     }))
 
+  test("a reader of a topic gets no message again, also if the lost one was published before it", (a, b) =>
+    Effect.gen(function* () {
+      const [isPublished, mayCommit] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+      yield* a(news.publish(0))
+      const next = yield* reader(a, news.messages({ from: "start" }))
+      const slowly = Effect.all([news.publish(2), Deferred.succeed(isPublished, undefined), Deferred.await(mayCommit)])
+      const slow = yield* Effect.forkChild(a(Tx.transact(slowly)))
+      yield* Effect.andThen(Deferred.await(isPublished), Effect.sleep(5))
+      const goBack = yield* b(Effect.andThen(news.publish(1), loss))
+      yield* Effect.andThen(Deferred.succeed(mayCommit, undefined), Fiber.join(slow))
+      const read = [yield* next, yield* next, yield* next]
+      yield* b(Effect.andThen(goBack, news.publish(3)))
+      assert.deepStrictEqual(
+        [...read, yield* next].map(({ hasMissed, value }) => `${value} ${hasMissed}`),
+        ["0 false", "1 false", "2 false", "3 true"]
+      )
+    }))
+
   test("a stream of changes reports a Gap, whether it runs or resumes", (a, b) =>
     Effect.gen(function* () {
       const goBack = yield* b(loss)

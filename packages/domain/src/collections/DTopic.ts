@@ -278,11 +278,15 @@ class Impl<A> implements DTopic<A, any> {
   /**
    * Returns where to go on after a lost cursor. A store that has lost its epoch, too, stamps new messages in an earlier one,
    * until a process that knows better calls it. They come before the cursor, and only their tags show that they are newer.
+   * Tags say nothing within the cursor's epoch: they have the times of their publishers, not those of the commits.
    */
   #beforeNewer(tx: TxView, lost: Cursor): Cursor {
     const { items } = this.#base
     const { tag = Infinity } = positionOf(lost)
-    const isNewer = (key: Key) => (positionOf(this.#cursorOf(key)).tag ?? 0) > tag
+    const isNewer = (key: Key) => {
+      const position = positionOf(this.#cursorOf(key))
+      return epochOf(position.version) < epochOfCursor(lost) && (position.tag ?? 0) > tag
+    }
     let end = items + lost
     for (let left = maxLastMessages, limit = 1; left > 0;) {
       const found = tx.range({ start: items, end, limit, reverse: true })
