@@ -13,6 +13,7 @@ export { Lease, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.t
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./collections/jobs/JobSchemas.ts"
 export { CancelWatch } from "./collections/jobs/control/CancelWatch.ts"
+export { Controls, type QueueControls } from "./collections/jobs/control/ControlTypes.ts"
 export { withTimeLimit } from "./collections/jobs/control/timeLimit.ts"
 export { JobLost } from "./collections/jobs/JobTypes.ts"
 export { runWorker } from "./collections/jobs/runWorker.ts"

@@ -29,6 +29,7 @@ import { copyLaws } from "./collections/copyLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { docLaws } from "./collections/subjects/docSubject.ts"
 import { cancelLaws } from "./jobs/cancelLaws.ts"
+import { pauseLaws } from "./jobs/pauseLaws.ts"
 import { jobLaws } from "./jobs/jobLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
 import { groupLaws } from "./jobs/groupLaws.ts"
@@ -119,6 +120,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...newFieldLaws,
       ...jobRunLaws,
       ...cancelLaws,
+      ...pauseLaws,
       ...groupLaws,
       ...flowLaws
     ]) {

@@ -54,6 +54,7 @@ export {
   type State,
   type WorkerOptions
 } from "./jobs/JobTypes.ts"
+export type { Controls, Limits } from "./jobs/control/ControlTypes.ts"
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
 
 export interface MakeOptions<S extends Schema.Constraint, B, Id> {
@@ -86,7 +87,7 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id> {
 /**
  * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all processes that run
  * workers the same options: they are not stored. A change applies to all jobs, also to those that are there, once the
- * workers have it. After a change of `rateLimit.max`, the rate is exact again one period later.
+ * workers have it. `setLimits` changes the limits for all processes at once.
  */
 export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
   name: string,

@@ -1,10 +1,14 @@
 /** The command `weft job`. It adds, lists, retries and removes the jobs of a job queue. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { JobSchemas } from "@weft/domain/internal/client"
+import { type Controls, JobSchemas, type QueueControls } from "@weft/domain/internal/client"
+import type { Store } from "@weft/domain/Store"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Tx from "@weft/domain/Tx"
 import { dateOf } from "../admin/contents.ts"
 import { fromText, name, open, writable } from "./collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "./common.ts"
@@ -110,11 +114,84 @@ const commandForIds = (command: "retry" | "cancel" | "remove", description: stri
     }, showStoreError)
   ).pipe(Command.withDescription(description))
 
+/** A command that changes the controls of a queue, and prints them. */
+const control = Effect.fnUntraced(function* (
+  { json, name, ...options }: Parameters<typeof onStore>[0] & { readonly json: boolean; readonly name: string },
+  change: (queue: QueueControls<Store>) => Effect.Effect<void, StoreError, Store>
+) {
+  const run = Effect.flatMap(open(name, "DJobs"), ({ handle }) => Effect.andThen(change(handle), handle.controls))
+  const { heldUntilMillis, isPaused, maxActive, rateLimit } = yield* onStore(options, run)
+  const shown = (limit: number | string | null | undefined) => (limit === undefined ? "as in make" : (limit ?? "none"))
+  yield* printRows(json, [
+    {
+      paused: isPaused,
+      heldUntil: heldUntilMillis === undefined ? undefined : dateOf(heldUntilMillis),
+      maxActive: json ? maxActive : shown(maxActive),
+      rateLimit: json ? rateLimit : shown(rateLimit && `${rateLimit.max} per ${rateLimit.perMillis} ms`)
+    }
+  ])
+}, showStoreError)
+
+const pause = Command.make(
+  "pause",
+  { ...target, name, time: duration("for", "Holds the queue only for this time, such as `5 minutes`") },
+  (options) =>
+    control(options, (queue) => Option.match(options.time, { onNone: () => queue.pause, onSome: queue.hold }))
+).pipe(Command.withDescription("Starts no more jobs, in any process. Active jobs go on"))
+
+const resume = Command.make("resume", { ...target, name }, (options) => control(options, (queue) => queue.resume)).pipe(
+  Command.withDescription("Ends a pause")
+)
+
+const limitFlag = (flag: string, description: string) =>
+  Flag.String(flag).pipe(
+    Flag.withSchema(Schema.Union([Schema.Literal("none"), Schema.FiniteFromString])),
+    Flag.withDescription(`${description}, or \`none\``),
+    Flag.optional
+  )
+
+const limits = Command.make(
+  "limits",
+  {
+    ...target,
+    name,
+    maxActive: limitFlag("max-active", "Most jobs that are active at the same time"),
+    rate: limitFlag("rate", "Most jobs that start within the time of --per"),
+    per: duration("per", "The period of --rate. Default: 1 second"),
+    reset: Flag.Boolean("reset").pipe(
+      Flag.withDescription("Goes back to the options of the application, for the limits that you don't give"),
+      Flag.withDefault(false)
+    )
+  },
+  ({ maxActive, per, rate, reset, ...options }) =>
+    control(options, (queue) =>
+      Effect.gen(function* () {
+        if (!reset && Option.isNone(maxActive) && Option.isNone(rate)) return
+        const before: Partial<Controls> = reset ? {} : yield* queue.controls
+        yield* queue.setLimits({
+          maxActive: Option.match(maxActive, {
+            onNone: () => before.maxActive,
+            onSome: (max) => (max === "none" ? null : max)
+          }),
+          rateLimit: Option.match(rate, {
+            onNone: () => before.rateLimit && { max: before.rateLimit.max, per: before.rateLimit.perMillis },
+            onSome: (max) => (max === "none" ? null : { max, per: Option.getOrElse(per, () => 1_000) })
+          })
+        })
+      }).pipe(Tx.transact)
+    )
+).pipe(
+  Command.withDescription("Changes the limits of a queue for all processes. Without flags, shows them and a pause")
+)
+
 export const job = Command.make("job").pipe(
   Command.withDescription("Adds, lists, retries, cancels and removes jobs"),
   Command.withSubcommands([
     add,
     list,
+    pause,
+    resume,
+    limits,
     commandForIds(
       "retry",
       "Starts delayed, completed, dead or cancelled jobs as soon as possible",

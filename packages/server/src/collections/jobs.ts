@@ -18,6 +18,7 @@ import { upkeep } from "../locks/sessionTable.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { limitPayload } from "./fields.ts"
+import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { endOf, type Lease, LeaseId, leasing, remoteHandlers, toExit } from "./leases.ts"
 
@@ -103,6 +104,7 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
   const job = JobSchemas.jobOf(value, result)
   const id = { id: Schema.String }
   return {
+    ...controlsTable(h),
     ...workerTable(h, value, result),
     add: rpc(
       "write",
@@ -238,6 +240,7 @@ const workersOf = <A, B>({
 }
 
 export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable<A, B>>): RemoteJobs<A, B> => ({
+  ...controlsHandle(send),
   ...workersOf({ listen, name, send, store }),
   name,
   add: (value, options: AddOptions = {}) => {

@@ -206,7 +206,9 @@ it("a take from a queue that the server does not offer fails, and the client kee
       yield* local(all.queue.offer(1))
       const refused = Effect.flip(chores.process(() => Effect.void))
       const errors = yield* use(
-        queue.process((_, { deliveries }) => Effect.map(refused, ({ reason }) => [reason._tag, deliveries]))
+        queue.process((_, { deliveries }) =>
+          Effect.map(refused, (error) => ["reason" in error && error.reason._tag, deliveries])
+        )
       )
       expect([errors, yield* local(all.queue.size)]).toEqual([["Denied", 1], 0])
     })
@@ -296,6 +298,28 @@ describe("a worker in a client", () => {
         yield* use(remote.jobs.remove("a"))
         yield* use(remote.jobs.add(0, { id: "a" }))
         expect((yield* local(jobIn("a", "delayed"))).attempts).toBe(0)
+      })
+    ))
+
+  it("obeys a pause and limits that another client sets", () =>
+    run(
+      Effect.gen(function* () {
+        const { client, local } = yield* twoServers(all)
+        const [worker, { use }] = [yield* client(), yield* client()]
+        yield* use(Effect.all([remote.jobs.pause, remote.jobs.hold("1 hour")]))
+        yield* use(remote.jobs.setLimits({ maxActive: null, rateLimit: { max: 3, per: "1 hour" } }))
+        for (const n of [1, 2, 3, 4]) yield* local(jobs.add(n, { id: `${n}` }))
+        yield* Effect.forkChild(worker.use(remote.jobs.worker(() => Effect.never, { concurrency: 4, grace: 0 })))
+        yield* Effect.sleep(100)
+        expect((yield* local(jobs.counts)).active).toBe(0)
+        yield* use(remote.jobs.resume)
+        yield* local(jobIn("3", "active"))
+        expect(yield* use(remote.jobs.controls)).toEqual({
+          isPaused: false,
+          maxActive: null,
+          rateLimit: { max: 3, perMillis: 3_600_000 }
+        })
+        expect((yield* local(jobs.counts)).active).toBe(3)
       })
     ))
 

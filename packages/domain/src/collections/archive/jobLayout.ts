@@ -7,13 +7,15 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decode, decodePart } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Collection } from "../Collection.ts"
+import { controlsKey } from "../jobs/control/controls.ts"
+import { Controls } from "../jobs/control/ControlTypes.ts"
 import { childKey, StoredChild } from "../jobs/flows.ts"
 import { JobCells, withoutRun } from "../jobs/JobCells.ts"
 import { Group, JobRef } from "../jobs/JobSchemas.ts"
 import { decodeJob, encodeJob, type JobRecord } from "../jobs/JobValue.ts"
 import { StoredCron } from "../jobs/StoredCron.ts"
 import { KeyOf } from "../schema/Key.ts"
-import { type Layout, type Line, keysWithin, storedValue as value, wholeValue } from "./Layout.ts"
+import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, wholeValue } from "./Layout.ts"
 
 const optionalCount = Schema.optionalKey(Schema.Int)
 const optionalMillis = Schema.optionalKey(Schema.Finite)
@@ -60,6 +62,7 @@ const afterRun = (active: JobRecord): JobRecord => {
 export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
+  const controls = controlsKey(base.name)
   const id = Schema.String
   const schema = Schema.Union([
     // `isNext`: it starts when the job with its id is done.
@@ -68,18 +71,21 @@ export const jobLayout = (base: Collection<any>): Layout => {
     // The job is gone, but its id is still taken.
     Schema.Struct({ id, state: Schema.Literal("used"), ...record, uniqueUntil: Schema.Finite }),
     // A child of the job with this id.
-    Schema.Struct({ id, index: Schema.Int, child: StoredChild })
+    Schema.Struct({ id, index: Schema.Int, child: StoredChild }),
+    Schema.Struct({ controls: Controls })
   ])
   const cellOf = ({ child, id, index, isNext }: Line) => {
+    if (id === undefined) return controls
     const key = ids.encode(cells.jobs, id)
     if (child !== undefined) return childKey({ queue: base.name, id }, child.state !== "pending", index)
     return isNext === true ? cells.next + encodePart(id) : key
   }
   return {
-    ranges: [keysWithin(cells.jobs), keysWithin(cells.next), keysWithin(cells.children)],
+    ranges: [onlyKey(controls), keysWithin(cells.jobs), keysWithin(cells.next), keysWithin(cells.children)],
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: ({ key, value: stored }) => {
+      if (key === controls) return { controls: jsonOf(stored) }
       if (key.startsWith(cells.children)) {
         const [id, , index] = decode(key.slice(cells.children.length))
         return { id, index, child: jsonOf(stored) }
@@ -99,7 +105,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
     cellOf,
     write: (tx, { id, isNext, schema: _, value, ...line }) => {
       const cellKey = cellOf({ id, isNext, ...line })
-      if (line["child"] !== undefined) return tx.set(cellKey, jsonValue(line["child"]))
+      const json = line["child"] ?? line["controls"]
+      if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       // The Schema has checked the fields.
       const record = line as JobRecord
       const job = { id, value, record }

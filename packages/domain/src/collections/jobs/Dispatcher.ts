@@ -1,9 +1,11 @@
 /**
- * Takes jobs for one worker of a queue without limits, and starts their handlers. Each round is one commit: it completes
+ * Takes jobs for one worker of a queue whose options have no limit, and starts their handlers. Each round is one commit: it completes
  * the jobs whose handlers have succeeded, and lets the store choose the next ones. It reads nothing that other workers
  * write, so workers don't conflict.
  *
  * If a take may find too few jobs, the same commit joins the idle workers. So no job can arrive between the two.
+ *
+ * A round validates the queue's controls without reading them. While they limit the queue, it reads what the limits need.
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -21,7 +23,8 @@ import { versionedOf } from "../../transaction/run/withVersion.ts"
 import type { Collection } from "../Collection.ts"
 import type { LeasedHandlers, Unreadable } from "../leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../leases/leasedRuns.ts"
-import { maxTakenJobs, runSuffix } from "./JobCells.ts"
+import { keysAfter, maxTakenJobs, runSuffix } from "./JobCells.ts"
+import type { JobLimits } from "./JobLimits.ts"
 import type { JobStates } from "./JobStates.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 import { startMillis } from "./newJob.ts"
@@ -31,6 +34,7 @@ import { isTemporary, type Running, storeBackoff } from "./runWorker.ts"
 export interface Dispatched<A, B> {
   readonly base: Collection<A>
   readonly cells: JobStates
+  readonly limits: JobLimits
   readonly handlers: LeasedHandlers<ActiveJob<A>>
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
@@ -72,12 +76,14 @@ interface RoundResult<A, B> {
   readonly lost: ReadonlyArray<Succeeded<A, B>>
   /** The cell of the session. `undefined` if the session has ended, or the round has not looked. */
   readonly exists: Cell | undefined
+  /** How many jobs the limits let it take. */
+  readonly allowed: number
 }
 
 /**
  * - `unknown`: it has not looked yet, or the last take found too few jobs
  * - `busy`: the last take found all that it wanted
- * - `idle`: it waits for a wake-up
+ * - `idle`: it waits for a wake-up, or until the limits let a job start
  * - `woken`: it got one, and must take
  */
 type DispatcherState = "unknown" | "busy" | "idle" | "woken"
@@ -95,6 +101,8 @@ export class Dispatcher<A, B> {
   #idleKey: Key | undefined
   /** The session under which it has last taken, and that session's cell. */
   #known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
+  /** The cell of the queue's controls when it last looked, unless they limited the queue. */
+  #controls: Cell | undefined | "limited"
   /** When it first joined the idle workers. */
   #beganMillis: number | undefined
   #isStopping = false
@@ -140,12 +148,13 @@ export class Dispatcher<A, B> {
       "worker.take",
       base.operation("worker.take", (tx) => this.#write(tx, round))
     )
-    const started = Effect.flatMap(committed, ({ taken, value: { exists, lost } }) => {
+    const started = Effect.flatMap(committed, ({ taken, value: { allowed, exists, lost } }) => {
       open = []
       for (const each of lost) this.#endAlone(each.job, Exit.succeed(each.result))
       if (round.leaves !== undefined) this.#idleKey = undefined
       if (round.count === 0) return Effect.void
-      if (exists !== undefined) return this.#startTaken(round, exists, taken?.[0])
+      if (exists !== undefined && allowed === 0) return Effect.sync(() => this.#awaitLimits(round.session))
+      if (exists !== undefined) return this.#startTaken(round, allowed, exists, taken?.[0])
       this.#state = "unknown"
       return Sessions.renew(base.store, round.session)
     })
@@ -157,30 +166,55 @@ export class Dispatcher<A, B> {
   }
 
   #write(tx: TxView, round: Round<A, B>): RoundResult<A, B> {
-    const { cells, complete } = this.#queue
+    const { cells, complete, limits } = this.#queue
     const { count, session, succeeded } = round
     const started = (round.started ??= startMillis(tx))
     const isKnown = this.#known?.session === session
     if (isKnown && count > 0) tx.assume(session.existsKey, this.#known!.exists)
+    if (count > 0 && this.#controls !== "limited") tx.assume(limits.controls, this.#controls)
     for (const { job } of succeeded) if (job.entry !== undefined) tx.assume(job.key, job.entry)
-    tx.prefetch([session.existsKey, ...succeeded.map(({ job }) => job.key)].slice(count > 0 ? 0 : 1), [])
+    tx.prefetch(
+      [session.existsKey, limits.controls, ...succeeded.map(({ job }) => job.key)].slice(count > 0 ? 0 : 2),
+      []
+    )
     cells.prefetchEnds(
       tx,
       succeeded.map(({ job }) => job.record)
     )
     const value = count > 0 ? tx.get(session.existsKey) : undefined
     const exists = value && { value, version: tx.versionOf(session.existsKey) }
-    if (exists !== undefined) {
+    const allowed = exists === undefined ? 0 : this.#admit(tx, round)
+    if (allowed > 0) {
       if (!isKnown) Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#queue.base.name })
       // The first take of the commit.
-      cells.take(tx, count, session.id, started)
+      cells.take(tx, allowed, session.id, started)
       if (round.joinsIdle) cells.idleWorkers.join(tx, this.#idleKeyOf(round))
     }
     if (round.leaves !== undefined) {
       cells.idleWorkers.leave(tx, round.leaves)
       if (exists === undefined || this.#state === "busy") cells.idleWorkers.wakeOne(tx)
     }
-    return { exists, lost: succeeded.filter(({ job, result }) => !complete(tx, job, result) && !job.isCompleted) }
+    return {
+      allowed,
+      exists,
+      lost: succeeded.filter(({ job, result }) => !complete(tx, job, result) && !job.isCompleted)
+    }
+  }
+
+  /** Returns how many jobs a round may take. */
+  #admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
+    const { cells, limits } = this.#queue
+    if (!limits.isLimited(tx)) {
+      const value = tx.get(limits.controls)
+      this.#controls = value && { value, version: tx.versionOf(limits.controls) }
+      return count
+    }
+    this.#controls = "limited"
+    // Completed jobs may make others ready, whose starts would not be recorded.
+    const allowed = succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
+    const { waiting } = cells.lists
+    if (allowed > 0) limits.recordStarts(tx, () => tx.range({ ...keysAfter(waiting), limit: allowed }).length)
+    return allowed
   }
 
   /** The cell by which a round joins the idle workers. Its first attempt must have begun. */
@@ -191,11 +225,12 @@ export class Dispatcher<A, B> {
   /** Starts the handlers of the jobs that a round has taken. `taken` is missing if the store's first reply was lost. */
   #startTaken(
     round: Round<A, B>,
+    count: number,
     exists: Cell,
     taken: ReadonlyArray<Entry> | undefined
   ): Effect.Effect<void, StoreError, any> {
     const { base, cells, handlers, open } = this.#queue
-    const { count, joinsIdle, session, started } = round
+    const { joinsIdle, session, started } = round
     this.#known = { session, exists }
     if (joinsIdle) this.#idleKey = this.#idleKeyOf(round)
     let found = 0
@@ -227,7 +262,9 @@ export class Dispatcher<A, B> {
     fiber.addObserver((exit) => {
       unsubscribe()
       this.#running.delete(fiber)
-      if (Exit.isSuccess(exit) && !this.#isStopping) this.#succeeded.push({ job, result: exit.value })
+      // A round that reads limits can conflict, and should not hold up completions.
+      if (Exit.isSuccess(exit) && !this.#isStopping && this.#controls !== "limited")
+        this.#succeeded.push({ job, result: exit.value })
       else {
         const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
         const isByItself = isInterrupted && !this.#running.isGraceOver && !job.session.isLost()
@@ -256,6 +293,19 @@ export class Dispatcher<A, B> {
       hasWaited = true
       throw retry
     })
+    this.#idleUntil(session, woken)
+  }
+
+  #awaitLimits(session: Sessions.Session): void {
+    const { base, limits } = this.#queue
+    const allowed = base.operation("worker.limited", (tx) => {
+      if (limits.countStartable(tx, 1) === 0) throw retry
+    })
+    this.#state = "idle"
+    this.#idleUntil(session, allowed)
+  }
+
+  #idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
     // The next round meets the same error, if it lasts.
     const ended = Effect.catch(woken, () => Effect.sleep(storeBackoff))
     const fiber = (this.#waiter = this.#fork(ended))

@@ -10,6 +10,7 @@ import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
+import type { QueueControls } from "./control/ControlTypes.ts"
 import type * as JobSchemas from "./JobSchemas.ts"
 
 /**
@@ -163,7 +164,7 @@ export interface WorkerOptions {
  * A job queue in a store. Each method is a transaction, or joins the one that it runs in. `worker` and `process` can't
  * run inside a transaction.
  */
-export interface DJobs<in out A, in out B = unknown, out R = Store> {
+export interface DJobs<in out A, in out B = unknown, out R = Store> extends QueueControls<R> {
   readonly name: string
   /** Adds a job and returns its id. */
   readonly add: {

@@ -25,6 +25,8 @@ import { messageOf } from "../leases/leasedRuns.ts"
 import { ClientLeases } from "../leases/ClientLeases.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 import { type Cancellations, CancelWatch } from "./control/CancelWatch.ts"
+import { queueControls } from "./control/controls.ts"
+import type { QueueControls } from "./control/ControlTypes.ts"
 import { withTimeLimit } from "./control/timeLimit.ts"
 import { Dispatcher } from "./Dispatcher.ts"
 import {
@@ -109,6 +111,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   /** What it is called in messages. */
   readonly #label: string
   readonly #maintenance: Maintenance
+  readonly #controls: QueueControls<any>
   readonly #cancels: CancelWatch<Sessions.Session>
   readonly forClients: JobsForClients<A, B>
 
@@ -123,6 +126,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     const provider: ItemProvider<ActiveJob<A>> = {
       base,
       label: this.#label,
+      keys: [limits.controls],
       take: (tx, count, session) => this.#take(tx, count, session),
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.endInterrupted(tx, stored))
     }
@@ -130,6 +134,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     this.#maintenance = new Maintenance(base, cells, settings.keepMillis)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
+    this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
     this.#cancels = new CancelWatch(this.#label, cancellations)
     const leases = new ClientLeases<ActiveJob<A>, B>({
       provider,
@@ -277,7 +282,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     }
     // All are decoded before anything is written, because a codec may stop this operation.
     const values = this.#base.convertAll(jobs, (job) => this.#decode(tx, job))
-    this.#limits.recordStarts(tx, values.filter(Result.isSuccess).length)
+    this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
     return jobs.map((job, i) => {
       const read = values[i]!
       if (read._tag === "Failure") return this.#leaveUnreadable(tx, job, read.failure)
@@ -418,7 +423,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
         const handlers = this.#handlers
         const handle = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
         // A limit must be read before a take, so these workers take as `process` does.
-        if (this.#limits.isAny) {
+        if (this.#limits.hasOptions) {
           const loops = Array.from({ length: concurrency }, () => handlers.handleNext(handle, this.#endRun, running))
           return { loops, stop: Effect.void }
         }
@@ -426,6 +431,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
           {
             base: this.#base,
             cells: this.#cells,
+            limits: this.#limits,
             handlers,
             handler: handle,
             open: (tx, entries, session) => this.#open(tx, entries, session),
@@ -550,6 +556,22 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   }
 
   // Changing ---------------------------------------------------------------------------------------------------------
+
+  get pause() {
+    return this.#controls.pause
+  }
+
+  get resume() {
+    return this.#controls.resume
+  }
+
+  get controls() {
+    return this.#controls.controls
+  }
+
+  readonly hold: QueueControls<any>["hold"] = (duration) => this.#controls.hold(duration)
+
+  readonly setLimits: QueueControls<any>["setLimits"] = (limits) => this.#controls.setLimits(limits)
 
   readonly cancel = (id: string) => {
     return this.#base.operation("cancel", (tx) => {

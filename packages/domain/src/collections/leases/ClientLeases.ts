@@ -70,7 +70,7 @@ export class ClientLeases<H extends LeasedItem, B> {
     const { handlers, provider, referenceOf } = this.#of
     const taken = Effect.flatMap(ClientSessions.current(provider.base.store), (session) =>
       provider.base.operation("lease", (tx) => {
-        tx.prefetch([session.existsKey], [ClientRequests.rangeOf(session, id)])
+        tx.prefetch([session.existsKey, ...(provider.keys ?? [])], [ClientRequests.rangeOf(session, id)])
         if (!Sessions.exists(tx, session)) return { ended: session }
         const earlier = ClientRequests.find(tx, session, id)
         if (earlier !== undefined) return earlier === "late" ? undefined : this.#find(tx, session, earlier.stamp)?.held

@@ -12,6 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
@@ -43,6 +44,8 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly base: Collection<any>
   /** What the collection is called in messages, such as `Queue "mails"`. */
   readonly label: string
+  /** Cells that every take reads. They are fetched together with the session. */
+  readonly keys?: ReadonlyArray<Key>
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable>
   /** Lets the store decide takes that compete with other processes. `collect` is `take` for items that are claimed. */
@@ -73,7 +76,13 @@ type TakeAnswer<H> = H | Unreadable | SessionEnded
 const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "session" in taken
 
 /** Takes items under the session of this process, one for each caller. */
-const sourceOf = <H extends LeasedItem>({ base, cancel, claiming, take }: ItemProvider<H>): Source<TakeAnswer<H>> => {
+const sourceOf = <H extends LeasedItem>({
+  base,
+  cancel,
+  claiming,
+  keys,
+  take
+}: ItemProvider<H>): Source<TakeAnswer<H>> => {
   const requeue = (all: ReadonlyArray<TakeAnswer<H>>) =>
     base.operation("process.cancel", (tx) => {
       for (const held of all) if (isHeld(held)) cancel(tx, held)
@@ -85,6 +94,7 @@ const sourceOf = <H extends LeasedItem>({ base, cancel, claiming, take }: ItemPr
         let taken: ReadonlyArray<TakeAnswer<H>> = []
         const underSession = (tx: TxView, run: () => ReadonlyArray<H | Unreadable>): ReadonlyArray<TakeAnswer<H>> => {
           taken = []
+          if (keys !== undefined) tx.prefetch([session.existsKey, ...keys], [])
           return Sessions.exists(tx, session) ? (taken = run()) : [{ ended: session }]
         }
         const guard = (taking: Effect.Effect<ReadonlyArray<TakeAnswer<H>>, StoreError, any>) =>

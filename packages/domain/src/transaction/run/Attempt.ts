@@ -305,7 +305,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.parent === undefined ? itemsOf(this.reader.range(this, range)) : this.parent.peek(range)
   }
 
-  assume(key: Key, cell: Cell): void {
+  assume(key: Key, cell: Cell | undefined): void {
     const isFirstAttempt = this.parent === undefined && this.transaction.number === 1
     if (!isFirstAttempt || this.engine.sync !== undefined || this.journal.find(key) !== undefined) return
     const entry = new JournalEntry(key)

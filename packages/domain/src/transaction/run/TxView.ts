@@ -46,7 +46,7 @@ export interface TxView {
    * Says what a cell held when this process last saw it, so that a `get` needs no round trip. The commit validates it.
    * After a conflict the cell is read as usual. Only for operations that are a transaction of their own, and write.
    */
-  readonly assume: (key: Key, cell: Cell) => void
+  readonly assume: (key: Key, cell: Cell | undefined) => void
   /** Fetches keys and ranges in one round trip, if the store is on a network. Adds nothing to the read set. */
   readonly prefetch: (keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
   readonly set: (key: Key, value: Value) => void

@@ -106,6 +106,43 @@ it.each([1, 16])("a job wakes one of %i idle workers", (count) =>
   )
 )
 
+it("no job starts after a pause, paused workers rest, and a hold that has ended costs nothing", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer, started, workers } = yield* start(4)
+      const roundTrips = () => workers.slice(0, -1).reduce((sum, { calls }) => sum + calls.roundTrips, 0)
+      yield* producer.run(Tx.transact(Effect.forEach(upTo(300), (n) => jobs.add(n))))
+      const costOfFiveRounds = Effect.gen(function* () {
+        yield* Effect.sleep(30)
+        const before = { roundTrips: roundTrips(), started: started.length }
+        yield* Effect.sleep(5 * 22)
+        return { roundTrips: roundTrips() - before.roundTrips, started: started.length - before.started }
+      })
+      const plain = yield* costOfFiveRounds
+      yield* producer.run(jobs.pause)
+      const { waiting } = yield* producer.run(jobs.counts)
+      yield* Effect.sleep(100)
+      const resting = roundTrips()
+      yield* Effect.sleep(500)
+      expect([started.length, roundTrips()]).toEqual([300 - waiting, resting])
+      yield* producer.run(Tx.transact(Effect.andThen(jobs.resume, jobs.hold(50))))
+      yield* Effect.sleep(50)
+      expect(yield* costOfFiveRounds).toEqual(plain)
+    })
+  ))
+
+it("workers in many processes keep a maxActive that is set while they run", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { producer, started } = yield* start(8)
+      yield* producer.run(jobs.setLimits({ maxActive: 5 }))
+      yield* producer.run(Tx.transact(Effect.forEach(upTo(40), (n) => jobs.add(n))))
+      const active = yield* Effect.replicateEffect(producer.run(Effect.map(jobs.counts, (all) => all.active)), 200)
+      expect(Math.max(...active)).toBe(5)
+      expect(started).toEqual(upTo(40))
+    })
+  ))
+
 it("workers don't race for delayed jobs", () =>
   simulate(
     Effect.gen(function* () {
