@@ -1,6 +1,6 @@
 /** Commits that the file refuses, for example because the disk is full, leave no trace in the store's memory. */
 import * as path from "node:path"
-import { assert, it, vi } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import type { CommitRequest, Reply, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
@@ -119,9 +119,11 @@ it.live("a deleted key stays deleted after a refused batch has deleted it and se
     first.close()
     const store = open()
     store.commit([[set("in the log")]])
-    vi.spyOn(store.database, "commit").mockImplementationOnce(() => {
+    const commit = store.database.commit.bind(store.database)
+    store.database.commit = () => {
+      store.database.commit = commit
       throw Object.assign(new Error("database or disk is full"), { errcode: 13 })
-    })
+    }
     assert.throws(() => store.commit([[remove(), set("refused")]]), /full/)
     store.database.rollback()
     store.commit([[remove()]])
