@@ -32,6 +32,9 @@ import { cancelLaws } from "./jobs/cancelLaws.ts"
 import { pauseLaws } from "./jobs/pauseLaws.ts"
 import { jobLaws } from "./jobs/jobLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
+import { finishedLaws } from "./jobs/finishedLaws.ts"
+import { idLaws } from "./jobs/idLaws.ts"
+import { scheduleLaws } from "./jobs/scheduleLaws.ts"
 import { groupLaws } from "./jobs/groupLaws.ts"
 import { jobRunLaws } from "./jobs/jobRunLaws.ts"
 import { optionLaws } from "./collections/optionLaws.ts"
@@ -121,6 +124,9 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...jobRunLaws,
       ...cancelLaws,
       ...pauseLaws,
+      ...idLaws,
+      ...scheduleLaws,
+      ...finishedLaws,
       ...groupLaws,
       ...flowLaws
     ]) {

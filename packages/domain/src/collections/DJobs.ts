@@ -41,15 +41,17 @@ import { resultCodec } from "./jobs/reportCodec.ts"
 import { KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
 
+export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate } from "./jobs/adding/AddTypes.ts"
+export { NoJobResult } from "./jobs/finished/NoJobResult.ts"
+export type { JobSchedule, Overlap, RepeatOptions } from "./jobs/schedules/ScheduleTypes.ts"
 export {
-  type AddOptions,
   type Child,
   type DJobs,
+  type FinishedState,
   type Job,
   JobLost,
   type JobRef,
   JobTimedOut,
-  type OnChildFailure,
   type Run,
   type State,
   type WorkerOptions
@@ -73,16 +75,29 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id> {
   readonly maxActive?: number | undefined
   /** Starts at most `max` jobs within any time of this length, over all processes. Default: unlimited. */
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
-  /** How long completed jobs are kept. Default: one day with `result`, else 0. */
+  /** How long completed jobs are kept. Default: forever with `maxCompleted`, else one day with `result`, else 0. */
   readonly keepCompleted?: Duration.Input | undefined
   /** How long dead jobs are kept. Default: forever. */
   readonly keepDead?: Duration.Input | undefined
   /** How long cancelled jobs are kept. Default: one day. */
   readonly keepCancelled?: Duration.Input | undefined
+  /**
+   * How many completed, dead and cancelled jobs are kept. A worker removes the oldest ones beyond that within a quarter of
+   * its lease, and `process` within a minute. Default: unlimited.
+   */
+  readonly maxCompleted?: number | undefined
+  readonly maxDead?: number | undefined
+  readonly maxCancelled?: number | undefined
   /** How long a handler may run. Then it is interrupted, and the attempt fails with `JobTimedOut`. Default: unlimited. */
   readonly timeout?: Duration.Input | undefined
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
+
+const keepCountOptions = [
+  ["completed", "maxCompleted"],
+  ["dead", "maxDead"],
+  ["cancelled", "maxCancelled"]
+] as const
 
 /**
  * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all processes that run
@@ -104,13 +119,20 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
   if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)
   const rate = rateLimit && { max: rateLimit.max, perMillis: millisOf(`The rateLimit of ${label}`, rateLimit.per) }
   const limits = new JobLimits(name, cells.lists.active, { maxActive: maxActive ?? Number.POSITIVE_INFINITY, rate })
+  const keepCounts = keepCountOptions.flatMap(([state, option]) => {
+    const max = options[option]
+    if (max !== undefined) wholeOption(`${option} of ${label}`, max, 0)
+    return max === undefined ? [] : [[state, max] as const]
+  })
+  const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     retry,
     keepMillis: {
-      completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? (result === undefined ? 0 : "1 day")),
+      completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
       dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
       cancelled: millisOf(`keepCancelled of ${label}`, options.keepCancelled ?? "1 day")
     },
+    keepCounts,
     timeoutMillis:
       options.timeout === undefined ? undefined : timeoutMillisOf(`The timeout of ${label}`, options.timeout),
     result: result && resultCodec(result, label)

@@ -89,7 +89,7 @@ const schedules: Law = {
     const ran: Array<string> = []
     yield* TestClock.setTime(1_800_000_000_500)
     yield* jobs.repeat("tick", Cron.parseUnsafe("*/2 * * * * *", "UTC"), "old")
-    yield* jobs.repeat("tick", Cron.parseUnsafe("* * * * * *", "UTC"), "new")
+    yield* jobs.repeat("tick", Cron.parseUnsafe("* * * * * *", "UTC"), "new", { overlap: "allow" })
     const handler = (value: string, { id }: DJobs.Run) => Effect.sync(() => void ran.push(`${value} ${id}`))
     const workers = yield* Effect.forEach([1, 2, 3], () => Effect.forkChild(jobs.worker(handler, { concurrency: 2 })))
     for (let i = 1; i <= 5; i++) {

@@ -94,7 +94,7 @@ const addingWhileActive: Law = {
     )
     yield* jobs.add(8, { id: "a", uniqueFor: "1 minute" })
     yield* runAndAdd([9], {})
-    ensure(ran.join() === "1,2,2,4,5,6,8", ran.join())
+    ensure(ran.join() === "1,3,3,4,5,6,8", ran.join())
     const counts = Object.values(yield* jobs.counts)
     ensure(
       counts.every((count) => count === 0),
@@ -300,7 +300,7 @@ const busyHandlers: Law = {
     const worker = yield* Effect.forkChild(jobs.worker(handler, { grace: 0 }))
     yield* Deferred.await(isRunning)
     yield* TestClock.setTime(10_000)
-    yield* jobs.repeat("tick", Cron.parseUnsafe("* * * * *", "UTC"), 1)
+    yield* jobs.repeat("tick", Cron.parseUnsafe("* * * * *", "UTC"), 1, { overlap: "allow" })
     for (const minute of [1, 2, 3]) {
       yield* TestClock.setTime(60_000 * minute)
       const isAdded = Effect.map(jobs.counts, ({ waiting }) => waiting === minute)

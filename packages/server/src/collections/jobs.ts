@@ -2,16 +2,15 @@
  * Job queues (`DJobs`) over RPC. The handlers of a worker run in the client, which holds their jobs under its session.
  * The server decides all else: limits, retries and schedules.
  */
-import * as DateTime from "effect/DateTime"
 import * as Effect from "effect/Effect"
-import * as Option from "effect/Option"
+import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
-import type { AddOptions, DJobs, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
+import type { DJobs, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
-import { CancelWatch, JobLost, JobSchemas, runWorker, withTimeLimit } from "@weft/domain/internal/client"
-import { cronOf, type JobsForClients, storedCron, StoredCron } from "@weft/domain/internal"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { CancelWatch, JobLost, JobSchemas, NoJobResult, runWorker, withTimeLimit } from "@weft/domain/internal/client"
+import type { JobsForClients } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
 import type { Remote } from "../client/Remote.ts"
 import { upkeep } from "../locks/sessionTable.ts"
@@ -19,10 +18,9 @@ import { Name } from "../protocol/sessionHeaders.ts"
 import { wire, type Wire } from "../protocol/Wire.ts"
 import { limitPayload } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
+import { addingHandle, addingTable } from "./jobs/adding.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
 import { endOf, type Lease, LeaseId, leasing, remoteHandlers, toExit } from "./leases.ts"
-
-const maybeNumber = Schema.optional(Schema.Number)
 
 /** A result that the queue does not keep is not sent. */
 const Dropped = Schema.Null.pipe(
@@ -103,33 +101,12 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
   const result = kept ?? wire<B>(Dropped)
   const job = JobSchemas.jobOf(value, result)
   const id = { id: Schema.String }
+  const finished = { state: JobSchemas.FinishedState }
   return {
     ...controlsTable(h),
     ...workerTable(h, value, result),
-    add: rpc(
-      "write",
-      {
-        value,
-        id: Schema.optional(Schema.String),
-        priority: maybeNumber,
-        delayMillis: maybeNumber,
-        atMillis: maybeNumber,
-        uniqueForMillis: maybeNumber,
-        timeout: maybeNumber,
-        group: Schema.optional(Schema.Struct({ key: Schema.String, concurrency: maybeNumber })),
-        children: Schema.optional(Schema.Array(JobSchemas.JobRef)),
-        onChildFailure: Schema.optional(JobSchemas.OnChildFailure)
-      },
-      Schema.String,
-      ({ atMillis, delayMillis, uniqueForMillis, value, ...options }, server) =>
-        Effect.andThen(
-          server.requireWrite(options.children?.map(({ queue }) => queue) ?? []),
-          h.add(value, { ...options, delay: delayMillis, at: atMillis, uniqueFor: uniqueForMillis })
-        )
-    ),
-    repeat: rpc("write", { ...id, cron: StoredCron, value, priority: maybeNumber }, Schema.Void, (p) =>
-      h.repeat(p.id, cronOf(p.cron), p.value, { priority: p.priority })
-    ),
+    ...addingTable(h, value),
+    awaitResult: rpc("wait", id, result, (p) => h.awaitResult(p.id), { error: NoJobResult }),
     get: rpc("read", id, Schema.Option(job), (p) => h.get(p.id)),
     list: rpc(
       "read",
@@ -141,28 +118,13 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
     childrenOf: rpc("read", JobSchemas.JobRef.fields, Schema.Array(JobSchemas.childOf(result)), (p) => h.childrenOf(p)),
     cancel: rpc("write", id, Schema.Boolean, (p) => h.cancel(p.id)),
     remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
-    retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id))
+    retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id)),
+    retryAll: rpc("write", finished, Schema.Int, (p) => h.retryAll(p.state), { runs: "standalone" }),
+    removeAll: rpc("write", finished, Schema.Int, (p) => h.removeAll(p.state), { runs: "standalone" })
   }
 }
 
 type JobsTable<A, B> = ReturnType<typeof jobsTable<A, B>>
-
-/** Times are sent in milliseconds. */
-const timesOf = ({ at, delay, timeout, uniqueFor }: AddOptions) =>
-  Effect.gen(function* () {
-    const start = at === undefined ? Option.none() : DateTime.make(at)
-    if (at !== undefined && Option.isNone(start)) {
-      return yield* storeError(
-        new InvalidInput({ message: `A job cannot start at ${String(at)}, which is no date. Nothing was sent` })
-      )
-    }
-    return {
-      ...(Option.isSome(start) ? { atMillis: start.value.epochMilliseconds } : {}),
-      ...(timeout === undefined ? {} : { timeout: yield* inMillis("The timeout of a job", timeout) }),
-      ...(delay === undefined ? {} : { delayMillis: yield* inMillis("A delay", delay) }),
-      ...(uniqueFor === undefined ? {} : { uniqueForMillis: yield* inMillis("The time of uniqueFor", uniqueFor) })
-    }
-  })
 
 /** Names a run of a job. A function of the server can complete the job by it (`ServerFunction.completeJob`). */
 export const JobLease = Schema.Struct({ job: Schema.String, session: Name, id: LeaseId })
@@ -243,14 +205,8 @@ export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable
   ...controlsHandle(send),
   ...workersOf({ listen, name, send, store }),
   name,
-  add: (value, options: AddOptions = {}) => {
-    const { children, id, onChildFailure, priority } = options
-    const group = typeof options.group === "string" ? { key: options.group } : options.group
-    const given = { value, id, priority, group, children, onChildFailure }
-    return Effect.flatMap(timesOf(options), (times) => send("add", { ...given, ...times }))
-  },
-  repeat: (id, cron, value, options) =>
-    send("repeat", { id, cron: storedCron(cron), value, priority: options?.priority }),
+  ...addingHandle<A, B>(send),
+  awaitResult: (id) => send("awaitResult", { id }),
   get: (id) => send("get", { id }),
   list: (state, { after, limit } = {}) => send("list", { state, after, ...limitPayload(limit) }),
   counts: send("counts", {}),
@@ -258,7 +214,9 @@ export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable
   childrenOf: ({ id, queue }) => send("childrenOf", { queue, id }),
   cancel: (id) => send("cancel", { id }),
   remove: (id) => send("remove", { id }),
-  retry: (id) => send("retry", { id })
+  retry: (id) => send("retry", { id }),
+  retryAll: (state) => send("retryAll", { state }),
+  removeAll: (state) => send("removeAll", { state })
 })
 
 export interface JobsKind extends KindTypes {

@@ -13,7 +13,7 @@ import { childKey, StoredChild } from "../jobs/flows.ts"
 import { JobCells, withoutRun } from "../jobs/JobCells.ts"
 import { Group, JobRef } from "../jobs/JobSchemas.ts"
 import { decodeJob, encodeJob, type JobRecord } from "../jobs/JobValue.ts"
-import { StoredCron } from "../jobs/StoredCron.ts"
+import { StoredSchedule } from "../jobs/schedules/StoredSchedule.ts"
 import { KeyOf } from "../schema/Key.ts"
 import { type Layout, type Line, keysWithin, onlyKey, storedValue as value, wholeValue } from "./Layout.ts"
 
@@ -37,7 +37,9 @@ const record = {
   started: optionalMillis,
   timeout: optionalMillis,
   cancel: Schema.optionalKey(Schema.Literals(["cancelled", "removed"])),
-  cron: Schema.optionalKey(StoredCron),
+  schedule: Schema.optionalKey(StoredSchedule),
+  maxAttempts: optionalCount,
+  keepResult: optionalMillis,
   hasNext: Schema.optionalKey(Schema.Literal(true)),
   group: Schema.optionalKey(Group),
   slot: optionalCount,
@@ -68,8 +70,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
     // `isNext`: it starts when the job with its id is done.
     Schema.Struct({ id, isNext: Schema.optionalKey(Schema.Literal(true)), state: unfinished, value, ...record }),
     Schema.Struct({ id, state: finished, value, ...record, finished: Schema.Finite }),
-    // The job is gone, but its id is still taken.
-    Schema.Struct({ id, state: Schema.Literal("used"), ...record, uniqueUntil: Schema.Finite }),
+    // The job is gone, but its id is still taken, or its result is kept.
+    Schema.Struct({ id, state: Schema.Literal("used"), ...record, finished: optionalMillis }),
     // A child of the job with this id.
     Schema.Struct({ id, index: Schema.Int, child: StoredChild }),
     Schema.Struct({ controls: Controls })

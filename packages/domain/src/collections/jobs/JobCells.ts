@@ -33,7 +33,7 @@ import { copyOfJob, type JobContent, decodeJob, type JobRecord, encodeJob, type 
 export const maxRecordBytes = 4_096
 
 /** Most jobs that one transaction moves because their time has come. */
-const maxTimedJobs = 256
+export const maxTimedJobs = 256
 
 /** Largest job that is copied into its entry, in bytes. A worker reads a larger one by its id. */
 const maxCopiedBytes = 2_048
@@ -55,13 +55,9 @@ export const isDone = ({ state }: JobRecord): boolean =>
 /** Whether it is settled what becomes of an active job, however its handler ends. */
 export const isDecided = ({ cancel, postponed }: JobRecord): boolean => cancel !== undefined || postponed !== undefined
 
-/** Whether a job with this id can be added again. */
-export const isReplaceable = (record: JobRecord, now: number): boolean =>
-  isDone(record) && (record.uniqueUntil ?? 0) <= now
-
-/** Whether a job that is added with this id runs after this one, whose handler may have read older data. */
-export const canRunAgain = ({ cancel, state, uniqueUntil = 0 }: JobRecord, now: number): boolean =>
-  uniqueUntil <= now && (state === "active" || cancel !== undefined)
+/** Until when the cell of a job that is gone is needed, for its id or for its result. */
+export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: ListPosition): number =>
+  Math.max(uniqueUntil, finished + keepResult)
 
 /** The part of a job that determines its position in a list. */
 export const listPositionOf = (
@@ -131,12 +127,15 @@ export class JobCells {
   readonly slots: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
+  /** `(name, null, "schedule", id)`: a cell for each schedule, because they are few among the delayed jobs. */
+  readonly schedules: Key
   readonly #counters: Key
 
   constructor(name: string) {
     this.name = name
     this.slots = encode([name, null, "slot"])
     this.children = encode([name, null, "children"])
+    this.schedules = encode([name, null, "schedule"])
     this.jobs = encode([name, true])
     this.lists = Object.fromEntries(states.map((state) => [state, encode([name, false, state])])) as typeof this.lists
     this.next = encode([name, null, "next"])
@@ -156,20 +155,35 @@ export class JobCells {
     if (job.record.state !== "waiting") return job
     const waitingKey = this.listKey(id, job.record)
     if (tx.get(waitingKey) !== undefined) return job
-    const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
-    return this.#asActive(tx.range({ start, end: prefixEnd(start), limit: 1 })[0]!.key, job)
+    return this.#asActive(tx.range(this.#runsOf(waitingKey))[0]!.key, job)
   }
 
-  /** Fetches what `getJob` reads of these jobs, in two round trips. */
-  static prefetchJobs(tx: TxView, jobs: ReadonlyArray<readonly [JobCells, string]>): void {
+  /** Where the entry of a waiting job is after a take. */
+  #runsOf(waitingKey: Key): Range {
+    const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
+    return { start, end: prefixEnd(start), limit: 1 }
+  }
+
+  /** Fetches `ranges` and what `getJob` reads of these jobs: one round trip, a second if some wait, a third if some run. */
+  static prefetchJobs(
+    tx: TxView,
+    jobs: ReadonlyArray<readonly [JobCells, string]>,
+    ranges: ReadonlyArray<Range> = []
+  ): void {
     const keys = jobs.map(([cells, id]) => cells.jobs + encodePart(id))
-    tx.prefetch(keys, [])
+    tx.prefetch(keys, ranges)
+    const next: Array<Key> = []
     const entries = jobs.flatMap(([cells, id], i) => {
       const stored = tx.get(keys[i]!)
       const record = stored && decodeJob(stored).record
-      return record?.state === "waiting" ? [cells.listKey(id, record)] : []
+      if (record?.hasNext === true) next.push(cells.next + encodePart(id))
+      return record?.state === "waiting" ? [{ cells, key: cells.listKey(id, record) }] : []
     })
-    tx.prefetch(entries, [])
+    tx.prefetch([...entries.map(({ key }) => key), ...next], [])
+    tx.prefetch(
+      [],
+      entries.flatMap(({ cells, key }) => (tx.get(key) === undefined ? [cells.#runsOf(key)] : []))
+    )
   }
 
   /** Returns the job whose entry in the active list has this key, if it is still there. */
@@ -213,7 +227,7 @@ export class JobCells {
 
   /** The key of a job in the list of its state: by priority, time and run, as far as these matter to the state. */
   listKey(id: string, at: ListPosition): Key {
-    const { finished, group, position, priority, ready, session, started, state, uniqueUntil } = at
+    const { finished, group, position, priority, ready, session, started, state } = at
     const list = this.lists[state]
     const idPart = encodePart(id)
     if (state === "waiting") return list + encodePart(priority) + encodePart(ready) + idPart
@@ -222,7 +236,7 @@ export class JobCells {
       return list + encode(position === undefined ? [null, ready] : [group!.key, position]) + idPart
     if (state === "active")
       return list + encodePart(priority) + encodePart(ready) + idPart + runSuffix(session!, started!)
-    return list + encodePart(state === "delayed" ? ready : state === "used" ? uniqueUntil! : finished!) + idPart
+    return list + encodePart(state === "delayed" ? ready : state === "used" ? usedUntil(at) : finished!) + idPart
   }
 
   /** The id in the key of an entry. */
@@ -244,6 +258,10 @@ export class JobCells {
       if (after.record.slot !== undefined)
         tx.set(this.#slotKey(after.record), fromCounter(after.record.group!.concurrency))
     }
+    if ((before?.record.schedule === undefined) !== (after.record.schedule === undefined)) {
+      if (after.record.schedule === undefined) tx.delete(this.schedules + encodePart(after.id))
+      else tx.set(this.schedules + encodePart(after.id), marker)
+    }
     if (hasCopy(state)) tx.set(to, stored.size > maxCopiedBytes ? marker : copyOfJob(stored))
     else if (from !== to) tx.set(to, marker)
     if (before === undefined || counterOf(before.record.state) !== counterOf(state)) {
@@ -262,6 +280,7 @@ export class JobCells {
   /** Deletes the cells that `replace` has written. */
   protected erase(tx: TxView, job: StoredJob): void {
     if (job.record.slot !== undefined) tx.delete(this.#slotKey(job.record))
+    if (job.record.schedule !== undefined) tx.delete(this.schedules + encodePart(job.id))
     tx.delete(this.listKey(job.id, job.record))
     this.cancelledRuns.update(tx, job, undefined)
     this.#adjustCount(tx, job.record.state, -1)
@@ -270,6 +289,11 @@ export class JobCells {
 
   #adjustCount(tx: TxView, state: JobRecord["state"], delta: number): void {
     if (state !== "used") tx.add(this.#counters + encodePart(counterOf(state)), delta)
+  }
+
+  /** The key of the number of jobs in a state that is done. */
+  counterKey(state: TimedState): Key {
+    return this.#counters + encodePart(state)
   }
 
   /** Fetches all counts in one round trip. Busy workers would change them between two. */
@@ -300,17 +324,21 @@ export class JobCells {
     return entries.map((entry) => this.jobOfEntry(tx, state, entry)!)
   }
 
+  /** Returns the first jobs of a list by time, until a time, as `listBatch` does. */
+  listUntil(tx: TxView, state: TimedState, millis: number, start = this.lists[state]): JobPage {
+    return this.listBatch(tx, state, start, this.#endAfter(state, millis))
+  }
+
   /**
-   * Returns the first jobs of a list by time, until a time. `isMore`: whether others follow. At most `maxTimedJobs`, and
-   * no more than one transaction can write again.
+   * Returns the first jobs of a part of a list. `isMore`: whether others follow. At most `maxTimedJobs`, and no more than
+   * one transaction can write again.
    */
-  listUntil(tx: TxView, state: TimedState, millis: number): JobPage {
+  listBatch(tx: TxView, state: TimedState, from: Key, end: Key): JobPage {
     const jobs: Array<StoredJob> = []
-    const end = this.#endAfter(state, millis)
     // A schedule writes its value twice, and the caller may write other jobs.
     const maxBytes = limitsOf(tx).requestBytes / 4
     let bytes = 0
-    let start = this.lists[state]
+    let start = from
     // Begins with few, because they may be too large for one response of the store.
     for (let limit = 16; limit > 0; limit = Math.min(2 * limit, maxTimedJobs - jobs.length)) {
       const page = this.listJobs(tx, state, { start, end, limit })

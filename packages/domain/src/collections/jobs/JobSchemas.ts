@@ -13,6 +13,17 @@ export const Group = Schema.Struct({ key: Schema.String, concurrency: Schema.Int
 
 export const OnChildFailure = Schema.Literals(["wait", "continue"])
 
+export const FinishedState = Schema.Literals(["completed", "dead", "cancelled"])
+
+export const OnDuplicate = Schema.Literals(["keep", "replace", "debounce"])
+
+export const Added = Schema.Struct({
+  id: Schema.String,
+  outcome: Schema.Literals(["added", "kept", "replaced", "debounced", "next"])
+})
+
+export const Overlap = Schema.Literals(["skip", "allow"])
+
 export const ChildState = Schema.Literals(["pending", "completed", "dead", "cancelled", "removed"])
 
 const maybe = Schema.UndefinedOr
@@ -33,6 +44,7 @@ export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(
     startedMillis: maybe(Schema.Number),
     finishedMillis: maybe(Schema.Number),
     repeats: Schema.Boolean,
+    maxAttempts: maybe(Schema.Int),
     isCancelling: Schema.Boolean,
     timeoutMillis: maybe(Schema.Number),
     session: maybe(Schema.String),

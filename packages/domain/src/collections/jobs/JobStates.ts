@@ -3,16 +3,17 @@
  * tell groups and flows. docs/internals/JOBS.md has a diagram.
  */
 import * as Hash from "effect/Hash"
+import type { Key } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import * as Flows from "./flows.ts"
 import * as Groups from "./groups.ts"
-import { isDecided, isDone, JobCells, maxRecordBytes, type StoredJob, withoutRun } from "./JobCells.ts"
+import { isDecided, isDone, JobCells, maxRecordBytes, type StoredJob, usedUntil, withoutRun } from "./JobCells.ts"
 import { decodeJob, encodeJob, type JobContent, type JobRecord } from "./JobValue.ts"
 import { finiteMillis } from "./newJob.ts"
-import { nextTime } from "./StoredCron.ts"
+import { scheduledId, timeAfter, unlessEnded } from "./schedules/StoredSchedule.ts"
 
 /** Crashes after which a job is dead. It may be what kills its processes. */
 const maxCrashes = 10
@@ -31,13 +32,22 @@ const backoffAfterCrash = (crashes: number, seed: string): number =>
 /** Characters kept of an error. */
 const maxFailureCharacters = 500
 
-/** How late a schedule may add each of its jobs, in milliseconds. Older times become one job. */
+/** How late a schedule that allows overlaps may add each of its jobs, in milliseconds. Older times become one job. */
 const maxLateMillis = 60_000
 
 /** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
 const unreadableMillis = { min: 1_000, max: 60_000 }
 
 const removed = { state: "removed" }
+
+/** What a job keeps when it starts anew, and what a schedule gives its jobs. */
+const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRecord) => ({
+  priority,
+  group,
+  timeout,
+  maxAttempts,
+  keepResult
+})
 
 export class JobStates extends JobCells {
   // Every change -----------------------------------------------------------------------------------------------------
@@ -60,6 +70,25 @@ export class JobStates extends JobCells {
     if (failure === undefined) this.#enter(tx, undefined, { ...job, record }, isPending)
     else
       this.replace(tx, undefined, { ...job, record: { ...record, state: "dead", failure, finished: tx.nowMillis() } })
+  }
+
+  /**
+   * Gives a job that is neither active nor done the value and the options of `given`, and drops the next one with its id,
+   * which is older. It keeps its parents and children. Unless it `moves` to the time of `given`, it keeps its time and its
+   * place in its group. Throws `StoreError` (`LimitExceeded`) if its record would have no room.
+   */
+  update(tx: TxView, job: StoredJob, given: StoredJob & { readonly value: Value }, moves: boolean): void {
+    checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
+    const { added, children, group, hasNext, parents, position, ready, slot, state } = job.record
+    if (hasNext === true) tx.delete(this.next + encodePart(job.id))
+    const record = { ...given.record, added, children, parents }
+    if (!moves && group?.key === record.group?.key)
+      return this.replace(tx, job, { ...given, record: { ...record, state, ready, group, slot, position } })
+    const time = moves ? record : { state: state === "delayed" ? state : ("waiting" as const), ready }
+    // It leaves its group before it joins one, which may be the same.
+    this.erase(tx, job)
+    Groups.leave(tx, this, job.record)
+    this.#enter(tx, undefined, { ...given, record: { ...record, ...time } })
   }
 
   #add(tx: TxView, before: StoredJob | undefined, job: StoredJob): void {
@@ -97,7 +126,7 @@ export class JobStates extends JobCells {
     if (stays) this.replace(tx, job, { ...job, record: { ...rest, parents } })
     else this.#discard(tx, job)
     Groups.leave(tx, this, job.record)
-    if (!stays) this.#fillPlace(tx, job)
+    if (!stays) this.#fillPlace(tx, job, record)
     for (const each of settled) JobStates.#tellParent(tx, each)
   }
 
@@ -115,14 +144,18 @@ export class JobStates extends JobCells {
     if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
   }
 
-  /** After a job is gone: the next job with its id takes its place, or else its id may stay taken for a while. */
-  #fillPlace(tx: TxView, job: StoredJob): void {
-    const next = this.#takeNext(tx, job)
-    if (next !== undefined) return this.#enter(tx, undefined, next)
-    const { added, priority, ready, state, uniqueUntil = 0 } = job.record
-    if (state === "used" || uniqueUntil <= tx.nowMillis()) return
-    const record: JobRecord = { state: "used", priority, added, ready, uniqueUntil }
-    this.replace(tx, undefined, { id: job.id, value: undefined, record })
+  /** After a job is gone: the next job with its id takes its place, or else its id and its result may stay for a while. */
+  #fillPlace(tx: TxView, job: StoredJob, ended = job.record): void {
+    const next = this.nextOf(tx, job)
+    if (next !== undefined) {
+      tx.delete(this.next + encodePart(job.id))
+      return this.#enter(tx, undefined, next)
+    }
+    const { added, finished, keepResult, priority, ready, result, resultShape, state, uniqueUntil } = ended
+    if (state === "used" || (uniqueUntil ?? keepResult) === undefined) return
+    const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result, resultShape }
+    const record: JobRecord = { state: "used", priority, added, ready, uniqueUntil, ...kept }
+    if (usedUntil(record) > tx.nowMillis()) this.replace(tx, undefined, { id: job.id, value: undefined, record })
   }
 
   /** Kills a parent whose child has ended without a result, or starts it after its last child. */
@@ -191,20 +224,58 @@ export class JobStates extends JobCells {
 
   // The next job with an id ------------------------------------------------------------------------------------------
 
-  /** Adds a job that starts when the active one with its id is done. Does nothing if there is such a job already. */
+  /** Adds a job that starts when the active one with its id is done. It replaces one that was added before. */
   putNext(tx: TxView, active: StoredJob, next: JobContent & { readonly value: Value }): void {
-    if (active.record.hasNext === true) return
     checkRoomToGrow(tx, this.jobs, next.value, maxRecordBytes)
     tx.set(this.next + encodePart(active.id), encodeJob(next))
-    this.move(tx, active, { ...active.record, hasNext: true })
+    if (active.record.hasNext !== true) this.move(tx, active, { ...active.record, hasNext: true })
   }
 
-  #takeNext(tx: TxView, { id, record }: StoredJob): StoredJob | undefined {
+  /** Returns the job that starts when this one is done. */
+  nextOf(tx: TxView, { id, record }: StoredJob): StoredJob | undefined {
     if (record.hasNext !== true) return undefined
     const stored = tx.get(this.next + encodePart(id))
-    if (stored === undefined) return undefined
-    tx.delete(this.next + encodePart(id))
-    return { id, ...decodeJob(stored) }
+    return stored && { id, ...decodeJob(stored) }
+  }
+
+  // Schedules --------------------------------------------------------------------------------------------------------
+
+  /** Adds the job of a schedule that is due, or skips this time. Then the schedule waits for its next time, or ends. */
+  #runSchedule(tx: TxView, job: StoredJob): void {
+    const { ready } = job.record
+    const before = job.record.schedule!
+    const isSkipped = this.#isBusy(tx, job)
+    if (!isSkipped) this.#addScheduled(tx, job, ready)
+    const schedule = isSkipped
+      ? { ...before, skipped: (before.skipped ?? 0) + 1 }
+      : { ...before, last: ready, skipped: undefined }
+    const after = Math.max(ready, tx.nowMillis() - (schedule.overlap === "skip" ? 0 : maxLateMillis))
+    const next = unlessEnded(schedule, timeAfter(schedule, after))
+    if (next === undefined) this.delete(tx, job)
+    else this.move(tx, job, { ...job.record, ready: next, schedule })
+  }
+
+  /** The key of the job that must be done before a schedule adds the next one. */
+  #lastOf({ id, record: { schedule } }: StoredJob): Key | undefined {
+    if (schedule?.last === undefined || schedule.overlap === "allow") return undefined
+    return this.jobs + encodePart(scheduledId(id, schedule.last))
+  }
+
+  /** Whether a schedule waits for its last job. It does not read that job's entry, which a take would change. */
+  #isBusy(tx: TxView, schedule: StoredJob): boolean {
+    const last = this.#lastOf(schedule)
+    const stored = last === undefined ? undefined : tx.get(last)
+    return stored !== undefined && !isDone(decodeJob(stored).record)
+  }
+
+  /** Adds the job for a time of a schedule. */
+  #addScheduled(tx: TxView, schedule: StoredJob, ready: number): void {
+    const id = scheduledId(schedule.id, ready)
+    const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ready }
+    const before = this.getJob(tx, id)
+    // `retry` may come at the very time whose job already waits or runs.
+    if (before?.record.state === "active") this.putNext(tx, before, { value: schedule.value!, record })
+    else if (before === undefined || isDone(before.record)) this.#add(tx, before, { id, value: schedule.value, record })
   }
 
   // States -----------------------------------------------------------------------------------------------------------
@@ -212,34 +283,23 @@ export class JobStates extends JobCells {
   /** Makes delayed jobs ready whose time has come. Returns whether more are due. */
   makeDueJobsReady(tx: TxView): boolean {
     const { isMore, jobs } = this.listUntil(tx, "delayed", tx.nowMillis())
-    for (const job of jobs) this.makeJobReady(tx, job, job.record.ready)
+    const lastJobs = jobs.flatMap((job) => this.#lastOf(job) ?? [])
+    if (lastJobs.length > 1) tx.prefetch(lastJobs, [])
+    for (const job of jobs) {
+      if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
+      else this.#runSchedule(tx, job)
+    }
     return isMore
   }
 
-  /** Makes a job ready. A schedule adds a job, and waits for its next time. */
-  makeJobReady(tx: TxView, job: StoredJob, ready: number): void {
-    const { id, record, value } = job
-    const { cron, priority } = record
-    if (cron === undefined) return this.move(tx, job, { ...record, state: "waiting", ready })
-    const now = tx.nowMillis()
-    const jobId = `${id}@${new Date(ready).toISOString()}`
-    const added: JobRecord = { state: "waiting", priority, added: now, ready }
-    const before = this.getJob(tx, jobId)
-    // `retry` may come at the very time whose job already runs.
-    if (before?.record.state === "active") this.putNext(tx, before, { value: value!, record: added })
-    else this.#add(tx, before, { id: jobId, value, record: added })
-    const next = nextTime(cron, Math.max(ready, now - maxLateMillis))
-    if (next === undefined) this.delete(tx, job)
-    else this.move(tx, job, { ...record, ready: next })
-  }
-
-  /** Starts a job that is delayed or done as if it was new. */
-  restart(tx: TxView, job: StoredJob): void {
-    const { added, children, cron, group, hasNext, parents, priority, slot, timeout, uniqueUntil } = job.record
-    const ready = tx.nowMillis()
-    const kept = { priority, added, uniqueUntil, hasNext, group, slot, children, parents, timeout }
-    if (cron === undefined) this.move(tx, job, { ...kept, state: "waiting", ready })
-    else this.makeJobReady(tx, job, ready)
+  /** Starts a job that is delayed or done as if it was new. A schedule adds a job, and keeps its time. */
+  restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
+    const { added, children, hasNext, parents, schedule, slot, uniqueUntil } = job.record
+    const kept = { ...optionsOf(job.record), added, uniqueUntil, hasNext, slot, children, parents }
+    if (schedule === undefined) return this.move(tx, job, { ...kept, state: "waiting", ready })
+    const isBusy = this.#isBusy(tx, job)
+    this.#addScheduled(tx, job, ready)
+    if (!isBusy) this.move(tx, job, { ...job.record, schedule: { ...schedule, last: ready, skipped: undefined } })
   }
 
   /** Delays a job that this process cannot read, by a quarter of the time since it was added, within limits. */

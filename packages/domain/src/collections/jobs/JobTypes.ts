@@ -3,7 +3,6 @@
  * them.
  */
 import type * as Cron from "effect/Cron"
-import type * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
@@ -11,7 +10,10 @@ import * as Schema from "effect/Schema"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
 import type { QueueControls } from "./control/ControlTypes.ts"
+import type { Added, AddOptions, NewJob } from "./adding/AddTypes.ts"
+import type { NoJobResult } from "./finished/NoJobResult.ts"
 import type * as JobSchemas from "./JobSchemas.ts"
+import type { JobSchedule, RepeatOptions } from "./schedules/ScheduleTypes.ts"
 
 /**
  * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, or for
@@ -20,18 +22,11 @@ import type * as JobSchemas from "./JobSchemas.ts"
  */
 export type State = typeof JobSchemas.State.Type
 
-/** Names a job among all queues of a store. `DJobs.ref` makes one, and a `Run` is one. */
-export interface JobRef {
-  readonly queue: string
-  readonly id: string
-}
+/** The state of a job that is done. */
+export type FinishedState = typeof JobSchemas.FinishedState.Type
 
-/**
- * What a parent does if a child has no result. `wait`: while the child is dead, the parent stays blocked, so `retry` of the
- * child continues the flow. If the child is cancelled or removed, the parent is dead. `continue`: the parent starts in
- * any case, and sees what has happened.
- */
-export type OnChildFailure = typeof JobSchemas.OnChildFailure.Type
+/** Names a job among all queues of a store. `DJobs.ref` makes one, and a `Run` is one. */
+export type JobRef = typeof JobSchemas.JobRef.Type
 
 /** A child as its parent sees it. The parent keeps this, even if the child is gone. */
 export interface Child<out B = unknown> {
@@ -42,42 +37,6 @@ export interface Child<out B = unknown> {
   readonly result: Option.Option<B>
   /** The last error of a dead child. */
   readonly failure: string | undefined
-}
-
-export interface AddOptions {
-  /**
-   * Name of the job, at most 1,000 characters. While a job with this id waits, `add` changes nothing. While it runs,
-   * `add` adds one that starts when the first is done, because that may have read older data. A job that is completed or
-   * dead is replaced. Default: a new id.
-   */
-  readonly id?: string | undefined
-  /**
-   * How long `add` ignores this id from now on, even if the job runs or is done. `Duration.infinity` means forever.
-   * Default: 0.
-   */
-  readonly uniqueFor?: Duration.Input | undefined
-  /** Jobs with a lower number start first. Default: 0. */
-  readonly priority?: number | undefined
-  /** Starts the job after this time. */
-  readonly delay?: Duration.Input | undefined
-  /** Starts the job at this time. Give either `at` or `delay`. */
-  readonly at?: DateTime.DateTime.Input | undefined
-  /**
-   * Jobs of one group run one after the other, in the order in which they were added or became due, or `concurrency` (1 to
-   * 1,000) at a time. A job that waits for its next attempt holds up its group, and a dead one does not. Groups take turns,
-   * however many jobs each has. The key has at most 200 characters. `add` then reads the last job of the group, so it
-   * conflicts with other additions to that group.
-   */
-  readonly group?: string | { readonly key: string; readonly concurrency?: number | undefined } | undefined
-  /**
-   * Starts the job after these have completed: at most 10,000, of any queues of the store. They must exist, so add them in
-   * the same transaction. A job may be the child of up to 64 others. `DJobs.childrenOf` returns their results.
-   */
-  readonly children?: ReadonlyArray<JobRef> | undefined
-  /** Replaces the `timeout` of the queue for this job. `Duration.infinity` means none. */
-  readonly timeout?: Duration.Input | undefined
-  /** Default: `wait`. */
-  readonly onChildFailure?: OnChildFailure | undefined
 }
 
 /** A job as others see it. Times are in milliseconds since 1970. */
@@ -103,6 +62,8 @@ export interface Job<out A, out B = unknown> {
   readonly finishedMillis: number | undefined
   /** Whether this is a schedule (`repeat`). `readyMillis` is the time of its next job. */
   readonly repeats: boolean
+  /** Its own `maxAttempts`, if it has one. */
+  readonly maxAttempts: number | undefined
   /** Whether it was cancelled or removed, and its handler has not ended yet. */
   readonly isCancelling: boolean
   /** Its own `timeout`, if it has one. */
@@ -172,18 +133,37 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> extends Queu
     /** For `Effect.forEach(values, jobs.add)`, which also passes an index. */
     (value: A): Effect.Effect<string, StoreError, R>
   }
+  /** Like `add`, but also tells what has happened if a job with the id existed. */
+  readonly submit: (value: A, options?: AddOptions) => Effect.Effect<Added, StoreError, R>
   /**
-   * Adds a job at each time of `cron`, once, however many workers there are. Replaces the schedule with this id. Fails
-   * (`InvalidInput`) if a job that is not done has it. `remove` ends the schedule. Times that were missed by more than a
-   * minute, because no worker ran, become one job. Give the cron a time zone. Otherwise that of the worker's machine
-   * counts.
+   * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and children in
+   * one round trip, and up to two more if such jobs wait or run. They must fit into one transaction (`LimitExceeded`).
+   */
+  readonly addAll: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
+  /**
+   * Waits until the job with this id is done, and returns its result, or `undefined` if the queue has no Schema for results.
+   * If a newer job has replaced or followed it, the result is that of the newer one. Fails with `NoJobResult` if the job is
+   * dead, cancelled or gone. A queue without `result` keeps no completed jobs by default, so add the job with `keepResult`.
+   * It reads one cell, and does not poll. A job starts only after its commit, so wait outside of the transaction that adds it.
+   */
+  readonly awaitResult: (id: string) => Effect.Effect<B, NoJobResult | StoreError, R>
+  /**
+   * Adds a job at each time of a `Cron` or an interval, once, however many workers there are. By default a time is skipped
+   * while the last job is not done. Replaces the schedule with this id. Fails (`InvalidInput`) if a job that is not done has
+   * it. `remove` ends the schedule. Times that were missed because no worker ran become one job. Give a `Cron` a time zone.
+   * Otherwise that of the worker's machine counts.
    */
   readonly repeat: (
     id: string,
-    cron: Cron.Cron,
+    times: Cron.Cron | Duration.Input,
     value: A,
-    options?: { readonly priority?: number | undefined }
+    options?: RepeatOptions
   ) => Effect.Effect<void, StoreError, R>
+  /** Returns up to `limit` (100) schedules, in the order of their ids. For the next page, pass the last id as `after`. */
+  readonly schedules: (page?: {
+    readonly after?: string | undefined
+    readonly limit?: number | undefined
+  }) => Effect.Effect<ReadonlyArray<JobSchedule<A>>, StoreError, R>
   /**
    * Runs jobs until you interrupt it. If a handler fails, its job is retried, and the worker goes on. A handler may run
    * twice for one job, for example after its process has died. See `Run.complete` for results that count once.
@@ -234,4 +214,11 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> extends Queu
    * `false` if there is no such job.
    */
   readonly retry: (id: string) => Effect.Effect<boolean, StoreError, R>
+  /**
+   * Retries all jobs that are in this state now, in the order in which they ended. They keep their priorities. Returns how
+   * many. Outside of a transaction it commits up to 256 at a time, so after an error or an interruption call it again.
+   */
+  readonly retryAll: (state: FinishedState) => Effect.Effect<number, StoreError, R>
+  /** Removes all jobs that are in this state now, and frees their ids. Returns how many. It commits as `retryAll` does. */
+  readonly removeAll: (state: FinishedState) => Effect.Effect<number, StoreError, R>
 }

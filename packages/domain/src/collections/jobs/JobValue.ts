@@ -15,11 +15,11 @@ import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, isAscii, withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import type { JobRef, State } from "./JobTypes.ts"
-import type { StoredCron } from "./StoredCron.ts"
+import type { StoredSchedule } from "./schedules/StoredSchedule.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
 export interface JobRecord {
-  /** `used`: the job is done and gone, but its id is still taken. */
+  /** `used`: the job is done and gone, but its id is still taken, or its result is still kept. Then it has `finished`. */
   readonly state: State | "used"
   readonly priority: number
   readonly added: number
@@ -46,7 +46,11 @@ export interface JobRecord {
   readonly cancel?: "cancelled" | "removed" | undefined
   /** The same for a job that its handler has put off: it is delayed until this time. */
   readonly postponed?: number | undefined
-  readonly cron?: StoredCron | undefined
+  readonly schedule?: StoredSchedule | undefined
+  /** After how many failures it is dead at the latest. */
+  readonly maxAttempts?: number | undefined
+  /** How long its result is kept after it has completed. */
+  readonly keepResult?: number | undefined
   /** Whether a job with this id was added during a run. It has a cell of its own, and starts when this one is done. */
   readonly hasNext?: boolean | undefined
   readonly group?: Group | undefined
@@ -71,7 +75,16 @@ export interface ParentLink extends JobRef {
 /** What determines the position of a job in a list. */
 export type ListPosition = Pick<
   JobRecord,
-  "state" | "priority" | "ready" | "session" | "started" | "finished" | "uniqueUntil" | "group" | "position"
+  | "state"
+  | "priority"
+  | "ready"
+  | "session"
+  | "started"
+  | "finished"
+  | "uniqueUntil"
+  | "keepResult"
+  | "group"
+  | "position"
 >
 
 /** The content of a stored job. */

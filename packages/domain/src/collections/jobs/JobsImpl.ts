@@ -1,7 +1,6 @@
 /** Implements `DJobs`, a job queue in a store: adding, running, listing and removing jobs. */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
-import type * as Cron from "effect/Cron"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
@@ -29,24 +28,15 @@ import { queueControls } from "./control/controls.ts"
 import type { QueueControls } from "./control/ControlTypes.ts"
 import { withTimeLimit } from "./control/timeLimit.ts"
 import { Dispatcher } from "./Dispatcher.ts"
-import {
-  attemptsOf,
-  canRunAgain,
-  isCopy,
-  isDecided,
-  isDone,
-  isReplaceable,
-  listPositionOf,
-  type StoredJob
-} from "./JobCells.ts"
+import { attemptsOf, isCopy, isDecided, isDone, listPositionOf, type StoredJob } from "./JobCells.ts"
 import * as Flows from "./flows.ts"
 import { states } from "./JobSchemas.ts"
 import type { JobStates } from "./JobStates.ts"
 import type { JobLimits } from "./JobLimits.ts"
 import {
-  type AddOptions,
   type Child,
   type DJobs,
+  type FinishedState,
   type Job,
   JobLost,
   type JobRef,
@@ -56,9 +46,15 @@ import {
 } from "./JobTypes.ts"
 import type { JobRecord } from "./JobValue.ts"
 import { decodeProgress, encodeProgress, type ResultCodec } from "./reportCodec.ts"
-import { finiteMillis, invalidInput, newJob, startMillis } from "./newJob.ts"
+import { finiteMillis, invalidInput, startMillis } from "./newJob.ts"
 import { backoffAfter } from "./backoffAfter.ts"
-import { nextTime, storedCron, timeAfterReplacing } from "./StoredCron.ts"
+import { addJob, addJobs, checkRef } from "./adding/addJobs.ts"
+import type { AddOptions, NewJob } from "./adding/AddTypes.ts"
+import { removeAll, retryAll } from "./finished/allFinished.ts"
+import { awaitResult } from "./finished/awaitResult.ts"
+import type { KeepCounts } from "./finished/keepCounts.ts"
+import { findJob, type JobQueue } from "./JobQueue.ts"
+import { listSchedules, setSchedule } from "./schedules/repeat.ts"
 import { isTemporary, runWorker } from "./runWorker.ts"
 import { Maintenance } from "./Maintenance.ts"
 
@@ -74,6 +70,8 @@ export interface Settings<B> {
   readonly retry: Schedule.Schedule<unknown>
   /** How long jobs are kept that are done. */
   readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
+  /** How many of them are kept, if that is limited. */
+  readonly keepCounts: KeepCounts
   readonly timeoutMillis: number | undefined
   /** Converts results to JSON and back. `undefined`: results are not kept. */
   readonly result: ResultCodec<B> | undefined
@@ -103,7 +101,7 @@ export interface JobsForClients<A, B> {
 export class JobsImpl<A, B> implements DJobs<A, B, any> {
   readonly name: string
   readonly #base: Collection<A>
-  readonly #ids: KeyOf<string>
+  readonly #queue: JobQueue<A>
   readonly #cells: JobStates
   readonly #limits: JobLimits
   readonly #settings: Settings<B>
@@ -118,7 +116,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<B>) {
     this.name = base.name
     this.#base = base
-    this.#ids = ids
+    this.#queue = { base, ids, cells }
     this.#cells = cells
     this.#limits = limits
     this.#settings = settings
@@ -131,7 +129,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.endInterrupted(tx, stored))
     }
     this.#handlers = new LeasedHandlers(provider)
-    this.#maintenance = new Maintenance(base, cells, settings.keepMillis)
+    this.#maintenance = new Maintenance(base, cells, settings.keepMillis, settings.keepCounts)
     const cancellations = ({ id }: Sessions.Session, seen: number) =>
       outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
     this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
@@ -172,76 +170,32 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   // Adding -----------------------------------------------------------------------------------------------------------
 
-  readonly add = (value: A, options?: AddOptions) => {
-    return this.#base.operation("add", (tx) => {
-      const { id, record } = newJob(tx, options)
-      // Nobody else has a new id, so it need not be read.
-      const before = options?.id === undefined ? undefined : this.#findJob(tx, id)
-      if (before?.record.cron !== undefined) {
-        throw invalidInput(
-          `The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`
-        )
-      }
-      const children = this.#childrenOf(options)
-      if (before === undefined || isReplaceable(before.record, tx.nowMillis()))
-        this.#put(tx, id, value, before, record, children)
-      else if (children !== undefined) {
-        Flows.refuseCycle(tx, this.ref(id), children.jobs)
-        if (canRunAgain(before.record, tx.nowMillis()))
-          throw invalidInput(`The ${labelOf(id)} runs, and a job with children cannot follow it. Give that another id`)
-      } else if (canRunAgain(before.record, tx.nowMillis()))
-        this.#cells.putNext(tx, before, { value: this.#base.encode(tx, value, this.#cells.next), record })
-      return id
-    })
+  readonly add = (value: A, options?: AddOptions) =>
+    this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options).id)
+
+  readonly submit = (value: A, options?: AddOptions) =>
+    this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options))
+
+  readonly addAll = (given: Iterable<NewJob<A>>) => {
+    const jobs = Array.from(given)
+    return this.#base.operation("addAll", (tx) => addJobs(this.#queue, tx, jobs))
   }
 
-  readonly repeat = (id: string, cron: Cron.Cron, value: A, options?: { readonly priority?: number | undefined }) => {
-    return this.#base.operation("repeat", (tx) => {
-      const { record } = newJob(tx, { id, priority: options?.priority })
-      const stored = storedCron(cron)
-      const now = tx.nowMillis()
-      const next = nextTime(stored, now)
-      if (next === undefined) throw invalidInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
-      const before = this.#findJob(tx, id)
-      if (before !== undefined && before.record.cron === undefined && !isDone(before.record)) {
-        throw invalidInput(
-          `The id ${JSON.stringify(id)} belongs to a job that is not done. Give the schedule another id, or remove the job`
-        )
-      }
-      const ready = before === undefined ? next : timeAfterReplacing(before.record, stored, next, now)
-      this.#put(tx, id, value, before, { ...record, state: "delayed", ready, cron: stored })
-    })
-  }
+  readonly awaitResult = (id: string) => awaitResult(this.#queue, this.#settings.result, id)
 
-  #put(
-    tx: TxView,
-    id: string,
-    value: A,
-    before: StoredJob | undefined,
-    record: JobRecord,
-    children?: Flows.Children
-  ): void {
-    const encoded = this.#base.encode(tx, value, this.#cells.jobs)
-    this.#cells.put(tx, before, { id, value: encoded, record }, children)
-  }
+  readonly repeat: DJobs<A, B, any>["repeat"] = (id, times, value, options) =>
+    this.#base.operation("repeat", (tx) => setSchedule(this.#queue, tx, id, times, value, options))
 
-  #childrenOf({ children = [], onChildFailure: onFailure = "wait" }: AddOptions = {}): Flows.Children | undefined {
-    if (onFailure !== "wait" && onFailure !== "continue")
-      throw invalidInput(`onChildFailure must be "wait" or "continue", not ${JSON.stringify(onFailure)}`)
-    for (const child of children) this.#checkRef(child)
-    return children.length === 0 ? undefined : { jobs: children, onFailure }
-  }
-
-  /** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
-  #checkRef({ id, queue }: JobRef): void {
-    for (const part of [queue, id]) this.#ids.encode(this.#cells.jobs, part)
-  }
+  readonly schedules: DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>
+    this.#base.operation("schedules", (tx) =>
+      listSchedules(this.#queue, tx, after, wholeNumber("The limit", limit, 1, maxPageJobs))
+    )
 
   readonly ref = (id: string): JobRef => ({ queue: this.name, id })
 
   readonly childrenOf = (parent: JobRef) => {
     return this.#base.operation("childrenOf", (tx): ReadonlyArray<Child<B>> => {
-      this.#checkRef(parent)
+      checkRef(this.#queue, parent)
       return Flows.list(tx, parent)
         .filter(({ queue }) => queue === this.name)
         .map((child) => ({
@@ -252,12 +206,6 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
           failure: child.failure
         }))
     })
-  }
-
-  /** The job with an id that comes from a caller. Throws `StoreError` (`InvalidInput`) if it can't be one. */
-  #findJob(tx: TxView, id: string): StoredJob | undefined {
-    this.#ids.encode(this.#cells.jobs, id)
-    return this.#cells.getJob(tx, id)
   }
 
   #decode(tx: TxView, { id, value }: StoredJob): Result.Result<A, StoreError> {
@@ -376,11 +324,14 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     return Effect.gen({ self: this }, function* () {
       const now = yield* Clock.currentTimeMillis
       const { failures = 0, firstFailed = now } = job.record
-      const backoff = yield* backoffAfter(this.#settings.retry, Cause.squash(cause), {
-        failures: failures + 1,
-        firstFailed,
-        now
-      })
+      const isLast = failures + 1 >= (job.record.maxAttempts ?? Number.POSITIVE_INFINITY)
+      const backoff = isLast
+        ? undefined
+        : yield* backoffAfter(this.#settings.retry, Cause.squash(cause), {
+            failures: failures + 1,
+            firstFailed,
+            now
+          })
       const failure = messageOf(cause)
       let isFailure = false
       const isOurs = yield* this.#base.operation("failed", (tx) =>
@@ -509,7 +460,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       readyMillis: ready,
       startedMillis: started,
       finishedMillis: finished,
-      repeats: record.cron !== undefined,
+      repeats: record.schedule !== undefined,
+      maxAttempts: record.maxAttempts,
       isCancelling: record.cancel !== undefined,
       timeoutMillis: record.timeout,
       session,
@@ -521,7 +473,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   readonly get = (id: string) => {
     return this.#base.operation("get", (tx): Option.Option<Job<A, B>> => {
-      const stored = this.#findJob(tx, id)
+      const stored = findJob(this.#queue, tx, id)
       return stored === undefined || stored.record.state === "used"
         ? Option.none()
         : Option.some(this.#toJob(tx, stored))
@@ -575,9 +527,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   readonly cancel = (id: string) => {
     return this.#base.operation("cancel", (tx) => {
-      const job = this.#findJob(tx, id)
+      const job = findJob(this.#queue, tx, id)
       if (job === undefined || isDone(job.record)) return false
-      if (job.record.cron !== undefined)
+      if (job.record.schedule !== undefined)
         throw invalidInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
       this.#cells.cancel(tx, job)
       return true
@@ -586,7 +538,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   readonly remove = (id: string) => {
     return this.#base.operation("remove", (tx) => {
-      const job = this.#findJob(tx, id)
+      const job = findJob(this.#queue, tx, id)
       if (job === undefined) return false
       this.#cells.remove(tx, job)
       return job.record.state !== "used"
@@ -595,10 +547,14 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
 
   readonly retry = (id: string) => {
     return this.#base.operation("retry", (tx) => {
-      const job = this.#findJob(tx, id)
+      const job = findJob(this.#queue, tx, id)
       if (job === undefined || !["delayed", "completed", "dead", "cancelled"].includes(job.record.state)) return false
       this.#cells.restart(tx, job)
       return true
     })
   }
+
+  readonly retryAll = (state: FinishedState) => retryAll(this.#queue, state)
+
+  readonly removeAll = (state: FinishedState) => removeAll(this.#queue, state)
 }

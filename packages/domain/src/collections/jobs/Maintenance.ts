@@ -15,6 +15,7 @@ import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
+import { type KeepCounts, removeExcess } from "./finished/keepCounts.ts"
 import type { TimedState, WorkerName } from "./JobCells.ts"
 import type { JobStates } from "./JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
@@ -52,16 +53,19 @@ export class Maintenance {
   readonly #cells: JobStates
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
   readonly #kept: ReadonlyArray<readonly [TimedState, number]>
+  readonly #keepCounts: KeepCounts
   /** When `process` last did this, for each engine. */
   readonly #ranMillis = new WeakMap<object, number>()
 
   constructor(
     base: Collection<any>,
     cells: JobStates,
-    keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
+    keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number },
+    keepCounts: KeepCounts
   ) {
     this.#base = base
     this.#cells = cells
+    this.#keepCounts = keepCounts
     this.#kept = [
       ["completed", keepMillis.completed],
       ["dead", keepMillis.dead],
@@ -148,7 +152,8 @@ export class Maintenance {
         if (wakes) cells.idleWorkers.wakeOne(tx)
         return isDue && this.#doDue(tx)
       })
-      const isMore = (claims || isDue || wakes) && (yield* work)
+      const isMoreDue = (claims || isDue || wakes) && (yield* work)
+      const isMore = (isScheduler && (yield* removeExcess(this.#base, cells, this.#keepCounts))) || isMoreDue
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
@@ -202,10 +207,11 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        return Effect.map(
+        return Effect.zipWith(
           this.#base.operation("keep", (tx) => this.#doDue(tx)),
-          (isMore) => {
-            if (isMore) this.#ranMillis.delete(engine)
+          removeExcess(this.#base, this.#cells, this.#keepCounts),
+          (isMoreDue, isMoreKept) => {
+            if (isMoreDue || isMoreKept) this.#ranMillis.delete(engine)
           }
         )
       })

@@ -15,9 +15,10 @@ import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import type { OnChildFailure } from "./adding/AddTypes.ts"
 import { isDone, JobCells, keysAfter, type StoredJob } from "./JobCells.ts"
 import * as JobSchemas from "./JobSchemas.ts"
-import type { JobRef, OnChildFailure } from "./JobTypes.ts"
+import type { JobRef } from "./JobTypes.ts"
 import type { JobRecord, ParentLink } from "./JobValue.ts"
 import { invalidInput, limitExceeded } from "./newJob.ts"
 
@@ -130,7 +131,7 @@ export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: E
   return { settled, parents: waiting.length === 0 ? undefined : waiting }
 }
 
-const cellsByQueue = (): ((queue: string) => JobCells) => {
+export const cellsByQueue = (): ((queue: string) => JobCells) => {
   const known = new Map<string, JobCells>()
   return (queue) => known.get(queue) ?? known.set(queue, new JobCells(queue)).get(queue)!
 }
@@ -159,7 +160,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     }
     if (queue === cells.name && childId === id) throw cycle(parent, child)
     const job = cellsOf(queue).getJob(tx, childId)
-    if (job === undefined || job.record.state === "used" || job.record.cron !== undefined) {
+    if (job === undefined || job.record.state === "used" || job.record.schedule !== undefined) {
       throw invalidInput(
         `There is no ${nameOf(child)} to wait for. It may be done and gone, so add children in the transaction of their parent`
       )

@@ -7,7 +7,7 @@ import { millisOf } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import type { AddOptions } from "./JobTypes.ts"
+import type { AddOptions } from "./adding/AddTypes.ts"
 import type { Group, JobRecord } from "./JobValue.ts"
 
 /** What one engine has added so far. */
@@ -70,7 +70,20 @@ export const timeoutMillisOf = (subject: string, timeout: Duration.Input): numbe
   return finiteMillis(millis)
 }
 
-const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
+/** Returns `given`. Throws `StoreError` (`InvalidInput`) for other words, which can come from callers without types. */
+export const oneOf = <W extends string>(subject: string, words: ReadonlyArray<W>, given: W): W => {
+  if (words.includes(given)) return given
+  throw invalidInput(`${subject} must be "${words.join('" or "')}", not ${JSON.stringify(given)}`)
+}
+
+/** Throws `StoreError` (`InvalidInput`), such as "A job cannot start at soon, which is no date". */
+export const dateMillis = (refusal: string, given: DateTime.DateTime.Input): number => {
+  const date = Option.getOrUndefined(DateTime.make(given))
+  if (date === undefined) throw invalidInput(`${refusal} at ${String(given)}, which is no date`)
+  return date.epochMilliseconds
+}
+
+export const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
   const { concurrency = 1, key } = typeof given === "string" ? { key: given } : given
   if (typeof key !== "string" || !key.isWellFormed())
     throw invalidInput(`The key of a group must be a string of whole characters, not ${JSON.stringify(key)}`)
@@ -81,7 +94,7 @@ const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
 
 /** Throws `StoreError` (`InvalidInput`, `LimitExceeded`). The id is checked again when it is encoded. */
 export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
-  const { at, delay, group, id, priority = 0, timeout, uniqueFor } = options
+  const { at, delay, group, id, keepResult, maxAttempts, priority = 0, timeout, uniqueFor } = options
   // Wrong types can come from callers without types.
   if (!Number.isFinite(priority)) throw invalidInput(`The priority of a job must be a finite number, not ${priority}`)
   if (id !== undefined && id.length > maxJobIdCharacters)
@@ -89,11 +102,7 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
   if (at !== undefined && delay !== undefined) throw invalidInput("Give a job either `at` or `delay`, not both")
   const now = tx.nowMillis()
   let start = delay === undefined ? now : now + millisOf("A delay", delay)
-  if (at !== undefined) {
-    const date = Option.getOrUndefined(DateTime.make(at))
-    if (date === undefined) throw invalidInput(`A job cannot start at ${String(at)}, which is no date`)
-    start = date.epochMilliseconds
-  }
+  if (at !== undefined) start = dateMillis("A job cannot start", at)
   const added = addedJobsOf(tx)
   // Jobs that are added in one millisecond start in their order.
   const unique = uniqueMillis(added, now)
@@ -107,6 +116,9 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
       added: now,
       ready: start > now ? finiteMillis(start + (unique - added.millis)) : unique,
       uniqueUntil,
+      maxAttempts:
+        maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),
+      keepResult: keepResult === undefined ? undefined : finiteMillis(millisOf("The time of keepResult", keepResult)),
       timeout: timeout === undefined ? undefined : timeoutMillisOf("The timeout of a job", timeout),
       group: group === undefined ? undefined : groupOf(group)
     }

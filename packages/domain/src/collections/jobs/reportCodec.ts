@@ -17,6 +17,8 @@ import type { JobRecord } from "./JobValue.ts"
 type StoredResult = Pick<JobRecord, "result" | "resultShape">
 
 export interface ResultCodec<A> {
+  /** Whether this process does not know the Schema (`StoredJson`), nor whether the queue has one. */
+  readonly isUntyped: boolean
   /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
   readonly encode: (value: A) => StoredResult
   /** Returns `None` if the job has no result. Throws `StoreError` (`Undecodable`) if this Schema can't read it. */
@@ -53,6 +55,7 @@ const unreadable = (what: string, id: string, why: string, advice: string) =>
 export const resultCodec = <A>(schema: Schema.Codec<A, unknown>, label: string): ResultCodec<A> => {
   const { fromJson, toJson } = converterOf(schema)
   const shape = Shape.of(schema)
+  const isUntyped = schema.ast === StoredJson.ast
   const advice = `Read it with the Schema that it was written under, open ${label} without \`result\`, or remove the job`
   const checkReadsBack = (value: A, json: Schema.Json) =>
     Result.flatMap(fromJson(json), (read) => {
@@ -60,7 +63,7 @@ export const resultCodec = <A>(schema: Schema.Codec<A, unknown>, label: string):
       return loss === undefined ? Result.succeed(json) : Result.fail(formatLoss(loss))
     })
   const checkShape = (written: Shape.Shape | undefined): Result.Result<void, string> => {
-    if (written === undefined || schema.ast === StoredJson.ast || Shape.equal(written, shape)) return Result.void
+    if (written === undefined || isUntyped || Shape.equal(written, shape)) return Result.void
     // Like the bytes of a key, JSON does not depend on how a Schema lays its values out.
     const found = Result.getOrElse(
       Result.try(() => differences({ ...written, isKey: true }, shape, "result")),
@@ -69,6 +72,7 @@ export const resultCodec = <A>(schema: Schema.Codec<A, unknown>, label: string):
     return found.length === 0 ? Result.void : Result.fail(`it has another Schema (${found.join("; ")})`)
   }
   return {
+    isUntyped,
     encode: (value) => ({
       result: Result.getOrThrowWith(
         Result.flatMap(toJson(value), (json) => checkReadsBack(value, json)),

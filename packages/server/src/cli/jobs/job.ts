@@ -1,4 +1,5 @@
 /** The command `weft job`. It adds, lists, retries and removes the jobs of a job queue. */
+import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -9,10 +10,12 @@ import { type Controls, JobSchemas, type QueueControls } from "@weft/domain/inte
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { dateOf } from "../admin/contents.ts"
-import { fromText, name, open, writable } from "./collections.ts"
-import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "./common.ts"
-import { printRows, printValue, type Row } from "./output.ts"
+import { dateOf } from "../../admin/contents.ts"
+import { fromText, name, open, writable } from "../collections.ts"
+import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { printRows, printValue, type Row } from "../output.ts"
+import { removeAll, result, retryAll } from "./finished.ts"
+import { repeat, schedules } from "./schedules.ts"
 
 /** Without a slash, the job is in `queue`. An id may have further slashes. */
 const refOf = (queue: string, text: string) => {
@@ -20,18 +23,37 @@ const refOf = (queue: string, text: string) => {
   return slash < 0 ? { queue, id: text } : { queue: text.slice(0, slash), id: text.slice(slash + 1) }
 }
 
+const outcomes = {
+  kept: "This id is taken. Nothing was added.",
+  replaced: "The job with this id has the new value.",
+  debounced: "The job with this id has the new value and the new time.",
+  next: "A job with this id has started. This one runs after it."
+}
+
 const add = Command.make(
   "add",
   {
     ...target,
     name,
-    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
+    values: Argument.String("value").pipe(
+      Argument.withDescription("JSON, or a string. Several values are added as jobs together"),
+      Argument.atLeast(1)
+    ),
     id: Flag.String("id").pipe(
       Flag.withDescription(
-        "The name of the job. If one of this name waits, nothing is added. If one runs, this one runs after it"
+        "The name of the job. If one of this name waits, --on-duplicate decides. If one runs, this one runs after it"
       ),
       Flag.optional
     ),
+    onDuplicate: Flag.Literals("on-duplicate", JobSchemas.OnDuplicate.literals).pipe(
+      Flag.withDescription("Whether a job that waits keeps its value, gets this one, or also this delay"),
+      Flag.withDefault("keep")
+    ),
+    maxAttempts: Flag.Int("max-attempts").pipe(
+      Flag.withDescription("The job is dead after this many failures"),
+      Flag.optional
+    ),
+    keepResult: duration("keep-result", "How long `weft job result` answers after the job has completed"),
     priority: Flag.Int("priority").pipe(
       Flag.withDescription("Jobs with a lower number start first"),
       Flag.withDefault(0)
@@ -47,23 +69,30 @@ const add = Command.make(
       Flag.atLeast(0)
     )
   },
-  Effect.fnUntraced(function* ({ children, delay, group, id, json, name, priority, timeout, value, ...options }) {
+  Effect.fnUntraced(function* (given) {
+    const { children, json, name, onDuplicate, priority, values } = given
+    const options = {
+      id: Option.getOrUndefined(given.id),
+      onDuplicate,
+      priority,
+      delay: Option.getOrUndefined(given.delay),
+      timeout: Option.getOrUndefined(given.timeout),
+      maxAttempts: Option.getOrUndefined(given.maxAttempts),
+      keepResult: Option.getOrUndefined(given.keepResult),
+      group: Option.getOrUndefined(given.group),
+      children: children.map((child) => refOf(name, child))
+    }
     const write = Effect.gen(function* () {
       const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
-      const job: unknown = yield* fromText("value", schema, value)
-      const [asked, delayBy] = [Option.getOrUndefined(id), Option.getOrUndefined(delay)]
-      return yield* handle.add(job, {
-        id: asked,
-        priority,
-        delay: delayBy,
-        timeout: Option.getOrUndefined(timeout),
-        group: Option.getOrUndefined(group),
-        children: children.map((child) => refOf(name, child))
-      })
+      const jobs = yield* Effect.forEach(values, (text) => fromText("value", schema, text))
+      return yield* handle.addAll(jobs.map((value: unknown) => ({ ...options, value })))
     })
-    yield* Effect.flatMap(onStore(options, write), (id) => printValue(json, id))
+    for (const { id, outcome } of yield* onStore(given, write)) {
+      yield* printValue(json, id)
+      if (outcome !== "added") yield* Console.error(`${outcome}: ${outcomes[outcome]}`)
+    }
   }, showStoreError)
-).pipe(Command.withDescription("Adds a job and prints its id"))
+).pipe(Command.withDescription("Adds jobs and prints their ids"))
 
 const { states } = JobSchemas
 
@@ -192,6 +221,11 @@ export const job = Command.make("job").pipe(
     pause,
     resume,
     limits,
+    result,
+    repeat,
+    schedules,
+    retryAll,
+    removeAll,
     commandForIds(
       "retry",
       "Starts delayed, completed, dead or cancelled jobs as soon as possible",

@@ -1,0 +1,11 @@
+import * as Schema from "effect/Schema"
+
+/**
+ * A job that you waited for has no result. It is `dead` or `cancelled`, or else `gone`: it never existed, was removed, or is
+ * done and was not kept. So a job that is gone may have completed.
+ */
+export class NoJobResult extends Schema.TaggedError<NoJobResult>()("NoJobResult", {
+  message: Schema.String,
+  id: Schema.String,
+  state: Schema.Literals(["dead", "cancelled", "gone"])
+}) {}

@@ -1,0 +1,87 @@
+/** The commands `weft job repeat` and `weft job schedules`. */
+import * as Cron from "effect/Cron"
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import * as Flag from "effect/cli/Flag"
+import { JobSchemas } from "@weft/domain/internal/client"
+import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
+import { dateOf } from "../../admin/contents.ts"
+import { fromText, name, open, writable } from "../collections.ts"
+import { limit, noteLimit, onStore, showStoreError, target } from "../common.ts"
+import { printRows, type Row } from "../output.ts"
+
+const timesOf = (text: string, zone: string) => {
+  const interval = Schema.decodeUnknownOption(Schema.DurationFromString)(text)
+  if (Option.isSome(interval)) return Effect.succeed<Cron.Cron | Duration.Duration>(interval.value)
+  return Effect.fromResult(
+    Result.mapError(Cron.parse(text, zone), ({ message }) =>
+      storeError(
+        new InvalidInput({
+          message: `${JSON.stringify(text)} is neither an interval nor a cron expression in ${zone}: ${message}. Nothing was done`
+        })
+      )
+    )
+  )
+}
+
+const date = (flag: string, description: string) =>
+  Flag.String(flag).pipe(Flag.withDescription(description), Flag.optional, Flag.map(Option.getOrUndefined))
+
+export const repeat = Command.make(
+  "repeat",
+  {
+    ...target,
+    name,
+    id: Argument.String("id"),
+    times: Argument.String("times").pipe(Argument.withDescription("Such as `0 7 * * *` or `5 minutes`")),
+    value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
+    zone: Flag.String("zone").pipe(Flag.withDescription("The time zone of a cron expression"), Flag.withDefault("UTC")),
+    start: date("start", "The earliest time, such as 2030-01-31T07:00Z"),
+    end: date("end", "The latest time"),
+    overlap: Flag.Literals("overlap", JobSchemas.Overlap.literals).pipe(
+      Flag.withDescription("Whether a time is skipped while the last job is not done"),
+      Flag.withDefault("skip")
+    )
+  },
+  ({ end, id, name, overlap, start, times, value, zone, ...options }) => {
+    const write = Effect.gen(function* () {
+      const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
+      const job: unknown = yield* fromText("value", schema, value)
+      yield* handle.repeat(id, yield* timesOf(times, zone), job, { start, end, overlap })
+    })
+    return showStoreError(onStore(options, write))
+  }
+).pipe(Command.withDescription("Sets a schedule, which adds a job at each of its times. `remove` ends it"))
+
+const textOfTimes = (times: Cron.Cron | number): string =>
+  typeof times === "number"
+    ? `every ${Duration.format(Duration.millis(times))}`
+    : [Cron.format(times), ...Option.toArray(Option.map(times.tz, DateTime.zoneToString))].join(" ")
+
+export const schedules = Command.make(
+  "schedules",
+  { ...target, name, limit },
+  Effect.fnUntraced(function* ({ json, limit, name, ...options }) {
+    const read = Effect.gen(function* () {
+      const { handle, toJson } = yield* open(name, "DJobs")
+      return (yield* handle.schedules({ limit })).map((schedule): Row => ({
+        id: schedule.id,
+        times: textOfTimes(schedule.times),
+        next: dateOf(schedule.nextMillis),
+        end: schedule.endMillis === undefined ? undefined : dateOf(schedule.endMillis),
+        last: schedule.lastJob,
+        skipped: schedule.skipped,
+        value: Option.getOrUndefined(Option.map(schedule.value, toJson))
+      }))
+    })
+    const rows = yield* onStore(options, read)
+    yield* printRows(json, rows)
+    yield* noteLimit(limit, rows.length)
+  }, showStoreError)
+).pipe(Command.withDescription("Prints schedules"))

@@ -1,0 +1,143 @@
+/** Adds jobs and schedules over RPC. Times and durations are sent in milliseconds. */
+import * as Cron from "effect/Cron"
+import * as DateTime from "effect/DateTime"
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type { AddOptions, DJobs, JobOptions } from "@weft/domain/DJobs"
+import { inMillis } from "@weft/domain/extension"
+import { cronOf, storedCron, StoredCron } from "@weft/domain/internal"
+import { JobSchemas } from "@weft/domain/internal/client"
+import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
+import type { Remote } from "../../client/Remote.ts"
+import type { Wire } from "../../protocol/Wire.ts"
+import { limitPayload } from "../fields.ts"
+import { type Caller, rpc, type ServerCall } from "../Kind.ts"
+
+const maybeNumber = Schema.optional(Schema.Number)
+const maybeString = Schema.optional(Schema.String)
+
+const jobOptions = {
+  priority: maybeNumber,
+  group: Schema.optional(Schema.Struct({ key: Schema.String, concurrency: maybeNumber })),
+  timeout: maybeNumber,
+  maxAttempts: maybeNumber
+}
+
+const addOptions = {
+  ...jobOptions,
+  id: maybeString,
+  onDuplicate: Schema.optional(JobSchemas.OnDuplicate),
+  uniqueFor: maybeNumber,
+  delay: maybeNumber,
+  at: maybeNumber,
+  children: Schema.optional(Schema.Array(JobSchemas.JobRef)),
+  onChildFailure: Schema.optional(JobSchemas.OnChildFailure),
+  keepResult: maybeNumber
+}
+
+const Times = Schema.Union([StoredCron, Schema.Number])
+const fromTimes = (times: typeof Times.Type) => (typeof times === "number" ? times : cronOf(times))
+const toTimes = (times: Cron.Cron | number) => (typeof times === "number" ? times : storedCron(times))
+
+/** A flow changes its children, which may be in other queues. */
+const requireChildren = (server: ServerCall, jobs: ReadonlyArray<AddOptions>) =>
+  server.requireWrite([...new Set(jobs.flatMap(({ children = [] }) => children.map(({ queue }) => queue)))])
+
+export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
+  const job = { value, ...addOptions }
+  const schedule = Schema.Struct({
+    id: Schema.String,
+    value: Schema.Option(value),
+    times: Times,
+    startMillis: Schema.UndefinedOr(Schema.Number),
+    endMillis: Schema.UndefinedOr(Schema.Number),
+    overlap: JobSchemas.Overlap,
+    priority: Schema.Number,
+    nextMillis: Schema.Number,
+    lastJob: Schema.UndefinedOr(Schema.String),
+    skipped: Schema.Int
+  })
+  const bounds = { start: maybeNumber, end: maybeNumber, overlap: Schema.optional(JobSchemas.Overlap) }
+  return {
+    add: rpc("write", job, JobSchemas.Added, (p, server) =>
+      Effect.andThen(requireChildren(server, [p]), h.submit(p.value, p))
+    ),
+    addAll: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
+      Effect.andThen(requireChildren(server, p.jobs), h.addAll(p.jobs))
+    ),
+    repeat: rpc("write", { id: Schema.String, times: Times, value, ...jobOptions, ...bounds }, Schema.Void, (p) =>
+      h.repeat(p.id, fromTimes(p.times), p.value, p)
+    ),
+    schedules: rpc("read", { after: maybeString, limit: Schema.optionalKey(Schema.Int) }, Schema.Array(schedule), (p) =>
+      Effect.map(h.schedules(p), (all) => all.map((each) => ({ ...each, times: toTimes(each.times) })))
+    )
+  }
+}
+
+const millis = (what: string, given: Duration.Input | undefined) =>
+  given === undefined ? Effect.undefined : inMillis(what, given)
+
+const dateMillis = (refusal: string, given: DateTime.DateTime.Input | undefined) => {
+  const date = given === undefined ? undefined : Option.getOrUndefined(DateTime.make(given))
+  if (given === undefined || date !== undefined) return Effect.succeed(date?.epochMilliseconds)
+  const message = `${refusal} at ${String(given)}, which is no date. Nothing was sent`
+  return Effect.fail(storeError(new InvalidInput({ message })))
+}
+
+const jobPayload = ({ group, maxAttempts, priority, timeout }: JobOptions) =>
+  Effect.map(millis("The timeout of a job", timeout), (timeout) => ({
+    priority,
+    group: typeof group === "string" ? { key: group } : group,
+    timeout,
+    maxAttempts
+  }))
+
+const addPayload = <A>(value: A, options: AddOptions = {}) =>
+  Effect.gen(function* () {
+    const { children, id, onChildFailure, onDuplicate } = options
+    return {
+      ...(yield* jobPayload(options)),
+      value,
+      id,
+      onDuplicate,
+      uniqueFor: yield* millis("The time of uniqueFor", options.uniqueFor),
+      delay: yield* millis("A delay", options.delay),
+      at: yield* dateMillis("A job cannot start", options.at),
+      children,
+      onChildFailure,
+      keepResult: yield* millis("The time of keepResult", options.keepResult)
+    }
+  })
+
+export const addingHandle = <A, B>(
+  send: Caller<ReturnType<typeof addingTable<A, B>>>["send"]
+): Pick<DJobs<A, B, Remote>, "add" | "addAll" | "repeat" | "schedules" | "submit"> => {
+  const submit = (value: A, options?: AddOptions) => Effect.flatMap(addPayload(value, options), (p) => send("add", p))
+  return {
+    submit,
+    add: (value, options?: AddOptions) => Effect.map(submit(value, options), ({ id }) => id),
+    addAll: (given) =>
+      Effect.flatMap(
+        Effect.forEach(Array.from(given), (job) => addPayload(job.value, job)),
+        (jobs) => send("addAll", { jobs })
+      ),
+    repeat: (id, times, value, options = {}) =>
+      Effect.gen(function* () {
+        yield* send("repeat", {
+          ...(yield* jobPayload(options)),
+          id,
+          times: toTimes(Cron.isCron(times) ? times : yield* inMillis("The interval of a schedule", times)),
+          value,
+          start: yield* dateMillis("A schedule cannot start", options.start),
+          end: yield* dateMillis("A schedule cannot end", options.end),
+          overlap: options.overlap
+        })
+      }),
+    schedules: ({ after, limit } = {}) =>
+      Effect.map(send("schedules", { after, ...limitPayload(limit) }), (all) =>
+        all.map((each) => ({ ...each, times: fromTimes(each.times) }))
+      )
+  }
+}

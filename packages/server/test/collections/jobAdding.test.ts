@@ -1,0 +1,89 @@
+/** Ids, schedules, results and calls for many jobs, over typed RPC. */
+import * as Context from "effect/Context"
+import * as Cron from "effect/Cron"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import { expect, it } from "vitest"
+import { DJobs, Store } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Rights from "../../src/auth/Rights.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { run } from "../support/served.ts"
+
+const collections = {
+  jobs: DJobs.make("jobs", { value: Schema.Int, result: Schema.BigInt, keepCompleted: 0 }),
+  plain: DJobs.make("plain", { value: Schema.Int })
+}
+const { jobs, plain } = Collections.remote(collections)
+const [token, ada] = [Redacted.make("secret"), Redacted.make("ada's")]
+
+/** Serves the queues. Returns a client of a user who may write `jobs`, and only read `plain`, and one with all rights. */
+const serve = Effect.gen(function* () {
+  const served = StoreServer.layerWith(collections, { port: 0, token, users: { ada } })
+  const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+  const url = `weft://127.0.0.1:${"port" in address ? address.port : 0}`
+  const grant = Rights.rights.set("ada", { read: ["plain"], write: ["jobs"] })
+  yield* Effect.provide(grant, Store.layer(RemoteStore.layer({ url, token })))
+  return { user: Client.layer(collections, url, { token: ada }), admin: Client.layer(collections, url, { token }) }
+})
+
+const expectDenied = <A, R>(self: Effect.Effect<A, unknown, R>) =>
+  Effect.map(Effect.flip(self), (error) => expect(error).toMatchObject({ reason: { _tag: "Denied" } }))
+
+it("a client replaces a job, learns that it is dead, retries it and waits for its result", () =>
+  run(
+    Effect.flatMap(serve, ({ user }) =>
+      Effect.gen(function* () {
+        const options = { id: "a", onDuplicate: "replace", maxAttempts: 1, keepResult: "1 hour" } as const
+        const added = yield* jobs.addAll([1, 2].map((value) => ({ value, ...options })))
+        expect(added.map(({ outcome }) => outcome)).toEqual(["added", "replaced"])
+        expect(yield* jobs.submit(3, { id: "a" })).toEqual({ id: "a", outcome: "kept" })
+        yield* Effect.flip(jobs.process(() => Effect.fail("no")))
+        expect(yield* Effect.flip(jobs.awaitResult("a"))).toMatchObject({ _tag: "NoJobResult", state: "dead" })
+        expect([yield* jobs.retryAll("dead"), yield* jobs.removeAll("dead")]).toEqual([1, 0])
+        const waiting = yield* Effect.forkChild(jobs.awaitResult("a"), { startImmediately: true })
+        yield* jobs.process((n) => Effect.succeed(BigInt(n)))
+        expect(yield* Fiber.join(waiting)).toBe(2n)
+      }).pipe(Effect.provide(user))
+    )
+  ))
+
+it("a user who may only read waits for a job, but changes none", () =>
+  run(
+    Effect.gen(function* () {
+      const { admin, user } = yield* serve
+      const id = yield* Effect.provide(plain.add(1, { keepResult: "1 hour" }), admin)
+      yield* Effect.gen(function* () {
+        yield* expectDenied(plain.retryAll("dead"))
+        yield* expectDenied(plain.removeAll("dead"))
+        yield* expectDenied(jobs.addAll([{ value: 1 }, { value: 2, children: [plain.ref(id)] }]))
+        const waiting = yield* Effect.forkChild(plain.awaitResult(id), { startImmediately: true })
+        yield* Effect.provide(plain.process(Effect.succeed), admin)
+        expect(yield* Fiber.join(waiting)).toBeUndefined()
+      }).pipe(Effect.provide(user))
+    })
+  ))
+
+it("a client sets and lists schedules", () =>
+  run(
+    Effect.flatMap(serve, ({ user }) =>
+      Effect.gen(function* () {
+        const cron = Cron.parseUnsafe("0 7 * * *", "Europe/Berlin")
+        const [start, end] = [Date.UTC(2100, 0), Date.UTC(2101, 0)]
+        yield* jobs.repeat("a", "1 hour", 1, { start: new Date(start), end, overlap: "allow" })
+        yield* jobs.repeat("b", cron, 2)
+        const [a, b] = yield* jobs.schedules()
+        const times = { times: 3_600_000, nextMillis: start, endMillis: end }
+        expect(a).toMatchObject({ id: "a", value: Option.some(1), overlap: "allow", ...times })
+        expect(Cron.isCron(b?.times) && Cron.equals(b.times, cron)).toBe(true)
+      }).pipe(Effect.provide(user))
+    )
+  ))
