@@ -22,15 +22,21 @@ export const overviewOf = (load: Effect.Effect<Load>) =>
     const replica = yield* Effect.serviceOption(Replica)
     const startMillis = yield* Clock.currentTimeMillis
     const { durability, name, reach } = backend.capabilities
+    let commits = 0
+    let last: Version.Version | undefined
     return Effect.gen(function* () {
       const { version } = yield* backend.read({ keys: [], ranges: [] })
+      // Only within an epoch do versions count commits.
+      if (last !== undefined && Version.epochOf(last) === Version.epochOf(version))
+        commits += Math.max(0, version - last)
+      last = version
       const atMillis = yield* Clock.currentTimeMillis
       const overview: Overview = {
         atMillis,
         upMillis: atMillis - startMillis,
         store: { name, durability, reach },
         epoch: Version.epochOf(version),
-        commits: Version.numberOf(version),
+        commits,
         memoryBytes: process.memoryUsage().rss,
         load: yield* load,
         contended: contended.latest

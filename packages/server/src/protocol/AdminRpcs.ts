@@ -72,7 +72,7 @@ export const Overview = Schema.Struct({
   store: Schema.Struct({ name: Schema.String, durability: Schema.String, reach: Schema.String }),
   /** Rises when the store may have lost commits. */
   epoch: Schema.Number,
-  /** Commits since the epoch began, by all processes. */
+  /** Commits of all processes since the first overview, without those around the beginning of an epoch. */
   commits: Schema.Number,
   memoryBytes: Schema.Number,
   load: Load,

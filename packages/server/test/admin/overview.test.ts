@@ -1,0 +1,24 @@
+/** The state that the web page shows. */
+import { assert, it } from "@effect/vitest"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schema from "effect/Schema"
+import { Backend, DRef, Store } from "@weft/domain"
+import * as Backup from "@weft/domain/Backup"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { overviewOf } from "../../src/admin/overview.ts"
+import type { Load } from "../../src/protocol/AdminRpcs.ts"
+
+const price = DRef.make("price", { value: Schema.Int, initial: 0 })
+
+it.live("the page counts commits, and not the versions that a new epoch skips", () =>
+  Effect.gen(function* () {
+    // The overview only passes the load on.
+    const overview = yield* overviewOf(Effect.succeed({} as Load))
+    yield* price.set(1)
+    const before = yield* overview
+    yield* Effect.andThen(Backup.raiseEpoch(), overview)
+    yield* Effect.forEach([2, 3], (n) => price.set(n))
+    assert.include(yield* overview, { epoch: 1, commits: before.commits + 2 })
+  }).pipe(Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), MemoryBackend.layer())))
+)
