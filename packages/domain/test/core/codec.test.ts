@@ -277,6 +277,12 @@ describe("value codec", () => {
     })
   })
 
+  it("encodes the key 0 in the same way after it was given -0", () => {
+    const [keys, others] = [new KeyOf(Schema.FiniteFromString, "users"), new KeyOf(Schema.FiniteFromString, "users")]
+    keys.encode(key, -0)
+    expect(keys.encode(key, 0)).toBe(others.encode(key, 0))
+  })
+
   it("does not refuse the losses that a Schema asks for", () => {
     const schema = Schema.Struct({
       json: Schema.Unknown,

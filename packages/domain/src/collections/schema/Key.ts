@@ -85,7 +85,8 @@ export class KeyOf<K> {
     if (typeof key !== "string" && typeof key !== "number") return this.#encodeUncached(prefix, key)
     const memo = this.#cache.get(key)
     if (memo !== undefined) return memo
-    const encoded = this.#encodeUncached(prefix, key)
+    // A `Map` takes -0 for 0, so both need one encoding, even if the Schema tells them apart. `K` has 0 if it has -0.
+    const encoded = this.#encodeUncached(prefix, key === 0 ? (0 as K) : key)
     // Not `clear`: V8 links a map's old table to the next one, so all of them would stay until a full collection.
     if (this.#cache.size >= maxCachedKeys) this.#cache = new Map()
     this.#cache.set(key, encoded)
