@@ -13,8 +13,10 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
   const url = `redis://127.0.0.1:${server.port}`
   const open = Effect.suspend(() => Layer.build(Store.layer(RedisBackend.layer({ url }))))
   const done = yield* Queue.unbounded<number>()
+  const untilCancelled = (n: number) =>
+    Effect.onInterrupt(Effect.andThen(Queue.offer(done, n), Effect.never), () => Queue.offer(done, n))
   for (let i = 0; i < 4; i++) {
-    const work = jobs.worker((n) => Queue.offer(done, n), { concurrency: 2 })
+    const work = jobs.worker((n) => (n < 0 ? untilCancelled(n) : Queue.offer(done, n)), { concurrency: 2 })
     yield* Effect.forkScoped(Effect.provideContext(work, yield* open))
   }
   const producer = yield* open
@@ -22,7 +24,7 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
     Effect.map(Effect.andThen(Effect.provideContext(jobs.add(n), producer), Queue.take(done)), (ran) =>
       assert.strictEqual(ran, n)
     )
-  return { server, run }
+  return { server, run, producer, done }
 })
 
 it.live(
@@ -30,7 +32,7 @@ it.live(
   () =>
     Effect.scoped(
       Effect.gen(function* () {
-        const { run, server } = yield* scenario("allchannels")
+        const { done, producer, run, server } = yield* scenario("allchannels")
         // Each worker has a channel of its own. One follows all commits, and the other three watch its role.
         const untilSettled = Effect.repeat(Effect.delay(ask(server, "CLIENT", "LIST"), 50), {
           until: (clients) => clients.match(/ sub=[^0]/g)?.join("") === " sub=2".repeat(4)
@@ -40,6 +42,14 @@ it.live(
         yield* ask(server, "CLIENT", "KILL", "TYPE", "pubsub")
         for (let n = 0; n < 10; n++) yield* run(n)
         yield* untilSettled
+        // Long handlers hear a cancel on the channels that they have.
+        for (let n = 0; n < 4; n++) yield* run(-1)
+        yield* Effect.sleep(200)
+        yield* untilSettled
+        for (const { id } of yield* Effect.provideContext(jobs.list("active"), producer)) {
+          yield* Effect.provideContext(jobs.cancel(id), producer)
+          assert.strictEqual(yield* Queue.take(done), -1)
+        }
       })
     ),
   120_000

@@ -107,7 +107,7 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
 const offer = (queue: Queue, { deduplicate, delay, element, id, isCustomId }: Parameters<Service["offer"]>[0]) =>
   Effect.gen(function* () {
     const before = isCustomId ? Option.getOrUndefined(yield* queue.get(id)) : undefined
-    const isDone = before?.state === "completed" || before?.state === "dead"
+    const isDone = before?.finishedMillis !== undefined
     if (before !== undefined && !(isDone && deduplicate === "untilExecuted")) return
     yield* queue.add(element, { id, delay })
   })

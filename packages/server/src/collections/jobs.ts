@@ -12,6 +12,7 @@ import { CancelWatch, JobLost, JobSchemas, NoJobResult, runWorker, withTimeLimit
 import type { JobsForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
+import { outsideRemoteLocks } from "../client/fences.ts"
 import type { Remote } from "../client/Remote.ts"
 import { upkeep } from "../locks/sessionTable.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
@@ -164,7 +165,9 @@ const workersOf = <A, B>({
     { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
   )
-  const cancels = new CancelWatch<ClientSession>(label, (session, seen) => session.run(send("cancellations", { seen })))
+  const cancels = new CancelWatch<ClientSession>(label, (session, seen) =>
+    outsideRemoteLocks(session.run(send("cancellations", { seen })))
+  )
   const runOf = ({ item, session }: Lease<Taken, B>) => ({ session, id: item.id, started: item.started })
   const withRun =
     <C, E, R>(handler: Handler<A, B, C, E, R>, { call, id, item, session }: Lease<Taken, B>) =>

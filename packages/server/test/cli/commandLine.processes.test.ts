@@ -137,7 +137,7 @@ describe("the command line", () => {
     await run("job", "add", "mails", "hello", "--id", "waits")
     expect(await run("job", "retry", "mails", "waits")).toMatchObject({
       exitCode: 2,
-      errors: expect.stringContaining("No delayed, completed or dead job")
+      errors: expect.stringContaining("No delayed, completed, dead or cancelled job")
     })
     expect((await run("job", "remove", "mails", "waits")).exitCode).toBe(0)
   })
@@ -149,6 +149,22 @@ describe("the command line", () => {
     const { printed } = await run("job", "list", "mails", "--state", "blocked", "--json")
     expect(printed).toMatch(/^\{"id":"parent".*\n\{"id":"second","group":"g"/)
     expect((await run("job", "remove", "mails", "parent", "first", "second")).exitCode).toBe(0)
+  })
+
+  it("cancels a job, pauses its queue and changes its limits", async () => {
+    const controls = async (...words: ReadonlyArray<string>) =>
+      JSON.parse((await run("job", ...words, "mails", "--json")).printed) as unknown
+    await run("job", "add", "mails", "a", "--id", "unwanted", "--timeout", "1 minute")
+    expect((await run("job", "cancel", "mails", "unwanted")).exitCode).toBe(0)
+    expect((await run("job", "cancel", "mails", "unwanted")).exitCode).toBe(2)
+    expect((await run("job", "remove", "mails", "unwanted")).exitCode).toBe(0)
+    expect(await controls("pause")).toEqual({ paused: true })
+    expect(await controls("pause", "--for", "1 hour")).toHaveProperty("heldUntil")
+    await controls("limits", "--rate", "5", "--per", "1 minute")
+    const rateLimit = { max: 5, perMillis: 60_000 }
+    expect(await controls("limits", "--max-active", "none")).toMatchObject({ maxActive: null, rateLimit })
+    await controls("limits", "--reset")
+    expect(await controls("resume")).toEqual({ paused: false })
   })
 
   it("lists jobs that never start", async () => {
