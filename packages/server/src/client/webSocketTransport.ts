@@ -24,7 +24,7 @@ export interface AnyWebSocket {
 
 const encoder = new TextEncoder()
 
-class WebSocketLink implements Link {
+export class WebSocketLink implements Link {
   bytesRead = 0
   readonly #webSocket: AnyWebSocket
   #received: Array<Uint8Array> = []

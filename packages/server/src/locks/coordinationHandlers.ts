@@ -17,7 +17,7 @@ import type { LockRequest } from "./fields.ts"
 import { type Answer, modesFrom, type Question } from "./modeAnswers.ts"
 import { grantOf, type Served } from "./requestHandlers.ts"
 
-interface Named {
+export interface Named {
   readonly name: string
 }
 type Semaphore = Named & { readonly permits: number }

@@ -16,12 +16,12 @@ import type { CallId } from "../protocol/callId.ts"
 import type { LockRequest } from "./fields.ts"
 import { grantOf, type Served } from "./requestHandlers.ts"
 
-interface Claims<P> {
+export interface Claims<P> {
   readonly read: ReadonlyArray<P>
   readonly write: ReadonlyArray<P>
 }
 
-interface Change extends Claims<Key> {
+export interface Change extends Claims<Key> {
   readonly stamp: Key
   readonly id: CallId
 }
