@@ -9,7 +9,7 @@ export {
   type Tool,
   type TreeDescription
 } from "./locks/internal/LockDescription.ts"
-export { Lease, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
+export { Lease, Owner, ownerOf, SessionEnd, SessionLost } from "./sessions/SessionEnd.ts"
 export { inMillis } from "./transaction/run/durations.ts"
 export * as JobSchemas from "./collections/jobs/JobSchemas.ts"
 export { CancelWatch } from "./collections/jobs/control/CancelWatch.ts"
@@ -18,4 +18,6 @@ export { withTimeLimit } from "./collections/jobs/control/timeLimit.ts"
 export { NoJobResult } from "./collections/jobs/finished/NoJobResult.ts"
 export { JobLost } from "./collections/jobs/JobTypes.ts"
 export { runWorker } from "./collections/jobs/runWorker.ts"
-export { failIfInterruptedByItself, messageOf, runWhileLeased } from "./collections/leases/leasedRuns.ts"
+export { RunObserver, spanOf, traceOf } from "./collections/jobs/observe/observeRun.ts"
+export { describeCause, messageOf, RemoteFailure, shorten } from "./collections/leases/describeCause.ts"
+export { failIfInterruptedByItself, runWhileLeased } from "./collections/leases/leasedRuns.ts"

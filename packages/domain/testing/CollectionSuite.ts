@@ -31,6 +31,8 @@ import { docLaws } from "./collections/subjects/docSubject.ts"
 import { cancelLaws } from "./jobs/cancelLaws.ts"
 import { pauseLaws } from "./jobs/pauseLaws.ts"
 import { jobLaws } from "./jobs/jobLaws.ts"
+import { eventLaws } from "./jobs/eventLaws.ts"
+import { failureLaws } from "./jobs/failureLaws.ts"
 import { flowLaws } from "./jobs/flowLaws.ts"
 import { finishedLaws } from "./jobs/finishedLaws.ts"
 import { idLaws } from "./jobs/idLaws.ts"
@@ -128,6 +130,8 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...scheduleLaws,
       ...finishedLaws,
       ...groupLaws,
+      ...failureLaws,
+      ...eventLaws,
       ...flowLaws
     ]) {
       const { run } = law

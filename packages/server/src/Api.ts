@@ -174,11 +174,16 @@ export const topic = <const O extends OfValues>(name: string, options: O): Decla
   collection(topicKind, name, options, { value: options.value })
 
 /** Declares a `DJobs`. */
-export const jobs = <const O extends OfValues & { readonly result?: Schema.Constraint | undefined }>(
+export const jobs = <
+  const O extends OfValues & {
+    readonly result?: Schema.Constraint | undefined
+    readonly error?: Schema.Constraint | undefined
+  }
+>(
   name: string,
   options: O
-): Declaration<DJobs<Value<O>, TypeAt<O, "result", unknown>, any>, O> =>
-  collection(jobsKind, name, options, { value: options.value, result: options.result })
+): Declaration<DJobs<Value<O>, TypeAt<O, "result", unknown>, any, TypeAt<O, "error", unknown>>, O> =>
+  collection(jobsKind, name, options, { value: options.value, result: options.result, error: options.error })
 
 export interface OfTuples extends InStore {
   readonly tuple: Schema.Constraint

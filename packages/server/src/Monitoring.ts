@@ -9,7 +9,7 @@
  * | --- | --- |
  * | `/readyz` | 200 if the store answers, else 503 |
  * | `/healthz` | the same, but also 503 if the store refuses commits, or a node of a Raft cluster has a problem |
- * | `/metrics` | all metrics of this process, for Prometheus |
+ * | `/metrics` | all metrics of this process, and the depth and age of each job queue, for Prometheus |
  * | `/traces` | the latest spans, if the application has `layerTraces` |
  *
  * The responses have no stored keys or values, but names of nodes and of collections.
@@ -26,6 +26,7 @@ import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import { healthOf } from "./monitoring/health.ts"
+import { jobGauges } from "./monitoring/jobGauges.ts"
 import { metricsWithoutKeys } from "./monitoring/withoutKeys.ts"
 import type { ConnectionLimits } from "./serve/connectionLimits.ts"
 import { limitedHttpServer } from "./serve/httpLimits.ts"
@@ -90,6 +91,7 @@ const routes = HttpRouter.use(
   Effect.fnUntraced(function* (router) {
     const health = yield* healthOf
     const spans = yield* Spans
+    const measureJobs = yield* jobGauges
     const json = (body: unknown, isGood = true) => HttpServerResponse.jsonUnsafe(body, { status: isGood ? 200 : 503 })
     yield* router.add(
       "GET",
@@ -110,7 +112,7 @@ const routes = HttpRouter.use(
       "GET",
       "/metrics",
       // Asking for the health brings the metrics of the cluster up to date.
-      Effect.map(Effect.andThen(health, metricsWithoutKeys), (text) =>
+      Effect.map(Effect.andThen(health, metricsWithoutKeys(measureJobs)), (text) =>
         HttpServerResponse.text(text, { contentType: "text/plain; version=0.0.4; charset=utf-8" })
       )
     )

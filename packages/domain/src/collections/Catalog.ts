@@ -8,6 +8,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { StoreError } from "../backend/StoreError.ts"
@@ -28,6 +29,8 @@ import * as DRef from "./DRef.ts"
 import * as DSet from "./DSet.ts"
 import * as DStruct from "./DStruct.ts"
 import * as DTopic from "./DTopic.ts"
+import { JobCells } from "./jobs/JobCells.ts"
+import { countsOf, oldestAge } from "./jobs/observe/backlog.ts"
 import { StoredJson } from "./jobs/reportCodec.ts"
 import { toJsonBy } from "./json/toJson.ts"
 import { Codec, undecodable } from "./schema/Codec.ts"
@@ -98,6 +101,31 @@ export const list: Effect.Effect<ReadonlyArray<Entry | Unreadable>, StoreError, 
 export const names: Effect.Effect<ReadonlyArray<string>, StoreError, Store> = Effect.map(
   Operation.make(Store, "Catalog.names", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
   (stored) => [...new Set(stored.map(({ name }) => name))]
+)
+
+const isOfJobs = ({ text }: Registry.SchemaRecord): boolean =>
+  // A corrupt description must not hide the other queues.
+  Result.getOrElse(
+    Result.try(() => (JSON.parse(text) as Registry.Description).kind === "DJobs"),
+    () => false
+  )
+
+/** Lists all job queues for `DJobs.reportMetrics`, also those whose Schema can't be read. Costs as much as `names`. */
+export const jobQueues: Effect.Effect<
+  ReadonlyArray<Pick<DJobs.DJobs<unknown>, "name" | "counts" | "oldestAgeMillis">>,
+  StoreError,
+  Store
+> = Effect.map(
+  Operation.make(Store, "Catalog.jobQueues", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
+  (stored) =>
+    [...new Set(stored.filter(isOfJobs).map(({ name }) => name))].map((name) => {
+      const cells = new JobCells(name)
+      return {
+        name,
+        counts: Operation.make(Store, "Catalog.counts", (tx) => countsOf(tx, cells)),
+        oldestAgeMillis: Operation.make(Store, "Catalog.oldestAgeMillis", (tx) => oldestAge(tx, cells))
+      }
+    })
 )
 
 /** Returns one collection, or `None` if nothing was ever written to it. */
@@ -173,7 +201,7 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
     case "DDoc":
       return { kind, handle: DDoc.make(name, { value, initial: {} }) }
     case "DJobs":
-      return { kind, handle: DJobs.make<typeof value, unknown>(name, { value, result: StoredJson }) }
+      return { kind, handle: DJobs.make<typeof value, unknown>(name, { value, result: StoredJson, error: StoredJson }) }
     case "DList":
       return { kind, handle: DList.make(name, { value }) }
     case "DMap":

@@ -185,12 +185,20 @@ const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...reco
   index < changes.length &&
   (origin === undefined || (origin.session === id.session && origin.sequence === id.sequence))
 
-const stream = <K, V>(
+/**
+ * Streams what `changesOf` makes of each commit within `ranges`: at most one element for each changed key. It numbers them
+ * from 0, and leaves out those up to `handledIndex`.
+ */
+export const commits = <C>(
   base: Collection<any>,
-  source: Source<K, V>,
-  options: Options | undefined
-): Stream.Stream<Change<K, V>, StoreError, any> => {
-  const { end, start } = source
+  ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>,
+  options: Options | undefined,
+  changesOf: (
+    record: CommitRecord,
+    handledIndex: number,
+    isLocal: boolean
+  ) => Effect.Effect<ReadonlyArray<C>, StoreError, any>
+): Stream.Stream<C | Gap, StoreError, any> => {
   const started = Effect.gen(function* () {
     const { engine }: StoreShape = yield* base.store
     const given = options?.from
@@ -203,35 +211,45 @@ const stream = <K, V>(
     const clock = yield* Clock.Clock
     if (expiring !== undefined)
       engine.evictor.scheduleEviction(expiring, clock.currentTimeMillisUnsafe(), clock, "foreignWrite")
-    const changesOf = (record: CommitRecord, handledIndex = -1) => {
-      const committed = sourceAt(base, source, record.version)
-      return base.operation("changes", (tx) =>
-        record.changes
-          .filter(({ key }) => key >= start && key < end)
-          .flatMap((change, index) => {
-            const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
-            if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
-            if (index <= handledIndex) return []
-            return changeOf(committed, tx, record, record.id.session === engine.clientId, change, index)
-          })
-      )
-    }
-    const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<Change<K, V>>, StoreError, any> => {
+    const after = (record: CommitRecord, handledIndex: number) =>
+      changesOf(record, handledIndex, record.id.session === engine.clientId)
+    const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<C | Gap>, StoreError, any> => {
       const saved = position
       if (change._tag === "Gap" || change.version > from) position = undefined
       if (change._tag === "Gap") return Effect.succeed([change])
       // A negative index is before the commit, so there need not be one.
       if (saved === undefined || saved.index < 0 || change.version <= from) {
-        return change._tag === "Commit" ? changesOf(change) : Effect.succeed([])
+        return change._tag === "Commit" ? after(change, -1) : Effect.succeed([])
       }
-      if (change._tag === "Commit" && isCommitOf(saved, change)) return changesOf(change, saved.index)
+      if (change._tag === "Commit" && isCommitOf(saved, change)) return after(change, saved.index)
       return Effect.succeed([{ _tag: "Gap", from: saved.version, to: change.version, reason: "epoch" }])
     }
     return engine.backend
-      .changes({ from, ranges: [{ start, end }], values: true, progress: false })
+      .changes({ from, ranges, values: true, progress: false })
       .pipe(Stream.mapEffect(convert), Stream.flattenIterable)
   })
   return Stream.unwrap(started)
+}
+
+const stream = <K, V>(
+  base: Collection<any>,
+  source: Source<K, V>,
+  options: Options | undefined
+): Stream.Stream<Change<K, V>, StoreError, any> => {
+  const { end, start } = source
+  return commits(base, [{ start, end }], options, (record, handledIndex, isLocal) => {
+    const { expiring } = base
+    const committed = sourceAt(base, source, record.version)
+    return base.operation("changes", (tx) =>
+      record.changes
+        .filter(({ key }) => key >= start && key < end)
+        .flatMap((change, index) => {
+          const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
+          if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
+          return index <= handledIndex ? [] : changeOf(committed, tx, record, isLocal, change, index)
+        })
+    )
+  })
 }
 
 const entriesOf = <K, V>(base: Collection<V>, key: KeyOf<K>): Source<K, V> => {

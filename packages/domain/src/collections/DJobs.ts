@@ -35,7 +35,7 @@ import { prepareJobRewrite } from "./migrate/jobs.ts"
 import { JobLimits } from "./jobs/JobLimits.ts"
 import { JobsImpl } from "./jobs/JobsImpl.ts"
 import type { DJobs } from "./jobs/JobTypes.ts"
-import { defaultRetry } from "./jobs/backoffAfter.ts"
+import { Backoffs, defaultRetry } from "./jobs/failures/Backoffs.ts"
 import { timeoutMillisOf } from "./jobs/newJob.ts"
 import { resultCodec } from "./jobs/reportCodec.ts"
 import { KeyOf } from "./schema/Key.ts"
@@ -48,7 +48,9 @@ export {
   type Child,
   type DJobs,
   type FinishedState,
+  type Failure,
   type Job,
+  type JobEvent,
   JobLost,
   type JobRef,
   JobTimedOut,
@@ -57,17 +59,20 @@ export {
   type WorkerOptions
 } from "./jobs/JobTypes.ts"
 export type { Controls, Limits } from "./jobs/control/ControlTypes.ts"
+export { reportMetrics } from "./jobs/observe/reportMetrics.ts"
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
 
-export interface MakeOptions<S extends Schema.Constraint, B, Id> {
+export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown> {
   readonly value: S
   /** Keeps the results of handlers in completed jobs. A result is stored as JSON. */
   readonly result?: Schema.Codec<B, unknown> | undefined
+  /** Errors of handlers that fit it keep their type and their fields in `failures`. They are stored as JSON. */
+  readonly error?: Schema.Codec<F, unknown> | undefined
   readonly store?: StoreKey<Id> | undefined
   /**
-   * The backoff after failed attempts. When the schedule ends, the job is dead. Its state is not stored: it is replayed
-   * after each failure. So it can depend on the number of failures (up to 10,000), the time since the first one, and the
-   * last error.
+   * The backoff after failed attempts. When the schedule ends, the job is dead. Its input is the error. A process
+   * keeps its state and runs one step for each failure. If the job has failed elsewhere before, it first runs the steps that it
+   * has missed (up to 10,000), with the last error and without their logs.
    * Default: it doubles from one second to one hour. After 35 of them, which take a day, the job is dead.
    */
   readonly retry?: Schedule.Schedule<unknown> | undefined
@@ -104,10 +109,10 @@ const keepCountOptions = [
  * workers the same options: they are not stored. A change applies to all jobs, also to those that are there, once the
  * workers have it. `setLimits` changes the limits for all processes at once.
  */
-export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
+export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = unknown>(
   name: string,
-  options: MakeOptions<S, B, Id>
-): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  options: MakeOptions<S, B, Id, F>
+): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"], F> => {
   const { keepCompleted, keepDead, maxActive, migrations, rateLimit, result, retry = defaultRetry, store } = options
   const label = `job queue ${JSON.stringify(name)}`
   const ids = new KeyOf<string>(Schema.String, label)
@@ -126,7 +131,8 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
   })
   const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
-    retry,
+    backoffs: new Backoffs(retry),
+    error: options.error && resultCodec(options.error, label),
     keepMillis: {
       completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
       dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
@@ -137,5 +143,5 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store>(
       options.timeout === undefined ? undefined : timeoutMillisOf(`The timeout of ${label}`, options.timeout),
     result: result && resultCodec(result, label)
   })
-  return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result })
+  return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result, error: options.error })
 }

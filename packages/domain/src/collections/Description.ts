@@ -41,6 +41,8 @@ export interface Description {
   readonly queueCells?: QueueCells | undefined
   /** `DJobs`: Schema of the results that are kept. */
   readonly result?: Schema.Constraint | undefined
+  /** `DJobs`: Schema of the errors that keep their type. */
+  readonly error?: Schema.Constraint | undefined
 }
 
 /** The services that the operations of a collection need. */

@@ -205,7 +205,10 @@ export interface Kind<out T extends KindTypes> {
 
 export const kind = <T extends KindTypes>(memberOf: Kind<T>["memberOf"]): Kind<T> => ({ memberOf })
 
-export type CollectionSchemas = Pick<Description.Description, "fields" | "indexes" | "key" | "result" | "value">
+export type CollectionSchemas = Pick<
+  Description.Description,
+  "error" | "fields" | "indexes" | "key" | "result" | "value"
+>
 
 export interface CollectionKind<out T extends KindTypes> extends Kind<T> {
   /** Makes a member for a client, which has no handle. A table uses its handle only when a server runs it. */

@@ -5,7 +5,7 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import type { Change, Options } from "@weft/domain/Changes"
+import type { Gap, Options, Position as ChangePosition } from "@weft/domain/Changes"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Origin, type Wire } from "../protocol/Wire.ts"
 import type { Feed, ServerCall } from "./Kind.ts"
@@ -35,17 +35,20 @@ export const afterStart = <S, A>(
     )
   )
 
-const positionAfter = (last: typeof Start.Type | Change<unknown, unknown>): Position => {
-  if (last._tag === "Start") return last.from
-  return last._tag === "Gap" ? last.to : { version: last.version, index: last.index, origin: last.origin }
+/** A change, or an event of a job. */
+type Change = Gap | (ChangePosition & { readonly _tag: string })
+
+const positionAfter = (last: typeof Start.Type | Change): Position => {
+  if ("version" in last) return { version: last.version, index: last.index, origin: last.origin }
+  return last._tag === "Gap" ? last.to : last.from
 }
 
 /** The operation `changes` of a collection. `fields` are further ones of its payload. */
-export const changesFeed = <K, V, const F extends Schema.Struct.Fields = {}>(
-  change: Wire<Change<K, V>>,
-  changes: (options: Options & Schema.Struct.Type<F>) => Stream.Stream<Change<K, V>, StoreError, any>,
+export const changesFeed = <C extends Change, const F extends Schema.Struct.Fields = {}>(
+  change: Wire<C>,
+  changes: (options: Options & Schema.Struct.Type<F>) => Stream.Stream<C, StoreError, any>,
   fields?: F
-): Feed<Options & Schema.Struct.Type<F>, typeof Start.Type | Change<K, V>, never> => ({
+): Feed<Options & Schema.Struct.Type<F>, typeof Start.Type | C, never> => ({
   mode: "feed",
   payload: { ...fields, ...positionField },
   success: Schema.Union([Start, change]),
@@ -60,6 +63,6 @@ export const changesFeed = <K, V, const F extends Schema.Struct.Fields = {}>(
 })
 
 /** For the handle of a client. */
-export const withoutStart = <K, V, E, R>(
-  changes: Stream.Stream<typeof Start.Type | Change<K, V>, E, R>
-): Stream.Stream<Change<K, V>, E, R> => Stream.filter(changes, (change) => change._tag !== "Start")
+export const withoutStart = <C extends Change, E, R>(
+  changes: Stream.Stream<typeof Start.Type | C, E, R>
+): Stream.Stream<C, E, R> => Stream.filter(changes, (change): change is C => change._tag !== "Start")

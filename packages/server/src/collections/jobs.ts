@@ -6,9 +6,18 @@ import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
-import type { DJobs, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
+import type * as Changes from "@weft/domain/Changes"
+import type { DJobs, JobEvent, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
-import { CancelWatch, JobLost, JobSchemas, NoJobResult, runWorker, withTimeLimit } from "@weft/domain/internal/client"
+import {
+  CancelWatch,
+  JobLost,
+  JobSchemas,
+  NoJobResult,
+  RunObserver,
+  runWorker,
+  withTimeLimit
+} from "@weft/domain/internal/client"
 import type { JobsForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
@@ -16,7 +25,8 @@ import { outsideRemoteLocks } from "../client/fences.ts"
 import type { Remote } from "../client/Remote.ts"
 import { upkeep } from "../locks/sessionTable.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
-import { wire, type Wire } from "../protocol/Wire.ts"
+import { Gap, wire, type Wire } from "../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "./changes.ts"
 import { limitPayload } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { addingHandle, addingTable } from "./jobs/adding.ts"
@@ -32,9 +42,9 @@ const Dropped = Schema.Null.pipe(
 )
 
 /** The handle of a job queue where its store is. */
-export type LocalJobs<A, B> = DJobs<A, B, any> & { readonly forClients: JobsForClients<A, B> }
+export type LocalJobs<A, B> = DJobs<A, B, any, any> & { readonly forClients: JobsForClients<A, B> }
 
-const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>) => {
+const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>, error: Wire<any>) => {
   const id = { id: LeaseId }
   const own = { right: "own" } as const
   return {
@@ -47,6 +57,8 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>) 
           value,
           attempts: Schema.Int,
           started: Schema.Number,
+          waitedMillis: Schema.Number,
+          trace: Schema.UndefinedOr(Schema.String),
           timeoutMillis: Schema.UndefinedOr(Schema.Number)
         })
       ),
@@ -55,7 +67,7 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>) 
     ),
     end: rpc(
       "read",
-      { ...id, end: endOf(result) },
+      { ...id, end: endOf(result, error) },
       Schema.Boolean,
       (p) => h.forClients.end(p.id, toExit(p.end)),
       upkeep
@@ -98,14 +110,19 @@ export const completeRun = <B>(run: Run<any, any>, result: B) =>
   (run.complete as (result: B) => ReturnType<typeof run.complete>)(result) // its type hides the parameter then
 
 /** `result` is `undefined` if the queue keeps no results. */
-export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B> | undefined) => {
+export const jobsTable = <A, B>(
+  h: LocalJobs<A, B>,
+  value: Wire<A>,
+  kept: Wire<B> | undefined,
+  error: Wire<any> = wire(Schema.Null)
+) => {
   const result = kept ?? wire<B>(Dropped)
   const job = JobSchemas.jobOf(value, result)
   const id = { id: Schema.String }
   const finished = { state: JobSchemas.FinishedState }
   return {
     ...controlsTable(h),
-    ...workerTable(h, value, result),
+    ...workerTable(h, value, result, error),
     ...addingTable(h, value),
     awaitResult: rpc("wait", id, result, (p) => h.awaitResult(p.id), { error: NoJobResult }),
     get: rpc("read", id, Schema.Option(job), (p) => h.get(p.id)),
@@ -115,6 +132,9 @@ export const jobsTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, kept: Wire<B
       Schema.Array(job),
       ({ state, ...page }) => h.list(state, page)
     ),
+    failures: rpc("read", id, Schema.Array(JobSchemas.failureOf(error)), (p) => h.failures(p.id)),
+    events: changesFeed(wire<JobEvent | Changes.Gap>(Schema.Union([JobSchemas.JobEvent, Gap])), (p) => h.events(p)),
+    oldestAgeMillis: rpc("read", {}, Schema.Number, () => h.oldestAgeMillis),
     counts: rpc("read", {}, JobSchemas.Counts, () => h.counts),
     childrenOf: rpc("read", JobSchemas.JobRef.fields, Schema.Array(JobSchemas.childOf(result)), (p) => h.childrenOf(p)),
     cancel: rpc("write", id, Schema.Boolean, (p) => h.cancel(p.id)),
@@ -137,7 +157,10 @@ export interface RemoteRun<in out B> extends Run<B, Remote> {
 
 type Handler<A, B, C, E, R> = (value: A, run: RemoteRun<B>) => Effect.Effect<C, E, R>
 
-export interface RemoteJobs<in out A, in out B> extends Omit<DJobs<A, B, Remote>, "process" | "worker"> {
+export interface RemoteJobs<in out A, in out B, out F = unknown> extends Omit<
+  DJobs<A, B, Remote, F>,
+  "process" | "worker"
+> {
   /** As `DJobs.worker`. The handlers run here. */
   readonly worker: <E, R>(
     handler: Handler<A, B, B, E, R>,
@@ -154,17 +177,19 @@ export const jobLost = (queue: string, id: string): JobLost => {
   return new JobLost({ id, message })
 }
 
-const workersOf = <A, B>({
-  name,
-  send,
-  store
-}: Caller<JobsTable<A, B>>): Pick<RemoteJobs<A, B>, "process" | "worker"> => {
+type IsTyped = ((error: unknown) => boolean) | undefined
+
+const workersOf = <A, B>(
+  { name, send, store }: Caller<JobsTable<A, B>>,
+  isTyped: IsTyped
+): Pick<RemoteJobs<A, B>, "process" | "worker"> => {
   type Taken = Option.Option.Value<Effect.Success<ReturnType<JobsForClients<A, B>["take"]>>>
   const label = `Job queue ${JSON.stringify(name)}`
   const { handle, handleNext } = remoteHandlers<Taken, B>(
-    { store, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
+    { store, isTyped, take: (id) => send("lease", { id }), end: (id, end) => send("end", { id, end }) },
     ({ id }) => `${label}: job ${JSON.stringify(id)}`
   )
+  const observer = new RunObserver(name)
   const cancels = new CancelWatch<ClientSession>(label, (session, seen) =>
     outsideRemoteLocks(session.run(send("cancellations", { seen })))
   )
@@ -174,17 +199,18 @@ const workersOf = <A, B>({
     () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
-      const handled = handler(item.value, {
-        queue: name,
-        id: item.id,
-        attempts: item.attempts,
-        lease: { job: item.id, session: session.id, id },
-        complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
-        progress: (progress) => orLost(send("progress", { id, progress })),
-        postpone: (delay) =>
-          Effect.flatMap(inMillis("A delay", delay), (delayMillis) => orLost(send("postpone", { id, delayMillis })))
-      })
-      return withTimeLimit(handled, item.id, item.timeoutMillis)
+      const handled = () =>
+        handler(item.value, {
+          queue: name,
+          id: item.id,
+          attempts: item.attempts,
+          lease: { job: item.id, session: session.id, id },
+          complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
+          progress: (progress) => orLost(send("progress", { id, progress })),
+          postpone: (delay) =>
+            Effect.flatMap(inMillis("A delay", delay), (delayMillis) => orLost(send("postpone", { id, delayMillis })))
+        })
+      return observer.observe(item, () => withTimeLimit(handled(), item.id, item.timeoutMillis))
     }
   return {
     process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(handler, lease))),
@@ -204,14 +230,20 @@ const workersOf = <A, B>({
   }
 }
 
-export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable<A, B>>): RemoteJobs<A, B> => ({
+export const jobsHandle = <A, B>(
+  { listen, name, send, store }: Caller<JobsTable<A, B>>,
+  isTyped?: IsTyped
+): RemoteJobs<A, B> => ({
+  ...workersOf({ listen, name, send, store }, isTyped),
   ...controlsHandle(send),
-  ...workersOf({ listen, name, send, store }),
   name,
   ...addingHandle<A, B>(send),
   awaitResult: (id) => send("awaitResult", { id }),
   get: (id) => send("get", { id }),
   list: (state, { after, limit } = {}) => send("list", { state, after, ...limitPayload(limit) }),
+  failures: (id) => send("failures", { id }),
+  events: (options = {}) => withoutStart(listen("events", { from: options.from })),
+  oldestAgeMillis: send("oldestAgeMillis", {}),
   counts: send("counts", {}),
   ref: (id) => ({ queue: name, id }),
   childrenOf: ({ id, queue }) => send("childrenOf", { queue, id }),
@@ -223,12 +255,12 @@ export const jobsHandle = <A, B>({ listen, name, send, store }: Caller<JobsTable
 })
 
 export interface JobsKind extends KindTypes {
-  readonly types: this["handle"] extends DJobs<infer A, infer B, infer R>
-    ? Types<JobsTable<A, B>, RemoteJobs<A, B>, R>
+  readonly types: this["handle"] extends DJobs<infer A, infer B, infer R, infer F>
+    ? Types<JobsTable<A, B>, RemoteJobs<A, B, F>, R>
     : never
 }
 
-export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { result, value }) => ({
-  table: jobsTable(handle, wire(value!), result && wire(result)),
-  client: jobsHandle
+export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, { error, result, value }) => ({
+  table: jobsTable(handle, wire(value!), result && wire(result), error && wire(error)),
+  client: (caller: Caller<JobsTable<any, any>>) => jobsHandle(caller, error && Schema.is(error))
 }))

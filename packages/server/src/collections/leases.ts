@@ -3,13 +3,23 @@
  * lease by an id, asks for it until a server answers, and tells a server how it has ended.
  */
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
-import { failIfInterruptedByItself, messageOf, runWhileLeased, type SessionLost } from "@weft/domain/internal/client"
+import {
+  describeCause,
+  failIfInterruptedByItself,
+  messageOf,
+  Owner,
+  RemoteFailure,
+  runWhileLeased,
+  type SessionLost,
+  shorten
+} from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { Remote } from "../client/Remote.ts"
@@ -25,14 +35,22 @@ export const LeaseId = Schema.Struct({ series: Name, sequence: Schema.Int })
 /** The call that waits for a lease. A copy of it gets the same item. */
 export const leasing = { runs: "standalone", right: "write" } as const
 
-/** The error of a handler. A schedule of retries sees an `Error` with its `_tag` and message, or a string. */
-const Failure = Schema.Struct({ name: omittable(Schema.String), tag: omittable(Schema.String), message: Schema.String })
+/**
+ * The error of a handler. A schedule of retries sees it as it is if it has a Schema. Otherwise it sees an `Error` with its
+ * `_tag` and message, or a string. `told` is what the store keeps.
+ */
+const failureFields = {
+  name: omittable(Schema.String),
+  tag: omittable(Schema.String),
+  message: Schema.String,
+  told: Schema.Struct({ message: Schema.String, cause: Schema.String, worker: omittable(Schema.String) })
+}
 
 /** How a handler has ended. `Cancelled`: it never got the item. */
-export const endOf = <S extends Schema.Constraint>(result: S) =>
+export const endOf = <S extends Schema.Constraint>(result: S, error: Schema.Codec<any, unknown> = Schema.Null) =>
   Schema.Union([
     Schema.TaggedStruct("Succeeded", { result }),
-    Schema.TaggedStruct("Failed", Failure.fields),
+    Schema.TaggedStruct("Failed", { ...failureFields, error: omittable(error) }),
     Schema.TaggedStruct("Interrupted", {}),
     Schema.TaggedStruct("Cancelled", {})
   ])
@@ -42,15 +60,25 @@ type End<B> = ReturnType<typeof endOf<Schema.Codec<B>>>["Type"]
 /** Stores cut the error of a handler to less. */
 const maxMessageLength = 1_000
 
-const toEnd = <B>(exit: Exit.Exit<B, unknown>): End<B> => {
+const toEnd = <B>(
+  exit: Exit.Exit<B, unknown>,
+  worker: string | undefined,
+  isTyped?: (error: unknown) => boolean
+): End<B> => {
   if (Exit.isSuccess(exit)) return { _tag: "Succeeded", result: exit.value }
-  if (Cause.hasInterruptsOnly(exit.cause)) return { _tag: "Interrupted" }
-  const error = Cause.squash(exit.cause)
-  const text = messageOf(exit.cause).slice(0, maxMessageLength).toWellFormed()
-  const tag = Predicate.hasProperty(error, "_tag") ? String(error._tag) : undefined
+  const { cause } = exit
+  if (Cause.hasInterruptsOnly(cause)) return { _tag: "Interrupted" }
+  const error = Cause.squash(cause)
+  const text = shorten(messageOf(cause), maxMessageLength)
+  const failed = {
+    _tag: "Failed",
+    tag: Predicate.hasProperty(error, "_tag") ? String(error._tag) : undefined,
+    told: { message: text, cause: describeCause(cause), worker },
+    error: cause.reasons.filter(Cause.isFailReason).find(({ error }) => isTyped?.(error))?.error
+  } as const
   return error instanceof Error && text.startsWith(error.name)
-    ? { _tag: "Failed", tag, name: error.name, message: text.slice(error.name.length + 2) }
-    : { _tag: "Failed", tag, message: text }
+    ? { ...failed, name: error.name, message: text.slice(error.name.length + 2) }
+    : { ...failed, message: text }
 }
 
 /** For the server. `undefined` if the handler never got the item. */
@@ -58,7 +86,8 @@ export const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
   if (end._tag === "Cancelled") return undefined
   if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
   const { message, tag, name = tag } = end
-  return Exit.fail(name === undefined ? message : Object.assign(new Error(message), { name, _tag: tag }))
+  const error = end.error ?? (name === undefined ? message : Object.assign(new Error(message), { name, _tag: tag }))
+  return Exit.failCause(Cause.annotate(Cause.fail(error), Context.make(RemoteFailure, end.told)))
 }
 
 /** The calls of a member that leases its items. */
@@ -69,6 +98,8 @@ export interface LeaseCalls<A, B> {
   readonly take: (id: CallId) => Calling<Option.Option<A>>
   /** Returns whether the item still belonged to the lease. Idempotent. */
   readonly end: (id: CallId, end: End<B>) => Calling<boolean>
+  /** Whether an error of a handler fits the Schema that `end` has for it. */
+  readonly isTyped?: ((error: unknown) => boolean) | undefined
 }
 
 export interface Lease<A, B> {
@@ -87,13 +118,14 @@ export interface Lease<A, B> {
 const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, result: A) =>
   Effect.catchTag(call, "SessionLost", () => Effect.succeed(result))
 
-/** A result that can't be sent or stored makes the run a failure. */
+/** A result that can't be sent or stored makes the run a failure. Such an error is sent only as text. */
 const isRefusedResult = (error: StoreError) => !error.isRetryable && error.reason._tag !== "CommitUnknown"
 
 /** Waits for an item. Call it in an uninterruptible region, whose `restore` this is. The caller must end the lease. */
 export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
   Effect.gen(function* () {
     const remote = yield* Remote
+    const worker = yield* Owner
     const provided = <C>(call: Calling<C>) => Effect.provideService(call, Remote, remote)
     for (;;) {
       const session = yield* remote.session(calls.store)
@@ -103,8 +135,12 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           if (session.isLost()) return Effect.succeed(false)
           const sent = Effect.catchIf(
             calls.end(id, how),
-            (error) => how._tag === "Succeeded" && isRefusedResult(error) && !hasNoSession(error),
-            (error) => calls.end(id, toEnd<B>(Exit.fail(error)))
+            (error) =>
+              (how._tag === "Succeeded" || (how._tag === "Failed" && how.error !== undefined)) &&
+              isRefusedResult(error) &&
+              !hasNoSession(error),
+            (error) =>
+              calls.end(id, how._tag === "Failed" ? { ...how, error: undefined } : toEnd<B>(Exit.fail(error), worker))
           )
           const ending = session.settle(
             Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
@@ -128,9 +164,12 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
 
 /** Runs handlers with the items of a queue or a job queue, as `LeasedHandlers` does where the store is. */
 export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A) => string) => {
+  const end = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>) =>
+    Effect.flatMap(Owner, (worker) => lease.end(toEnd(exit, worker, calls.isTyped)))
+
   /** Returns `false` if the item will be delivered again, although its handler has not failed. */
   const finish = (lease: Lease<A, B>, exit: Exit.Exit<B, unknown>): Effect.Effect<boolean> =>
-    Effect.flatMap(lease.end(toEnd(exit)), (isOurs) => {
+    Effect.flatMap(end(lease, exit), (isOurs) => {
       if (isOurs) return Effect.succeed(true)
       const { item, session } = lease
       const isLost = session.isLost()

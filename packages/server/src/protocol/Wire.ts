@@ -144,6 +144,13 @@ export const mapValues = <K, V, W>(given: Change<K, V>, convert: (key: K, value:
 /** The id of the commit that made a change. */
 export const Origin = Schema.Struct({ session: Schema.String, sequence: Schema.Int })
 
+/** Commits that a stream has missed. */
+export const Gap = Schema.TaggedStruct("Gap", {
+  from: Schema.Int,
+  to: Schema.Int,
+  reason: Schema.Literals(["trimmed", "epoch", "overrun"])
+})
+
 /** A change of a collection. */
 export const changeOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Change<K, V>> => {
   const base = {
@@ -163,11 +170,7 @@ export const changeOf = <K, V>(key: Typed<K>, value: Typed<V>): Wire<Change<K, V
       Schema.TaggedStruct("Deleted", { ...base, ...before }),
       Schema.TaggedStruct("Evicted", { ...base, ...before }),
       Schema.TaggedStruct("Unreadable", { ...base, ...unreadableOf(key), isPresent: Schema.Boolean }),
-      Schema.TaggedStruct("Gap", {
-        from: Schema.Int,
-        to: Schema.Int,
-        reason: Schema.Literals(["trimmed", "epoch", "overrun"])
-      })
+      Gap
     ])
   )
 }

@@ -6,7 +6,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { HttpServer } from "effect/http/HttpServer"
 import { expect, it } from "vitest"
-import { DRef, Store } from "@weft/domain"
+import { DJobs, DRef, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
@@ -51,6 +51,24 @@ it("tells the state, the metrics and the spans of a server", () =>
       expect(JSON.stringify(spans)).toContain("Store.commit")
       expect((yield* get("/etc/passwd")).status).toBe(404)
     }).pipe(Effect.provide(Monitoring.layerTraces))
+  ))
+
+it("shows the depth and the age of every job queue of its store, although no worker runs", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+      const mails = DJobs.make("mails", { value: Schema.Int, retry: Schedule.recurs(0) })
+      const fill = Effect.gen(function* () {
+        yield* Effect.forEach([1, 2, 3], mails.add)
+        yield* Effect.replicateEffect(Effect.flip(mails.process(() => Effect.fail("no"))), 2)
+      })
+      yield* Effect.provide(fill, Store.layer(backend))
+      const { text } = yield* (yield* monitor(backend)).get("/metrics")
+      expect(text).toContain('weft_jobs{queue="mails",state="dead"} 2')
+      expect(text).toContain('weft_jobs{queue="mails",state="waiting"} 1')
+      expect(text).toContain('weft_job_oldest_age_millis{queue="mails"} ')
+      expect(text).toContain("weft_jobs_measured 1")
+    })
   ))
 
 it("a server is degraded while its store refuses commits, although reads work", () =>

@@ -9,6 +9,7 @@ import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import type { Collection } from "../Collection.ts"
 import { controlsKey } from "../jobs/control/controls.ts"
 import { Controls } from "../jobs/control/ControlTypes.ts"
+import { StoredFailure } from "../jobs/failures/FailureLog.ts"
 import { childKey, StoredChild } from "../jobs/flows.ts"
 import { JobCells, withoutRun } from "../jobs/JobCells.ts"
 import { Group, JobRef } from "../jobs/JobSchemas.ts"
@@ -29,6 +30,8 @@ const record = {
   firstFailed: optionalMillis,
   crashes: optionalCount,
   failure: Schema.optionalKey(Schema.String),
+  logged: optionalCount,
+  trace: Schema.optionalKey(Schema.String),
   progress: Schema.optionalKey(Schema.Json),
   result: Schema.optionalKey(Schema.Json),
   resultShape: Schema.optionalKey(Schema.JsonObject),
@@ -74,16 +77,25 @@ export const jobLayout = (base: Collection<any>): Layout => {
     Schema.Struct({ id, state: Schema.Literal("used"), ...record, finished: optionalMillis }),
     // A child of the job with this id.
     Schema.Struct({ id, index: Schema.Int, child: StoredChild }),
+    // A failure of the job with this id.
+    Schema.Struct({ id, index: Schema.Int, failed: StoredFailure }),
     Schema.Struct({ controls: Controls })
   ])
-  const cellOf = ({ child, id, index, isNext }: Line) => {
+  const cellOf = ({ child, failed, id, index, isNext }: Line) => {
     if (id === undefined) return controls
     const key = ids.encode(cells.jobs, id)
+    if (failed !== undefined) return cells.failures.keyOf(id, index)
     if (child !== undefined) return childKey({ queue: base.name, id }, child.state !== "pending", index)
     return isNext === true ? cells.next + encodePart(id) : key
   }
   return {
-    ranges: [onlyKey(controls), keysWithin(cells.jobs), keysWithin(cells.next), keysWithin(cells.children)],
+    ranges: [
+      onlyKey(controls),
+      keysWithin(cells.jobs),
+      keysWithin(cells.next),
+      keysWithin(cells.children),
+      keysWithin(cells.failures.prefix)
+    ],
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: ({ key, value: stored }) => {
@@ -91,6 +103,10 @@ export const jobLayout = (base: Collection<any>): Layout => {
       if (key.startsWith(cells.children)) {
         const [id, , index] = decode(key.slice(cells.children.length))
         return { id, index, child: jsonOf(stored) }
+      }
+      if (key.startsWith(cells.failures.prefix)) {
+        const [id, index] = decode(key.slice(cells.failures.prefix.length))
+        return { id, index, failed: jsonOf(stored) }
       }
       const { record, value } = decodeJob(stored)
       const { state, ...rest } = record.state === "active" ? afterRun(record) : record
@@ -107,7 +123,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
     cellOf,
     write: (tx, { id, isNext, schema: _, value, ...line }) => {
       const cellKey = cellOf({ id, isNext, ...line })
-      const json = line["child"] ?? line["controls"]
+      const json = line["child"] ?? line["failed"] ?? line["controls"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       // The Schema has checked the fields.
       const record = line as JobRecord

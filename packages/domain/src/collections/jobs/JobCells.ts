@@ -21,6 +21,7 @@ import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { CancelledRuns } from "./control/CancelledRuns.ts"
+import { FailureLog } from "./failures/FailureLog.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
 import * as JobSchemas from "./JobSchemas.ts"
 import type { Job, State } from "./JobTypes.ts"
@@ -129,6 +130,7 @@ export class JobCells {
   readonly children: Key
   /** `(name, null, "schedule", id)`: a cell for each schedule, because they are few among the delayed jobs. */
   readonly schedules: Key
+  readonly failures: FailureLog
   readonly #counters: Key
 
   constructor(name: string) {
@@ -136,6 +138,7 @@ export class JobCells {
     this.slots = encode([name, null, "slot"])
     this.children = encode([name, null, "children"])
     this.schedules = encode([name, null, "schedule"])
+    this.failures = new FailureLog(name)
     this.jobs = encode([name, true])
     this.lists = Object.fromEntries(states.map((state) => [state, encode([name, false, state])])) as typeof this.lists
     this.next = encode([name, null, "next"])
@@ -194,7 +197,7 @@ export class JobCells {
 
   /** Returns the job of an entry. `undefined` if it is gone, which can't be if the transaction has read the entry. */
   jobOfEntry(tx: TxView, state: JobRecord["state"], { key, value }: Item): StoredJob | undefined {
-    const id = this.#idAt(state, key)
+    const id = this.idAt(state, key)
     const stored = isCopy(value) ? value : tx.get(this.jobs + encodePart(id))
     if (stored === undefined) return undefined
     const job = { id, ...decodeJob(stored) }
@@ -240,7 +243,7 @@ export class JobCells {
   }
 
   /** The id in the key of an entry. */
-  #idAt(state: JobRecord["state"], key: Key): string {
+  idAt(state: JobRecord["state"], key: Key): string {
     let at = this.lists[state].length
     if (hasCopy(state)) at = decodePart(key, at).next
     return decodePart(key, at + numberLength).part as string
@@ -253,6 +256,7 @@ export class JobCells {
     const { state } = after.record
     const stored = encodeJob(after)
     if (from !== undefined && from !== to) tx.delete(from)
+    this.failures.trim(tx, after.id, before?.record.logged, after.record.logged)
     if (before?.record.slot !== after.record.slot) {
       if (before?.record.slot !== undefined) tx.delete(this.#slotKey(before.record))
       if (after.record.slot !== undefined)
@@ -284,6 +288,7 @@ export class JobCells {
     tx.delete(this.listKey(job.id, job.record))
     this.cancelledRuns.update(tx, job, undefined)
     this.#adjustCount(tx, job.record.state, -1)
+    this.failures.trim(tx, job.id, job.record.logged, undefined)
     tx.delete(this.jobs + encodePart(job.id))
   }
 
@@ -314,7 +319,7 @@ export class JobCells {
     { end = prefixEnd(this.lists[state]), limit, start = this.lists[state] }: Partial<Range>
   ): ReadonlyArray<StoredJob> {
     const entries = tx.range({ start, end, limit })
-    const ids = entries.filter(({ value }) => !isCopy(value)).map(({ key }) => this.#idAt(state, key))
+    const ids = entries.filter(({ value }) => !isCopy(value)).map(({ key }) => this.idAt(state, key))
     if (ids.length > 1) {
       tx.prefetch(
         ids.map((id) => this.jobs + encodePart(id)),

@@ -56,3 +56,39 @@ export const jobOf = <V extends Schema.Constraint, R extends Schema.Constraint>(
 /** The Schema of `DJobs.Child`. */
 export const childOf = <R extends Schema.Constraint>(result: R) =>
   Schema.Struct({ id: Schema.String, state: ChildState, result: Schema.Option(result), failure: maybe(Schema.String) })
+
+/** The Schema of `DJobs.Failure`. */
+export const failureOf = <F extends Schema.Constraint>(error: F) =>
+  Schema.Struct({
+    attempt: Schema.Int,
+    isCrash: Schema.Boolean,
+    startedMillis: Schema.Number,
+    finishedMillis: Schema.Number,
+    session: Schema.String,
+    worker: maybe(Schema.String),
+    message: Schema.String,
+    cause: Schema.String,
+    error: Schema.Option(error)
+  })
+
+const event = {
+  id: Schema.String,
+  atMillis: Schema.Number,
+  version: Schema.Int,
+  index: Schema.Int,
+  origin: Schema.Struct({ session: Schema.String, sequence: Schema.Int })
+}
+
+export const JobEvent = Schema.Union([
+  Schema.TaggedStruct("Added", { ...event, state: State }),
+  Schema.TaggedStruct("Waiting", event),
+  Schema.TaggedStruct("Delayed", { ...event, readyMillis: Schema.Number }),
+  Schema.TaggedStruct("Blocked", event),
+  Schema.TaggedStruct("Started", event),
+  Schema.TaggedStruct("Progress", { ...event, progress: Schema.Json }),
+  Schema.TaggedStruct("Failed", { ...event, attempt: Schema.Int, message: Schema.String }),
+  Schema.TaggedStruct("Completed", event),
+  Schema.TaggedStruct("Dead", { ...event, message: Schema.String }),
+  Schema.TaggedStruct("Cancelled", event),
+  Schema.TaggedStruct("Removed", event)
+])

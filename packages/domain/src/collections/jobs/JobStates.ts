@@ -8,9 +8,19 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Reason } from "./failures/failureOf.ts"
 import * as Flows from "./flows.ts"
 import * as Groups from "./groups.ts"
-import { isDecided, isDone, JobCells, maxRecordBytes, type StoredJob, usedUntil, withoutRun } from "./JobCells.ts"
+import {
+  attemptsOf,
+  isDecided,
+  isDone,
+  JobCells,
+  maxRecordBytes,
+  type StoredJob,
+  usedUntil,
+  withoutRun
+} from "./JobCells.ts"
 import { decodeJob, encodeJob, type JobContent, type JobRecord } from "./JobValue.ts"
 import { finiteMillis } from "./newJob.ts"
 import { scheduledId, timeAfter, unlessEnded } from "./schedules/StoredSchedule.ts"
@@ -28,9 +38,6 @@ export const fractionOf = (seed: string): number => ((Hash.string(seed) & 0xffff
  */
 const backoffAfterCrash = (crashes: number, seed: string): number =>
   crashes < 2 ? 0 : 1_000 * 4 ** (Math.min(crashes, maxCrashes - 1) - 1) * fractionOf(seed)
-
-/** Characters kept of an error. */
-const maxFailureCharacters = 500
 
 /** How late a schedule that allows overlaps may add each of its jobs, in milliseconds. Older times become one job. */
 const maxLateMillis = 60_000
@@ -294,8 +301,8 @@ export class JobStates extends JobCells {
 
   /** Starts a job that is delayed or done as if it was new. A schedule adds a job, and keeps its time. */
   restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
-    const { added, children, hasNext, parents, schedule, slot, uniqueUntil } = job.record
-    const kept = { ...optionsOf(job.record), added, uniqueUntil, hasNext, slot, children, parents }
+    const { added, children, hasNext, logged, parents, schedule, slot, trace, uniqueUntil } = job.record
+    const kept = { ...optionsOf(job.record), added, uniqueUntil, hasNext, slot, children, parents, logged, trace }
     if (schedule === undefined) return this.move(tx, job, { ...kept, state: "waiting", ready })
     const isBusy = this.#isBusy(tx, job)
     this.#addScheduled(tx, job, ready)
@@ -311,16 +318,30 @@ export class JobStates extends JobCells {
   }
 
   /** Ends a run whose handler has failed. The job is retried after a backoff, or dead if there is none. */
-  endFailed(tx: TxView, job: StoredJob, failure: string, backoffMillis: number | undefined): void {
+  endFailed(tx: TxView, job: StoredJob, reason: Reason, backoffMillis: number | undefined): void {
     const now = tx.nowMillis()
-    const { failures = 0, firstFailed = now } = job.record
-    const counted = { failures: failures + 1, firstFailed, failure: failure.slice(0, maxFailureCharacters) }
-    const after = { ...withoutRun(job.record), ...counted }
-    if (backoffMillis === undefined) this.move(tx, job, { ...after, state: "dead", finished: now })
+    const { failures = 0, firstFailed = reason.finished } = job.record
+    const counted = { failures: failures + 1, firstFailed }
+    if (backoffMillis === undefined) this.#endAttempt(tx, job, reason, { ...counted, state: "dead", finished: now })
     else {
       const ready = finiteMillis(now + backoffMillis)
-      this.move(tx, job, { ...after, state: backoffMillis === 0 ? "waiting" : "delayed", ready })
+      this.#endAttempt(tx, job, reason, { ...counted, state: backoffMillis === 0 ? "waiting" : "delayed", ready })
     }
+  }
+
+  /** Ends a run that has failed or crashed, and logs why. */
+  #endAttempt(tx: TxView, job: StoredJob, reason: Reason, fields: Partial<JobRecord>): void {
+    const { id, record } = job
+    const logged = (record.logged ?? 0) + 1
+    this.move(tx, job, { ...withoutRun(record), ...fields, failure: reason.message, logged })
+    if (isDecided(record)) return
+    const failure = { attempt: attemptsOf(record), started: record.started!, session: record.session!, ...reason }
+    if (fields.state !== "dead" || record.hasNext !== true) return this.failures.set(tx, id, logged, failure)
+    // The next job with its id has taken its place, and keeps why this one died.
+    const next = this.getJob(tx, id)
+    if (next === undefined) return
+    this.replace(tx, next, { ...next, record: { ...next.record, logged: 1 } })
+    this.failures.set(tx, id, 1, failure)
   }
 
   /** Ends a run that does not count, for example after an interruption. The job waits again. */
@@ -345,12 +366,12 @@ export class JobStates extends JobCells {
     for (const job of jobs) {
       const crashes = (job.record.crashes ?? 0) + 1
       const backoff = backoffAfterCrash(crashes, session + job.id)
-      const failure = "the process that ran it ended, or sent no heartbeat for its lease"
-      const after = { ...withoutRun(job.record), crashes, failure }
-      if (crashes >= maxCrashes && suspects.length === 1)
-        this.move(tx, job, { ...after, state: "dead", finished: tx.nowMillis() })
-      else if (backoff === 0) this.move(tx, job, { ...after, state: "waiting" })
-      else this.move(tx, job, { ...after, state: "delayed", ready: tx.nowMillis() + backoff })
+      const message = "the process that ran it ended, or sent no heartbeat for its lease"
+      const now = tx.nowMillis()
+      const end = (fields: Partial<JobRecord>) =>
+        this.#endAttempt(tx, job, { isCrash: true, finished: now, message, cause: message }, { ...fields, crashes })
+      if (crashes >= maxCrashes && suspects.length === 1) end({ state: "dead", finished: now })
+      else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })
     }
     // An entry that fits no job would be found again for ever.
     for (const key of keys) tx.delete(key)

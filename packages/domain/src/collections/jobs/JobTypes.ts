@@ -7,8 +7,10 @@ import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Store } from "../../transaction/Store.ts"
+import type * as Changes from "../Changes.ts"
 import type { QueueControls } from "./control/ControlTypes.ts"
 import type { Added, AddOptions, NewJob } from "./adding/AddTypes.ts"
 import type { NoJobResult } from "./finished/NoJobResult.ts"
@@ -50,7 +52,7 @@ export interface Job<out A, out B = unknown> {
   readonly priority: number
   /** How often a handler has started, including the present run. Interrupted runs don't count. */
   readonly attempts: number
-  /** The last error, cut to 500 characters. */
+  /** The last error and its causes, cut to 500 characters. `DJobs.failures` has more. */
   readonly failure: string | undefined
   /** What the handler has last reported. */
   readonly progress: Schema.Json | undefined
@@ -79,6 +81,37 @@ export interface Job<out A, out B = unknown> {
   /** The jobs that wait for it. One that was removed may still be named. */
   readonly parents: ReadonlyArray<JobRef>
 }
+
+/** An attempt that has failed or crashed. Times are in milliseconds since 1970. */
+export interface Failure<out F = unknown> {
+  /** As `Run.attempts`. After `retry` it begins at 1 again. */
+  readonly attempt: number
+  /** Whether its process ended or lost its lease. Then `finishedMillis` is when another process noticed that. */
+  readonly isCrash: boolean
+  readonly startedMillis: number
+  readonly finishedMillis: number
+  /** The session of the process that ran it. */
+  readonly session: string
+  /** The `Sessions.Owner` of that process, if it has one and did not crash. */
+  readonly worker: string | undefined
+  /** The error and its causes, cut to 500 characters. */
+  readonly message: string
+  /** The whole `Cause` as text, with stacks and the fields of errors. Cut to 8,000 characters. */
+  readonly cause: string
+  /** The error, if it fits the queue's `error` Schema, and its JSON has at most 8,000 characters. */
+  readonly error: Option.Option<F>
+}
+
+/**
+ * What has happened to the job `id`. `atMillis` is the writer's clock. An event is also a position to resume from.
+ *
+ * - `Added`: it is new, and in this `state`.
+ * - `Started`, `Progress`: a run has begun, or has reported.
+ * - `Failed`: a run has failed or crashed. `Delayed`, `Waiting` or `Dead` follows.
+ * - `Waiting`, `Delayed`, `Blocked`, `Completed`, `Dead`, `Cancelled`: it has entered this state.
+ * - `Removed`: it was removed, or was kept long enough. None follows if a completed job is not kept at all.
+ */
+export type JobEvent = typeof JobSchemas.JobEvent.Type
 
 /** The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process lost its lease. */
 export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
@@ -125,7 +158,7 @@ export interface WorkerOptions {
  * A job queue in a store. Each method is a transaction, or joins the one that it runs in. `worker` and `process` can't
  * run inside a transaction.
  */
-export interface DJobs<in out A, in out B = unknown, out R = Store> extends QueueControls<R> {
+export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown> extends QueueControls<R> {
   readonly name: string
   /** Adds a job and returns its id. */
   readonly add: {
@@ -189,6 +222,22 @@ export interface DJobs<in out A, in out B = unknown, out R = Store> extends Queu
     state: State,
     page?: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined }
   ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, R>
+  /**
+   * Returns the attempts of a job that have failed or crashed, in their order: the first one and the latest 49. They stay
+   * as long as the job does, also after `retry`. Reads one range.
+   */
+  readonly failures: (id: string) => Effect.Effect<ReadonlyArray<Failure<F>>, StoreError, R>
+  /**
+   * Streams what happens to the jobs, in all processes and in commit order, from now on or after the event `from`. Emits a
+   * `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes them. They tell
+   * the outcome of each transaction, not its steps.
+   */
+  readonly events: (options?: Changes.Options) => Stream.Stream<JobEvent | Changes.Gap, StoreError, R>
+  /**
+   * Returns for how many milliseconds the oldest job has waited that could start, or 0. Delayed jobs that are due count.
+   * It looks at the first 16 priorities that have jobs, with one read for each. A view does not follow it.
+   */
+  readonly oldestAgeMillis: Effect.Effect<number, StoreError, R>
   /** Names a job of this queue, as a child of another one. */
   readonly ref: (id: string) => JobRef
   /**

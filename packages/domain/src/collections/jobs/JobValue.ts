@@ -31,6 +31,10 @@ export interface JobRecord {
   /** How often its process has died during a run. 0 unless set. */
   readonly crashes?: number | undefined
   readonly failure?: string | undefined
+  /** How many failures it has logged, also before a `retry` (`failures/FailureLog.ts`). */
+  readonly logged?: number | undefined
+  /** The span that added it (`observe/observeRun.ts`). */
+  readonly trace?: string | undefined
   readonly progress?: Schema.Json | undefined
   readonly result?: Schema.Json | undefined
   /** Describes the Schema that the result was written under. */

@@ -5,7 +5,6 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import type * as Schedule from "effect/Schedule"
 import * as Struct from "effect/Struct"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
@@ -17,10 +16,11 @@ import { millisOf } from "../../transaction/run/durations.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type * as Changes from "../Changes.ts"
 import type { Collection } from "../Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
 import { type ItemProvider, LeasedHandlers, type Unreadable } from "../leases/LeasedHandlers.ts"
-import { messageOf } from "../leases/leasedRuns.ts"
+import { interruptedByItself } from "../leases/leasedRuns.ts"
 import { ClientLeases } from "../leases/ClientLeases.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 import { type Cancellations, CancelWatch } from "./control/CancelWatch.ts"
@@ -47,7 +47,6 @@ import {
 import type { JobRecord } from "./JobValue.ts"
 import { decodeProgress, encodeProgress, type ResultCodec } from "./reportCodec.ts"
 import { finiteMillis, invalidInput, startMillis } from "./newJob.ts"
-import { backoffAfter } from "./backoffAfter.ts"
 import { addJob, addJobs, checkRef } from "./adding/addJobs.ts"
 import type { AddOptions, NewJob } from "./adding/AddTypes.ts"
 import { removeAll, retryAll } from "./finished/allFinished.ts"
@@ -55,6 +54,11 @@ import { awaitResult } from "./finished/awaitResult.ts"
 import type { KeepCounts } from "./finished/keepCounts.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
 import { listSchedules, setSchedule } from "./schedules/repeat.ts"
+import type { Backoffs } from "./failures/Backoffs.ts"
+import { failureOf, reasonOf } from "./failures/failureOf.ts"
+import { countsOf, oldestAge } from "./observe/backlog.ts"
+import { events } from "./observe/events.ts"
+import { type ObservedRun, RunObserver } from "./observe/observeRun.ts"
 import { isTemporary, runWorker } from "./runWorker.ts"
 import { Maintenance } from "./Maintenance.ts"
 
@@ -66,8 +70,17 @@ const maxPageJobs = 10_000
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
 
+const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
+  id,
+  attempts: attemptsOf(record),
+  waitedMillis: record.started! - record.ready,
+  trace: record.trace
+})
+
 export interface Settings<B> {
-  readonly retry: Schedule.Schedule<unknown>
+  readonly backoffs: Backoffs
+  /** The same as `result`, for typed errors. */
+  readonly error: ResultCodec<any> | undefined
   /** How long jobs are kept that are done. */
   readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
   /** How many of them are kept, if that is limited. */
@@ -82,7 +95,7 @@ export interface JobsForClients<A, B> {
   readonly take: (
     id: RequestId
   ) => Effect.Effect<
-    Option.Option<Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> & { readonly attempts: number }>,
+    Option.Option<Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> & ObservedRun>,
     StoreError,
     any
   >
@@ -98,7 +111,7 @@ export interface JobsForClients<A, B> {
   readonly schedule: Effect.Effect<never, StoreError, any>
 }
 
-export class JobsImpl<A, B> implements DJobs<A, B, any> {
+export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   readonly name: string
   readonly #base: Collection<A>
   readonly #queue: JobQueue<A>
@@ -110,6 +123,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   readonly #label: string
   readonly #maintenance: Maintenance
   readonly #controls: QueueControls<any>
+  readonly #observer: RunObserver
   readonly #cancels: CancelWatch<Sessions.Session>
   readonly forClients: JobsForClients<A, B>
 
@@ -120,6 +134,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
     this.#cells = cells
     this.#limits = limits
     this.#settings = settings
+    this.#observer = new RunObserver(base.name)
     this.#label = `Job queue ${JSON.stringify(base.name)}`
     const provider: ItemProvider<ActiveJob<A>> = {
       base,
@@ -150,7 +165,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
           Effect.andThen(this.#maintenance.runAtTimes, leases.take(id)),
           Option.map((job) => ({
             ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
-            attempts: attemptsOf(job.record)
+            ...observedOf(job)
           }))
         ),
       end: (id, exit) => leases.end(id, exit),
@@ -325,24 +340,21 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
       const now = yield* Clock.currentTimeMillis
       const { failures = 0, firstFailed = now } = job.record
       const isLast = failures + 1 >= (job.record.maxAttempts ?? Number.POSITIVE_INFINITY)
-      const backoff = isLast
-        ? undefined
-        : yield* backoffAfter(this.#settings.retry, Cause.squash(cause), {
-            failures: failures + 1,
-            firstFailed,
-            now
-          })
-      const failure = messageOf(cause)
+      if (Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause)
+        yield* this.#observer.failed(observedOf(job), cause)
+      const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
+      const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
+      const reason = reasonOf(cause, this.#settings.error, yield* Sessions.Owner, now)
       let isFailure = false
       const isOurs = yield* this.#base.operation("failed", (tx) =>
         this.#ifStillOurs(tx, job, (stored) => {
           isFailure = !isDecided(stored.record)
-          cells.endFailed(tx, stored, failure, backoff)
+          cells.endFailed(tx, stored, reason, backoff)
         })
       )
       if (isOurs && isFailure && backoff === undefined) {
         yield* Effect.logWarning(
-          `${this.#label}: ${job.label} is dead after ${attemptsOf(job.record)} attempts. \`retry\` starts it again. ${failure}`
+          `${this.#label}: ${job.label} is dead after ${attemptsOf(job.record)} attempts. \`retry\` starts it again. ${reason.message}`
         )
       }
       return isOurs
@@ -358,7 +370,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   }
 
   #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) {
-    return withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis)
+    return this.#observer.observe(observedOf(job), () =>
+      withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis)
+    )
   }
 
   readonly worker = <E, R2>(
@@ -437,7 +451,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   /** Completes a job. If its result can't be stored, the job has failed. */
   #completeOrFail(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return Effect.catch(this.#complete(job, result), (error) =>
-      isTemporary(error) ? Effect.fail(error) : this.#fail(job, Cause.fail(error))
+      isTemporary(error)
+        ? Effect.fail(error)
+        : Effect.andThen(this.#observer.failed(observedOf(job), Cause.fail(error)), this.#fail(job, Cause.fail(error)))
     )
   }
 
@@ -499,12 +515,20 @@ export class JobsImpl<A, B> implements DJobs<A, B, any> {
   }
 
   get counts() {
-    return this.#base.operation("counts", (tx): Readonly<Record<State, number>> => {
-      const cells = this.#cells
-      cells.prefetchCounts(tx)
-      // It has an entry for each state.
-      return Object.fromEntries(states.map((state) => [state, cells.count(tx, state)])) as Record<State, number>
+    return this.#base.operation("counts", (tx) => countsOf(tx, this.#cells))
+  }
+
+  readonly failures = (id: string) => {
+    return this.#base.operation("failures", (tx) => {
+      this.#queue.ids.encode(this.#cells.jobs, id)
+      return this.#cells.failures.list(tx, id).map((stored) => failureOf(id, stored, this.#settings.error))
     })
+  }
+
+  readonly events = (options?: Changes.Options) => events(this.#base, this.#cells, options)
+
+  get oldestAgeMillis() {
+    return this.#base.operation("oldestAgeMillis", (tx) => oldestAge(tx, this.#cells))
   }
 
   // Changing ---------------------------------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 /** Makes the id and the record of a new job from the options of `DJobs.add`. Checks the options first. */
 import * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
+import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
@@ -9,6 +10,7 @@ import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { AddOptions } from "./adding/AddTypes.ts"
 import type { Group, JobRecord } from "./JobValue.ts"
+import { traceOf } from "./observe/observeRun.ts"
 
 /** What one engine has added so far. */
 interface AddedJobs {
@@ -119,6 +121,7 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
       maxAttempts:
         maxAttempts === undefined ? undefined : wholeNumber("maxAttempts", maxAttempts, 1, Number.MAX_SAFE_INTEGER),
       keepResult: keepResult === undefined ? undefined : finiteMillis(millisOf("The time of keepResult", keepResult)),
+      trace: traceOf(Fiber.getCurrent()),
       timeout: timeout === undefined ? undefined : timeoutMillisOf("The timeout of a job", timeout),
       group: group === undefined ? undefined : groupOf(group)
     }

@@ -3,24 +3,10 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import * as Inspectable from "effect/Inspectable"
 import type { Session } from "../../sessions/sessionContext.ts"
 
 interface UnderSession {
   readonly session: Pick<Session, "isLost" | "whenLost">
-}
-
-/** The error of a handler as a string. */
-export const messageOf = (cause: Cause.Cause<unknown>): string => {
-  const error = Cause.squash(cause)
-  if (typeof error !== "object" || error === null) return String(error)
-  try {
-    if (error instanceof Error) return error.message === "" ? error.name : `${error.name}: ${error.message}`
-    return Inspectable.toStringUnknown(error)
-  } catch {
-    // A message may be computed when it is read. If that failed here, the item would never be requeued.
-    return "Error without a readable message"
-  }
 }
 
 /** How a run ends whose handler has interrupted itself. */

@@ -17,7 +17,7 @@ import type { Delivery } from "./QueueTypes.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { LeasedItem, ItemProvider, Unreadable } from "../leases/LeasedHandlers.ts"
-import { messageOf } from "../leases/leasedRuns.ts"
+import { messageOf } from "../leases/describeCause.ts"
 
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {

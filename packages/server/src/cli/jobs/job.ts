@@ -15,6 +15,7 @@ import { fromText, name, open, writable } from "../collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "../common.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 import { removeAll, result, retryAll } from "./finished.ts"
+import { show, watch } from "./inspect.ts"
 import { repeat, schedules } from "./schedules.ts"
 
 /** Without a slash, the job is in `queue`. An id may have further slashes. */
@@ -218,6 +219,8 @@ export const job = Command.make("job").pipe(
   Command.withSubcommands([
     add,
     list,
+    show,
+    watch,
     pause,
     resume,
     limits,

@@ -8,7 +8,7 @@ import * as Schema from "effect/Schema"
 import type { AddOptions, DJobs, JobOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import { cronOf, storedCron, StoredCron } from "@weft/domain/internal"
-import { JobSchemas } from "@weft/domain/internal/client"
+import { JobSchemas, spanOf, traceOf } from "@weft/domain/internal/client"
 import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
 import type { Wire } from "../../protocol/Wire.ts"
@@ -45,8 +45,12 @@ const toTimes = (times: Cron.Cron | number) => (typeof times === "number" ? time
 const requireChildren = (server: ServerCall, jobs: ReadonlyArray<AddOptions>) =>
   server.requireWrite([...new Set(jobs.flatMap(({ children = [] }) => children.map(({ queue }) => queue)))])
 
+/** Lets jobs name the client's span that added them. */
+const addedBy = <A, E, R>(trace: string | undefined, self: Effect.Effect<A, E, R>) =>
+  trace === undefined ? self : Effect.withParentSpan(self, spanOf(trace))
+
 export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
-  const job = { value, ...addOptions }
+  const job = { value, ...addOptions, trace: maybeString }
   const schedule = Schema.Struct({
     id: Schema.String,
     value: Schema.Option(value),
@@ -62,10 +66,10 @@ export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
   const bounds = { start: maybeNumber, end: maybeNumber, overlap: Schema.optional(JobSchemas.Overlap) }
   return {
     add: rpc("write", job, JobSchemas.Added, (p, server) =>
-      Effect.andThen(requireChildren(server, [p]), h.submit(p.value, p))
+      Effect.andThen(requireChildren(server, [p]), addedBy(p.trace, h.submit(p.value, p)))
     ),
     addAll: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
-      Effect.andThen(requireChildren(server, p.jobs), h.addAll(p.jobs))
+      Effect.andThen(requireChildren(server, p.jobs), addedBy(p.jobs[0]?.trace, h.addAll(p.jobs)))
     ),
     repeat: rpc("write", { id: Schema.String, times: Times, value, ...jobOptions, ...bounds }, Schema.Void, (p) =>
       h.repeat(p.id, fromTimes(p.times), p.value, p)
@@ -107,6 +111,7 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
       at: yield* dateMillis("A job cannot start", options.at),
       children,
       onChildFailure,
+      trace: traceOf(yield* Effect.fiber),
       keepResult: yield* millis("The time of keepResult", options.keepResult)
     }
   })

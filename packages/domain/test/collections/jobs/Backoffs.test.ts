@@ -4,7 +4,13 @@ import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Schedule from "effect/Schedule"
 import { expect, it } from "vitest"
-import { defaultRetry, backoffAfter } from "../../../src/collections/jobs/backoffAfter.ts"
+import { Backoffs, defaultRetry } from "../../../src/collections/jobs/failures/Backoffs.ts"
+
+type Times = { readonly failures: number; readonly firstFailed: number; readonly now: number }
+
+/** In a process that has not seen the job. */
+const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, times: Times) =>
+  new Backoffs(schedule).after({ id: "job", run: "run", error, ...times })
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 
@@ -15,6 +21,22 @@ it("a schedule without an end takes at most 10,000 steps after a failure", () =>
     expect(yield* backoffAfter(counting, "no", failures(12_000))).toBe(10_000)
     expect(steps).toBe(10_000)
   }).pipe(Effect.runPromise)
+})
+
+it("a process runs one step for each failure, and catches up on those of others without their logs", () => {
+  const logged: Array<unknown> = []
+  let steps = 0
+  const backoffs = new Backoffs(
+    Schedule.tap(Schedule.exponential(1), ({ attempt }) => Effect.suspend(() => (steps++, Effect.log(attempt))))
+  )
+  const after = (count: number, run = `run ${count}`, firstFailed = 0) =>
+    backoffs.after({ id: "job", run, error: "no", ...failures(count), firstFailed })
+  return Effect.gen(function* () {
+    expect([yield* after(1), yield* after(2), yield* after(2), yield* after(5)]).toEqual([1, 2, 2, 16])
+    expect([steps, logged.flat()]).toEqual([5, [1, 2, 5]])
+    // After `retry`.
+    expect([yield* after(1, "again"), yield* after(3, "once more", 7)]).toEqual([1, 4])
+  }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
 })
 
 it("a schedule that throws is logged, and the job is retried by the default one", () => {

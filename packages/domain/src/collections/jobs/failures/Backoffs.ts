@@ -1,0 +1,101 @@
+/**
+ * Computes how long a failed job waits before its next attempt.
+ *
+ * The state of a `Schedule` is a closure, so no store can keep it. A process keeps it for the jobs that have failed there,
+ * and runs one step for each failure. It first catches up on the failures that it has not seen.
+ */
+import * as Cause from "effect/Cause"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as References from "effect/References"
+import * as Schedule from "effect/Schedule"
+
+/**
+ * The default: backoff doubles from one second to one hour. 35 backoffs take a day. Then the job is dead. Counting them
+ * is better than measuring a day: if no worker runs for days, the job has not failed more often.
+ */
+export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
+  Schedule.exponential("1 second"),
+  Schedule.spaced("1 hour")
+]).pipe(Schedule.upTo({ times: 35 }))
+
+/** Most steps of a schedule that run after one failure. They take up to a tenth of a second. */
+const maxSteps = 10_000
+
+/** Most jobs of a queue for which a process keeps the state of the schedule. It forgets those that failed first. */
+const maxRememberedJobs = 10_000
+
+/** One failure of a job. Times are in milliseconds since 1970. */
+interface Failed {
+  readonly id: string
+  /** Tells the run from the others of its job. */
+  readonly run: string
+  readonly error: unknown
+  /** How often the job has failed, including this time. */
+  readonly failures: number
+  readonly firstFailed: number
+  readonly now: number
+}
+
+/** A schedule after one of its steps. */
+interface Stepped extends Omit<Failed, "id" | "error"> {
+  readonly step: (now: number, error: unknown) => Effect.Effect<readonly [unknown, Duration.Duration], unknown>
+  /** In milliseconds. `undefined`: the schedule has ended. */
+  readonly backoff: number | undefined
+}
+
+/**
+ * Runs the steps that follow `last`, or all. Each gets the last error. For the failures that this process has not seen, it
+ * assumes that each attempt failed as soon as its backoff was over, and drops what their steps log.
+ */
+const advance = (schedule: Schedule.Schedule<unknown>, failed: Failed, last?: Stepped): Effect.Effect<Stepped> =>
+  Effect.gen(function* () {
+    const { error, failures, firstFailed, now, run } = failed
+    const step = last?.step ?? (yield* Schedule.toStep(schedule))
+    const stepped = { run, failures, firstFailed, now, step }
+    let failedMillis = last === undefined ? firstFailed : last.now + last.backoff!
+    for (let left = Math.min(failures - (last?.failures ?? 0), maxSteps); ; left--) {
+      const next = yield* Effect.exit(
+        left === 1
+          ? step(now, error)
+          : Effect.provideService(step(Math.min(failedMillis, now), error), References.MinimumLogLevel, "None")
+      )
+      if (next._tag === "Failure") {
+        if (!Cause.hasDies(next.cause)) return { ...stepped, backoff: undefined }
+        yield* Effect.logError("The retry schedule of a job queue has failed. The default one applies", next.cause)
+        return yield* advance(defaultRetry, failed)
+      }
+      const backoff = Duration.toMillis(next.value[1])
+      if (left === 1) return { ...stepped, backoff }
+      failedMillis += backoff
+    }
+  })
+
+/** The backoffs of one queue. */
+export class Backoffs {
+  readonly #schedule: Schedule.Schedule<unknown>
+  readonly #byJob = new Map<string, Stepped>()
+
+  constructor(schedule: Schedule.Schedule<unknown>) {
+    this.#schedule = schedule
+  }
+
+  /**
+   * Returns the backoff in milliseconds, or `undefined` if the schedule has ended. If the schedule throws an error, logs it
+   * and uses the default schedule. Asking again about a run takes no step, so its transaction may run again.
+   */
+  after(failed: Failed): Effect.Effect<number | undefined> {
+    return Effect.suspend(() => {
+      const { failures, firstFailed, id, run } = failed
+      const last = this.#byJob.get(id)
+      if (last?.run === run && last.failures === failures) return Effect.succeed(last.backoff)
+      this.#byJob.delete(id)
+      const continues = last?.firstFailed === firstFailed && last.failures < failures && last.backoff !== undefined
+      return Effect.map(advance(this.#schedule, failed, continues ? last : undefined), (stepped) => {
+        this.#byJob.set(id, stepped)
+        if (this.#byJob.size > maxRememberedJobs) this.#byJob.delete(this.#byJob.keys().next().value!)
+        return stepped.backoff
+      })
+    })
+  }
+}

@@ -1,0 +1,95 @@
+/** Says in words why a handler has failed. Clients of a server use this too, so it imports nothing of the engine. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Formatter from "effect/Formatter"
+
+/** Characters kept of a `Cause` with its stacks. */
+const maxCauseCharacters = 8_000
+
+/** Most errors of one `Cause` whose messages or fields are told. */
+const maxErrors = 16
+
+/** Annotates the copy of a `Cause` of a client's handler, with what the client has said of the original. */
+export class RemoteFailure extends Context.Service<
+  RemoteFailure,
+  { readonly message: string; readonly cause: string; readonly worker?: string | undefined }
+>()("@weft/domain/RemoteFailure") {}
+
+/** Cuts the middle out of a text that is too long. The end often has the first cause. */
+export const shorten = (text: string, maxCharacters: number): string => {
+  const half = Math.floor((maxCharacters - 3) / 2)
+  return (text.length <= maxCharacters ? text : `${text.slice(0, half)}...${text.slice(-half)}`).toWellFormed()
+}
+
+/** The errors, then their causes and the parts of each `AggregateError`. */
+const withCauses = (errors: ReadonlyArray<unknown>): ReadonlyArray<unknown> => {
+  const found = new Set(errors)
+  for (const error of found) {
+    if (found.size >= maxErrors) break
+    if (error instanceof Error && error.cause !== undefined) found.add(error.cause)
+    if (error instanceof AggregateError) for (const part of error.errors) found.add(part)
+  }
+  return [...found].slice(0, maxErrors)
+}
+
+/** The fields of an error that its stack does not show. */
+const fieldsOf = (error: Error): string | undefined => {
+  const fields = Object.entries(error).filter(([key]) => !/^(_tag|name|message|stack|cause|~.*)$/.test(key))
+  return fields.length === 0 ? undefined : Formatter.format(Object.fromEntries(fields))
+}
+
+const lineOf = (error: unknown): string => {
+  if (!(error instanceof Error)) return typeof error === "object" ? Formatter.format(error) : String(error)
+  const text = error.message === "" ? fieldsOf(error) : error.message
+  return text === undefined ? error.name : `${error.name}: ${text}`
+}
+
+/** A message may be computed when it is read. If that failed here, the item would never be requeued. */
+const orElse = (read: () => string, fallback: () => string): string => {
+  try {
+    return read()
+  } catch {
+    return fallback()
+  }
+}
+
+const remoteOf = (cause: Cause.Cause<unknown>) => Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
+
+/** The error of a handler and its causes, without stacks. */
+export const messageOf = (cause: Cause.Cause<unknown>): string =>
+  remoteOf(cause)?.message ??
+  orElse(
+    () =>
+      withCauses([Cause.squash(cause)])
+        .map(lineOf)
+        .join(", caused by "),
+    () => "Error without a readable message"
+  )
+
+const withStacks = (cause: Cause.Cause<unknown>): string => {
+  const errors = cause.reasons.flatMap((reason) =>
+    reason._tag === "Interrupt" ? [] : [reason._tag === "Fail" ? reason.error : reason.defect]
+  )
+  const pretty = Cause.pretty(cause)
+  const details = withCauses(errors).flatMap((error) => {
+    if (error instanceof Error) {
+      const fields = fieldsOf(error)
+      const stack = pretty.includes(error.message) ? [] : [error.stack ?? lineOf(error)]
+      return fields === undefined ? stack : [...stack, `Fields of ${error.name}: ${fields}`]
+    }
+    // Of an object with a message, the stack has only that.
+    return typeof error === "object" && error !== null && "message" in error ? [lineOf(error)] : []
+  })
+  return [pretty, ...details].join("\n")
+}
+
+/** All errors and defects with their stacks, causes and fields, in at most `maxCauseCharacters`. */
+export const describeCause = (cause: Cause.Cause<unknown>): string =>
+  shorten(
+    remoteOf(cause)?.cause ??
+      orElse(
+        () => withStacks(cause),
+        () => messageOf(cause)
+      ),
+    maxCauseCharacters
+  )

@@ -1,0 +1,60 @@
+/** The commands `weft job show` and `weft job watch`. They print why a job has failed, and what happens to jobs. */
+import * as Console from "effect/Console"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import * as Argument from "effect/cli/Argument"
+import * as Command from "effect/cli/Command"
+import type * as Changes from "@weft/domain/Changes"
+import type * as DJobs from "@weft/domain/DJobs"
+import * as Tx from "@weft/domain/Tx"
+import { dateOf } from "../../admin/contents.ts"
+import { name, open } from "../collections.ts"
+import { NothingThere, onStore, showStoreError, target } from "../common.ts"
+import { printValue, textOf } from "../output.ts"
+
+export const show = Command.make(
+  "show",
+  { ...target, name, id: Argument.String("id") },
+  Effect.fnUntraced(function* ({ id, json, name, ...options }) {
+    const read = Effect.gen(function* () {
+      const { handle, toJson } = yield* open(name, "DJobs")
+      const [found, failures] = yield* Tx.transact(Effect.all([handle.get(id), handle.failures(id)]))
+      return Option.map(found, (job) => ({
+        ...job,
+        value: Option.getOrUndefined(Option.map(job.value, toJson)),
+        result: Option.getOrUndefined(job.result),
+        failures: failures.map((failure) => ({ ...failure, error: Option.getOrUndefined(failure.error) }))
+      }))
+    })
+    const found = yield* onStore(options, read)
+    if (Option.isNone(found)) return yield* new NothingThere({ message: `There is no job ${id}.` })
+    if (json) return yield* printValue(json, found.value)
+    const { addedMillis, attempts, failures, progress, result, state, value } = found.value
+    const fields = Object.entries({ id, state, attempts, added: dateOf(addedMillis), value, progress, result })
+    for (const [field, each] of fields) if (each !== undefined) yield* Console.log(field.padEnd(10) + textOf(each))
+    for (const { attempt, cause, finishedMillis, isCrash, session, startedMillis, worker = session } of failures) {
+      const ended = `${isCrash ? "crashed" : "failed"} after ${Math.max(0, Math.round(finishedMillis - startedMillis))} ms`
+      yield* Console.log(`\nAttempt ${attempt} began at ${dateOf(startedMillis)} in ${textOf(worker)}, and ${ended}:`)
+      yield* Console.log(cause.replace(/^/gm, "  "))
+    }
+  }, showStoreError)
+).pipe(Command.withDescription("Prints one job, and why each of its attempts has failed"))
+
+const lineOf = (event: DJobs.JobEvent | Changes.Gap): string => {
+  if (event._tag === "Gap") return `Some events are missing (${event.reason})`
+  const { _tag, atMillis, id, index: _1, origin: _2, version: _3, ...details } = event
+  const shown = "readyMillis" in details ? [`until ${dateOf(details.readyMillis)}`] : Object.values(details)
+  return [dateOf(atMillis), _tag.padEnd(9), id, ...shown].map(textOf).join("  ")
+}
+
+export const watch = Command.make(
+  "watch",
+  { ...target, name },
+  Effect.fnUntraced(function* ({ json, name, ...options }) {
+    const follow = Effect.flatMap(open(name, "DJobs"), ({ handle }) =>
+      Stream.runForEach(handle.events(), (event) => Console.log(json ? JSON.stringify(event) : lineOf(event)))
+    )
+    yield* onStore(options, follow)
+  }, showStoreError)
+).pipe(Command.withDescription("Prints what happens to jobs, as it happens. Ctrl-C ends it"))

@@ -1,0 +1,60 @@
+/** Failures, events and spans of jobs over typed RPC. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import * as Stream from "effect/Stream"
+import * as Tracer from "effect/Tracer"
+import { expect, it } from "vitest"
+import { DJobs, Sessions } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { run } from "../support/served.ts"
+
+class Bounced extends Schema.TaggedError<Bounced>()("Bounced", { code: Schema.BigInt }) {}
+
+const retry = Schedule.while(Schedule.forever, ({ input }) => !(input instanceof Bounced))
+const collections = { mails: DJobs.make("mails", { value: Schema.Int, error: Bounced, retry }) }
+const { mails } = Collections.remote(collections)
+
+function renderTemplate(): never {
+  throw new TypeError("no template", { cause: new RangeError("disk is gone") })
+}
+
+it("the failures of a client's handlers say why, and a client sees events and linked spans", () =>
+  run(
+    Effect.gen(function* () {
+      const served = StoreServer.layerWith(collections, { port: 0 })
+      const { address } = Context.get(yield* Layer.build(Layer.provide(served, MemoryBackend.layer())), SocketServer)
+      const spans: Array<Tracer.NativeSpan> = []
+      const tracer = Tracer.make({ span: (options) => spans[spans.push(new Tracer.NativeSpan(options)) - 1]! })
+      yield* Effect.gen(function* () {
+        const id = yield* Effect.withSpan(mails.add(1), "request")
+        yield* Effect.exit(mails.process(() => Effect.sync(renderTemplate)))
+        yield* Effect.exit(mails.process(() => new Bounced({ code: 552n })))
+        const [bug, typed] = yield* mails.failures(id)
+        expect(bug).toMatchObject({
+          worker: "mailer 3",
+          message: "TypeError: no template, caused by RangeError: disk is gone",
+          cause: expect.stringMatching(/renderTemplate.*disk is gone/s),
+          error: Option.none()
+        })
+        expect(Option.getOrThrow(typed!.error).code).toBe(552n)
+        expect([(yield* mails.counts).dead, yield* mails.oldestAgeMillis]).toEqual([1, 0])
+        const request = spans.find(({ name }) => name === "request")!
+        const links = spans.filter(({ name }) => name === "process mails").map(({ links }) => links[0]?.span.traceId)
+        expect(links).toEqual([request.traceId, request.traceId])
+        const events = yield* Stream.runCollect(Stream.take(mails.events({ from: 0 }), 7))
+        expect(events.map(({ _tag }) => _tag).join(" ")).toBe("Added Started Failed Waiting Started Failed Dead")
+      }).pipe(
+        Effect.provideService(Sessions.Owner, "mailer 3"),
+        Effect.withTracer(tracer),
+        Effect.provide(Client.layer(collections, `weft://127.0.0.1:${"port" in address ? address.port : 0}`))
+      )
+    })
+  ))
