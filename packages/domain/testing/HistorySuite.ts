@@ -336,6 +336,18 @@ const lossTests = (test: Test, loss: Loss): void => {
       }
     }))
 
+  test("a subscription that begins at a lost position of a topic, or seeks it, is told once", (a, b) =>
+    Effect.gen(function* () {
+      const goBack = yield* b(loss)
+      const { position } = yield* a(Effect.andThen(news.publish(1), firstMessage("start")))
+      yield* b(Effect.andThen(goBack, news.publishAll([2, 3])))
+      const { seek, take } = yield* a(news.subscribe("mailer", { from: position }))
+      const next = Effect.map(a(Tx.transact(take)), ({ hasMissed, value }) => `${value} ${hasMissed}`)
+      assert.deepStrictEqual([yield* next, yield* next], ["2 true", "3 false"])
+      yield* a(seek(position))
+      assert.deepStrictEqual([yield* next, yield* next], ["2 true", "3 false"])
+    }))
+
   test("readers of a topic are told once", (a, b) =>
     Effect.gen(function* () {
       const take = Tx.transact((yield* a(news.subscribe("mailer"))).take)

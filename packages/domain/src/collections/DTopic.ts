@@ -136,6 +136,8 @@ export const make = <S extends Schema.Constraint, Id = Store>(
 /** Most messages that a reader can go back by number. */
 const maxLastMessages = 10_000
 
+const isPosition = (from: From | undefined): from is Stamp => typeof from === "object" && !("last" in from)
+
 class Impl<A> implements DTopic<A, any> {
   readonly name: string
   readonly #base: Collection<A>
@@ -316,7 +318,7 @@ class Impl<A> implements DTopic<A, any> {
   /** Also returns where the messages begin. For RPC, where a stream goes on from there after a lost connection. */
   readonly messagesFrom = (from: From | undefined) => {
     const begin = this.#base.operation("messages", (tx) => {
-      if (typeof from !== "object" || "last" in from) return { cursor: this.#startCursor(tx, from), epoch: epochIn(tx) }
+      if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: epochIn(tx) }
       const cursor = this.#withTag(tx, from)
       this.#isLost(tx, cursor)
       return { cursor, epoch: epochOfCursor(cursor) }
@@ -351,7 +353,7 @@ class Impl<A> implements DTopic<A, any> {
       const cursor = this.#startCursor(tx, from)
       this.#base.registerSchema(tx)
       tx.set(key, cursorValue(cursor))
-      tx.set(this.#epochKey(name), fromCounter(epochIn(tx)))
+      tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : epochIn(tx)))
     })
     return Effect.as(create, this.subscription(name))
   }
@@ -360,7 +362,10 @@ class Impl<A> implements DTopic<A, any> {
     return this.#names.encode(this.#subscriptionPrefix, subscription)
   }
 
-  /** `(name, null, "epoch", subscription)`: the epoch in which it has read last. An imported one has none at first. */
+  /**
+   * `(name, null, "epoch", subscription)`: the epoch in which it has read last, or that of the position that it was
+   * given. An imported one has none at first.
+   */
   #epochKey(subscription: string): Key {
     const name = this.#subscriptionKey(subscription).slice(this.#subscriptionPrefix.length)
     return this.#base.meta + encodePart("epoch") + name
@@ -415,6 +420,7 @@ class Impl<A> implements DTopic<A, any> {
         this.#base.operation("seek", (tx) => {
           cursorIn(tx)
           tx.set(this.#subscriptionKey(name), cursorValue(this.#startCursor(tx, to)))
+          if (isPosition(to)) tx.set(this.#epochKey(name), fromCounter(epochOf(to.version)))
         }),
       remove: this.#base.operation("unsubscribe", (tx) => {
         tx.delete(this.#subscriptionKey(name))
