@@ -167,6 +167,29 @@ describe("the command line", () => {
     expect(await controls("resume")).toEqual({ paused: false })
   })
 
+  it("replaces jobs, says why one has no result, and retries or removes all in a state", async () => {
+    const added = await run("job", "add", "mails", "a", "b", "--id", "twice", "--on-duplicate", "replace")
+    expect(added).toMatchObject({ printed: "twice\ntwice", errors: expect.stringContaining("replaced") })
+    await run("job", "cancel", "mails", "twice")
+    const refusal = { exitCode: 2, errors: expect.stringContaining("was cancelled") }
+    expect(await run("job", "result", "mails", "twice")).toMatchObject(refusal)
+    expect((await run("job", "retry-all", "mails", "--state", "cancelled")).printed).toBe("1")
+    await run("job", "cancel", "mails", "twice")
+    expect((await run("job", "remove-all", "mails", "--state", "cancelled")).printed).toBe("1")
+  })
+
+  it("sets and lists schedules", async () => {
+    const start = ["--start", "2100-01-01T00:00Z"]
+    await run("job", "repeat", "mails", "daily", "0 7 * * *", "a", "--zone", "Europe/Berlin", ...start)
+    await run("job", "repeat", "mails", "often", "5 minutes", "b", ...start)
+    expect((await run("job", "repeat", "mails", "wrong", "soon", "c")).errors).toContain("neither an interval nor")
+    expect((await run("job", "schedules", "mails", "--json")).printed.split("\n")).toEqual([
+      '{"id":"daily","times":"0 7 * * * Europe/Berlin","next":"2100-01-01T06:00:00.000Z","skipped":0,"value":"a"}',
+      '{"id":"often","times":"every 5m","next":"2100-01-01T00:00:00.000Z","skipped":0,"value":"b"}'
+    ])
+    expect((await run("job", "remove", "mails", "daily", "often")).exitCode).toBe(0)
+  })
+
   it("lists jobs that never start", async () => {
     await run("job", "add", "mails", "hello", "--id", "never", "--delay", "Infinity")
     expect(await run("job", "list", "mails", "--state", "delayed", "--json")).toEqual({

@@ -17,7 +17,11 @@ import type { Group, JobRecord } from "./JobValue.ts"
 import { startMillis } from "./newJob.ts"
 
 const queueOf = (cells: JobCells, key: string): Range => keysAfter(cells.lists.blocked + encodePart(key))
-const slotsOf = (cells: JobCells, key: string): Range => keysAfter(cells.slots + encodePart(key))
+/** In reverse: a transaction that reads forwards again skips the empty beginning, and so misses what was prefetched. */
+const slotsOf = (cells: JobCells, key: string): Range => ({
+  ...keysAfter(cells.slots + encodePart(key)),
+  reverse: true
+})
 const firstOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1 })
 const lastOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1, reverse: true })
 
@@ -37,7 +41,7 @@ export const readsOfEnds = (cells: JobCells, records: ReadonlyArray<JobRecord>):
 /** Returns a free slot. The lowest `concurrency` of a job and of those that have a slot counts. */
 const freeSlot = (tx: TxView, cells: JobCells, { concurrency, key }: Group): number | undefined => {
   const slots = slotsOf(cells, key)
-  const taken = tx.range(slots)
+  const taken = tx.range(slots).toReversed()
   if (taken.length >= Math.min(concurrency, ...taken.map(({ value }) => toCounter(value)!))) return undefined
   const gap = taken.findIndex((each, slot) => each.key !== slots.start + encodePart(slot))
   return gap < 0 ? taken.length : gap

@@ -93,6 +93,42 @@ it.each([1, 16])("%i workers start a backlog in order, without conflicts, with l
   )
 )
 
+it("`addAll` reads all its ids and groups in one round trip, and the jobs that wait in another", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { open, producer } = yield* start(0)
+      yield* producer.run(jobs.add(0))
+      const roundTripsOf = Effect.fnUntraced(function* (options: (n: number) => DJobs.AddOptions) {
+        const { calls, run } = yield* open
+        // A store that is new reads some things once.
+        yield* Effect.andThen(Effect.replicateEffect(run(jobs.add(0)), 3), Effect.sleep(10))
+        const before = calls.roundTrips
+        yield* run(jobs.addAll(upTo(200).map((value) => ({ value, ...options(value) }))))
+        return calls.roundTrips - before
+      })
+      const named = (n: number) => ({ id: `j${n}`, group: `g${n % 20}`, onDuplicate: "replace" }) as const
+      expect(yield* roundTripsOf(() => ({}))).toBe(1)
+      expect(yield* roundTripsOf(named)).toBe(2)
+      expect(yield* roundTripsOf(named)).toBe(3)
+      expect(yield* roundTripsOf((n) => ({ group: `g${n % 20}` }))).toBe(2)
+    })
+  ))
+
+it("waiting for a result costs nothing while other jobs run", () =>
+  simulate(
+    Effect.gen(function* () {
+      const { open, producer } = yield* start(1)
+      const { calls, run } = yield* open
+      const id = yield* producer.run(jobs.add(0, { delay: "1 hour", keepResult: "1 minute" }))
+      const waiting = yield* Effect.forkScoped(run(jobs.awaitResult(id)))
+      yield* Effect.sleep(50)
+      const before = calls.roundTrips
+      for (const n of upTo(10)) yield* Effect.andThen(producer.run(jobs.add(n)), Effect.sleep(100))
+      expect(calls.roundTrips).toBe(before)
+      yield* Effect.andThen(producer.run(jobs.retry(id)), Fiber.join(waiting))
+    })
+  ))
+
 it.each([1, 16])("a job wakes one of %i idle workers", (count) =>
   simulate(
     Effect.gen(function* () {
