@@ -80,6 +80,8 @@ export const cancelLaws: ReadonlyArray<Law> = [
         yield* jobs.add(1, { id: "b", group })
         yield* parents.add(0, { id: "p", children: [jobs.ref("a")], onChildFailure: "continue" })
         const worker = yield* Effect.forkChild(jobs.worker(handler, { concurrency: 3, grace: 0 }))
+        // A failed check must not wait for the handler.
+        yield* Effect.addFinalizer(() => letEnd)
         yield* waitFor("a starts")
         assert.equal(yield* jobs[method]("a"), true)
         yield* letRun
@@ -94,7 +96,7 @@ export const cancelLaws: ReadonlyArray<Law> = [
         const [child] = yield* jobs.childrenOf(parents.ref("p"))
         assert.deepEqual([child!.state, child!.failure], [method === "cancel" ? "cancelled" : "removed", undefined])
         yield* Fiber.interrupt(worker)
-      })
+      }).pipe(Effect.scoped)
     }))
   ),
   {
