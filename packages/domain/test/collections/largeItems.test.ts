@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
+import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
@@ -77,6 +78,17 @@ it("a job that is accepted can run and fail, however large it is", () =>
     }
     expect(accepted).toContain(800)
   }).pipe(Effect.provide(smallValues()), Effect.runPromise))
+
+it("dead jobs can be removed, however many failures they have together", () =>
+  Effect.gen(function* () {
+    const jobs = DJobs.make("dead jobs", { value: Schema.Int, retry: Schedule.recurs(7) })
+    for (let i = 0; i < 12; i++) yield* jobs.add(i, { id: String(i).repeat(50) })
+    yield* Effect.replicateEffect(Effect.flip(jobs.process(() => Effect.fail("y".repeat(100)))), 12 * 8)
+    expect(yield* jobs.removeAll("dead")).toBe(12)
+  }).pipe(
+    Effect.provide([Store.layer(Layer.sync(Backend, () => MemoryBackend.make({ limits }))), Logger.layer([])]),
+    Effect.runPromise
+  ))
 
 it("jobs that are due at once run, however large they are together", () =>
   Effect.gen(function* () {

@@ -8,7 +8,8 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import * as DJobs from "../../src/collections/DJobs.ts"
-import { Owner } from "../../src/sessions/Sessions.ts"
+import * as Sessions from "../../src/sessions/Sessions.ts"
+import { Store } from "../../src/transaction/Store.ts"
 import { exportText, importText, inNewStore } from "../collections/archiveLaws.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { drain, expectStates, failNext } from "./support.ts"
@@ -42,7 +43,10 @@ export const failureLaws: ReadonlyArray<Law> = [
       const id = yield* jobs.add(0)
       const log: Array<string> = []
       const logger = Logger.make(({ cause, message }) => log.push(`${String(message)} ${Cause.pretty(cause)}`))
-      yield* failInEachWay(jobs).pipe(Effect.provideService(Owner, "mailer 3"), Effect.provide(Logger.layer([logger])))
+      yield* failInEachWay(jobs).pipe(
+        Effect.provideService(Sessions.Owner, "mailer 3"),
+        Effect.provide(Logger.layer([logger]))
+      )
       const failures = yield* jobs.failures(id)
       assert.deepEqual(
         failures.map(({ attempt, error, isCrash, worker }) => [attempt, isCrash, worker, Option.isSome(error)]),
@@ -104,6 +108,23 @@ export const failureLaws: ReadonlyArray<Law> = [
       yield* jobs.add(1, { id: "a" })
       yield* jobs.remove("a\0b")
       assert.deepEqual([yield* attemptsOf("a"), yield* attemptsOf("a\0b")], [[], []])
+    })
+  },
+  {
+    name: "a job keeps a crash as a failure, but no run that was put off or cancelled",
+    run: Effect.gen(function* () {
+      const jobs = make("law-crash-failures")
+      const id = yield* jobs.add(0)
+      const session = yield* Sessions.current(Store)
+      const failAfter = (step: (run: DJobs.Run) => Effect.Effect<unknown, unknown, Store>) =>
+        Effect.ignore(jobs.process((_, run) => Effect.andThen(step(run), Effect.fail("no"))))
+      yield* failAfter((run) => run.postpone(0))
+      yield* failAfter(() => Sessions.remove(Store, session.id, 0))
+      yield* failAfter(() => jobs.cancel(id))
+      assert.deepEqual(
+        (yield* jobs.failures(id)).map(({ attempt, isCrash, session }) => [attempt, isCrash, session]),
+        [[1, true, session.id]]
+      )
     })
   },
   {

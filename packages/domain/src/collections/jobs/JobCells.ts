@@ -352,6 +352,7 @@ export class JobCells {
         jobs.push(job)
         const size = job.value?.size ?? 0
         bytes += size < maxCopiedBytes ? 2 * size : size
+        if (isDone(job.record)) bytes += this.failures.bytesToDelete(job.id, job.record.logged)
       }
       if (page.length < limit) return { jobs, isMore: false }
       start = successor(this.listKey(page.at(-1)!.id, page.at(-1)!.record))

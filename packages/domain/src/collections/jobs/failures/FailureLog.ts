@@ -6,10 +6,13 @@ import * as Schema from "effect/Schema"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { encode } from "../../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import { limitsOf } from "../../../transaction/run/refusals.ts"
 import type { TxView } from "../../../transaction/run/TxView.ts"
+import { shorten } from "../../leases/describeCause.ts"
 
 /** Most failures that a job keeps: its first one, and the latest. */
-export const maxKeptFailures = 50
+const maxKeptFailures = 50
 
 /** Times are in milliseconds since 1970. */
 export const StoredFailure = Schema.Struct({
@@ -31,6 +34,22 @@ export type StoredFailure = typeof StoredFailure.Type
 const isKept = (index: number, logged: number): boolean =>
   index <= logged && (index === 1 || index > logged - maxKeptFailures + 1)
 
+/** Shorter texts say nothing. */
+const minTextCharacters = 32
+
+/** Shortens a failure until it has at most `maxBytes`. Otherwise its run could never end. */
+const fitted = (failure: StoredFailure, maxBytes: number): Value => {
+  const value = jsonValue(failure)
+  const { cause, error: _, message, ...rest } = failure
+  const half = Math.max(cause.length, message.length) >> 1
+  if (value.size <= maxBytes) return value
+  const shorter = {
+    cause: shorten(cause, Math.max(half, minTextCharacters)),
+    message: shorten(message, Math.max(half, minTextCharacters))
+  }
+  return half < minTextCharacters ? jsonValue({ ...rest, ...shorter }) : fitted({ ...failure, ...shorter }, maxBytes)
+}
+
 export class FailureLog {
   readonly prefix: Key
 
@@ -43,7 +62,13 @@ export class FailureLog {
   }
 
   set(tx: TxView, id: string, index: number, failure: StoredFailure): void {
-    tx.set(this.keyOf(id, index), jsonValue(failure))
+    const { requestBytes, valueBytes } = limitsOf(tx)
+    tx.set(this.keyOf(id, index), fitted(failure, Math.min(valueBytes, requestBytes / 4)))
+  }
+
+  /** Returns about how many bytes of a request it takes to delete the failures of a job. */
+  bytesToDelete(id: string, logged = 0): number {
+    return logged === 0 ? 0 : Math.min(logged, maxKeptFailures) * 2 * this.keyOf(id, logged).length
   }
 
   /** Deletes the failures that a job does not keep any more, after its count has changed. */

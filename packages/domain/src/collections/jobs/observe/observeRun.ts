@@ -36,8 +36,8 @@ const metricsOf = (queue: string) => ({
 /** Characters of an error in the message of a log line. Its `Cause` is logged whole. */
 const maxLoggedCharacters = 1_000
 
-/** A longer id of a trace and a span does not fit into the record of a job. W3C's have 48 characters. */
-const maxTraceCharacters = 128
+/** The ids of a trace and a span, which must fit into the record of a job. W3C's have 32 and 16 digits. */
+const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
 
 const isTraced = ({ cache }: Fiber.Fiber<unknown, unknown>) => cache.tracer !== undefined && cache.tracerEnabled
 
@@ -46,7 +46,7 @@ export const traceOf = (fiber: Fiber.Fiber<unknown, unknown> | undefined): strin
   const span = fiber?.cache.span
   if (span === undefined || (span._tag === "Span" && !isTraced(fiber!))) return undefined
   const trace = `${span.traceId} ${span.spanId} ${span.sampled ? 1 : 0}`
-  return trace.length <= maxTraceCharacters ? trace : undefined
+  return tracePattern.test(trace) ? trace : undefined
 }
 
 /** Returns the span that `traceOf` has named. */
