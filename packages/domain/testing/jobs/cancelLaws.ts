@@ -5,6 +5,7 @@ import * as Deferred from "effect/Deferred"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
@@ -79,7 +80,10 @@ export const cancelLaws: ReadonlyArray<Law> = [
         yield* jobs.add(0, { id: "a", group })
         yield* jobs.add(1, { id: "b", group })
         yield* parents.add(0, { id: "p", children: [jobs.ref("a")], onChildFailure: "continue" })
-        const worker = yield* Effect.forkChild(jobs.worker(handler, { concurrency: 3, grace: 0 }))
+        const logged: Array<unknown> = []
+        const logger = Logger.layer([Logger.make(({ message }) => void logged.push(message))])
+        const work = Effect.provide(jobs.worker(handler, { concurrency: 3, grace: 0 }), logger)
+        const worker = yield* Effect.forkChild(work)
         // A failed check must not wait for the handler.
         yield* Effect.addFinalizer(() => letEnd)
         yield* waitFor("a starts")
@@ -96,6 +100,7 @@ export const cancelLaws: ReadonlyArray<Law> = [
         const [child] = yield* jobs.childrenOf(parents.ref("p"))
         assert.deepEqual([child!.state, child!.failure], [method === "cancel" ? "cancelled" : "removed", undefined])
         yield* Fiber.interrupt(worker)
+        assert.deepEqual(logged, [])
       }).pipe(Effect.scoped)
     }))
   ),

@@ -340,8 +340,6 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       const now = yield* Clock.currentTimeMillis
       const { failures = 0, firstFailed = now } = job.record
       const isLast = failures + 1 >= (job.record.maxAttempts ?? Number.POSITIVE_INFINITY)
-      if (Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause)
-        yield* this.#observer.failed(observedOf(job), cause)
       const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
       const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
       const reason = reasonOf(cause, this.#settings.error, yield* Sessions.Owner, now)
@@ -352,6 +350,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
           cells.endFailed(tx, stored, reason, backoff)
         })
       )
+      // A cancel interrupts a handler in the same way, and is no failure.
+      if (isFailure && Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause)
+        yield* this.#observer.failed(observedOf(job), cause)
       if (isOurs && isFailure && backoff === undefined) {
         yield* Effect.logWarning(
           `${this.#label}: ${job.label} is dead after ${attemptsOf(job.record)} attempts. \`retry\` starts it again. ${reason.message}`
