@@ -29,8 +29,8 @@ const partsOf = (flow: number) =>
   }))
 
 const addFlow = Tx.fn("addFlow")(function* (flow: number) {
-  const ids = yield* Effect.forEach(partsOf(flow), (part) => parts.add(part, { group: `g${part.group}` }))
-  yield* sums.add(flow, { children: ids.map(parts.ref) })
+  const added = yield* parts.addAll(partsOf(flow).map((value) => ({ value, group: `g${value.group}` })))
+  yield* sums.add(flow, { children: added.map(({ id }) => parts.ref(id)) })
 })
 
 const untilSummed = (least: number) =>

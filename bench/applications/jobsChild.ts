@@ -39,12 +39,16 @@ const weft = async (address: Address): Promise<Jobs> => {
   const value = Schema.Struct({ to: Schema.String, id: Schema.Int, addedAt: Schema.Finite })
   const jobs = DJobs.make("mails", { value })
   const addAll = (mails: ReadonlyArray<Mail>, groupOf?: (mail: Mail) => string | undefined) =>
-    Effect.forEach(mails, (mail) => jobs.add(mail, { group: groupOf?.(mail) }))
+    jobs.addAll(mails.map((value) => ({ value, group: groupOf?.(value) })))
   return {
     add: (mail, group) => run(jobs.add(mail, { group })),
     addAll: (mails, groupOf) => run(Tx.transact(addAll(mails, groupOf))),
     addFlow: (parent, children) =>
-      run(Tx.transact(Effect.flatMap(addAll(children), (ids) => jobs.add(parent, { children: ids.map(jobs.ref) })))),
+      run(
+        Tx.transact(
+          Effect.flatMap(addAll(children), (all) => jobs.add(parent, { children: all.map(({ id }) => jobs.ref(id)) }))
+        )
+      ),
     work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency: HANDLERS })),
     unfinished: () => run(Effect.map(jobs.counts, total)),
     counts

@@ -32,7 +32,7 @@ withRedis("Redis Sentinel", () => {
       const ports = [yield* Effect.promise(freePort), sentinel.port]
       const address = (ports: ReadonlyArray<number>, password: string) =>
         `${sentinelAddress(ports).replace("//", "//ada:data@").replace("?", "/1?")}&sentinelUsername=watcher&sentinelPassword=${password}`
-      const url = address(ports, "s3+cret@")
+      const url = address(ports, "s3+cret%40")
       yield* (yield* open({ url })).set("a", "1")
       assert.strictEqual(yield* (yield* open({ url: `${primary.url}/1` })).get("a"), "1")
       yield* Effect.provide(Effect.void, Backends.layer(url))
