@@ -82,7 +82,7 @@ export class Access {
   readonly #mayOpenSessions: boolean
 
   constructor(user: string, rights: Rights) {
-    const collections = collectionRanges(rights.write)
+    const collections = collectionRanges(rights.write ?? [])
     const tickets = ticketRanges(rights)
     const own = [keysBelow(priorityPrefixOf(user)), Cells.rangeOf(waiterQuotas, user)]
     this.#mayOpenSessions = mayHaveSessions(rights)
@@ -92,7 +92,7 @@ export class Access {
     this.#latches = latchRanges(rights)
     this.readable = [
       ...collections,
-      ...collectionRanges(rights.read),
+      ...collectionRanges(rights.read ?? []),
       ...own,
       ...this.#sessions,
       ...tickets.readable,

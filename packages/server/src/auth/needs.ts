@@ -11,9 +11,9 @@ const Names = Schema.Array(Schema.String)
 /** What a user may do. In each name, `shop*` stands for all names that begin with `shop`, and `*` for all. */
 export const Entry = Schema.Struct({
   /** Names of collections. */
-  read: Names,
+  read: Schema.optionalKey(Names),
   /** Names of collections. Users may also read what they may write. */
-  write: Names,
+  write: Schema.optionalKey(Names),
   /**
    * Paths that the user may lock in every mode, with all below them, such as `/shop`. `tree` is a name. Default: the tree
    * of `Lock.read` and `Lock.write`.
@@ -42,7 +42,7 @@ export type Need =
   | { readonly kind: "coordination"; readonly name: string }
   | { readonly kind: "function"; readonly name: string }
 
-export const noRights: Rights = { read: [], write: [] }
+export const noRights: Rights = {}
 
 export const defaultTree = "default"
 
@@ -52,7 +52,8 @@ const matches = (right: string, name: string): boolean =>
 export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").filter((step) => step !== "")
 
 /** Whether the rights cover what a call needs. */
-export const covers = ({ coordination = [], functions = [], locks = [], read, write }: Rights, need: Need): boolean => {
+export const covers = (rights: Rights, need: Need): boolean => {
+  const { coordination = [], functions = [], locks = [], read = [], write = [] } = rights
   if (need.kind === "lock") {
     return locks.some(
       ({ path, tree = defaultTree }) =>
@@ -84,5 +85,5 @@ export const missingRight = (user: string, need: Need): string => {
 }
 
 /** Whether a user can hold anything under a session. One who may only read can't. */
-export const mayHaveSessions = ({ coordination = [], locks = [], write }: Rights): boolean =>
+export const mayHaveSessions = ({ coordination = [], locks = [], write = [] }: Rights): boolean =>
   write.length + locks.length + coordination.length > 0
