@@ -75,7 +75,9 @@ export class Authenticator {
 
   #byToken(socket: Socket | undefined, knowsToken: TokenCheck | undefined): Effect.Effect<Identity, StoreError.Reason> {
     if (knowsToken === undefined)
-      return denied("needs a token. Put it into the URL (weft://TOKEN@host), or into WEFT_TOKEN for the command line")
+      return denied(
+        "needs a token. Put it into the option `token`, the URL (weft://TOKEN@host), or WEFT_TOKEN for the command line"
+      )
     const grant = [...this.#grants.values()].find(({ hash }) => knowsToken(hash))
     if (grant === undefined) return denied("expects another token")
     if (socket?.destroyed === false && !grant.sockets.has(socket)) {

@@ -74,8 +74,8 @@ const describe = (need: Need): readonly [what: string, field: keyof Rights] => {
   const name = JSON.stringify(need.name)
   if (need.kind !== "collection")
     return need.kind === "function" ? [`call ${name}`, "functions"] : [`use ${name}`, "coordination"]
-  const what = need.call === undefined ? `use ${name}` : `use the collection of ${JSON.stringify(need.call)} like this`
-  return [what, need.isWrite ? "write" : "read"]
+  const right = need.isWrite ? "write" : "read"
+  return [`${right} ${need.call === undefined ? name : `the collection of ${JSON.stringify(need.call)}`}`, right]
 }
 
 /** Tells a user which right is missing. */

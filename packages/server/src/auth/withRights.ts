@@ -226,6 +226,7 @@ const typedRpcs = "the typed RPCs of the server (Collections.remote)"
 
 /** What a user can do about a cell of Weft's own. */
 const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice: string]> = [
+  [[SystemKeys.perCollection.schemas], `Ask an administrator for the right to this collection ("read", "write")`],
   [[barriers, elections], `Users can't reach barriers and elections over the raw store. Use ${typedRpcs}`],
   [
     [locks, modeLocks, latches],
@@ -237,13 +238,15 @@ const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice
   ]
 ]
 
+/** The first keys of ranges that no right covers: those of a backup or a restore, and of an export of everything. */
+const wholeRanges = new Map<Key, readonly [what: string, advice: string]>([
+  ["", ["the whole store", "Only an administrator may"]],
+  [SystemKeys.perCollection.schemas, ["all collections at once", "Name those that you may read"]]
+])
+
 const denied = (user: string, key: Key, right = "the right"): StoreError.Denied => {
   const [, ofSystem] = systemAdvice.find(([prefixes]) => prefixes.some((prefix) => key.startsWith(prefix))) ?? []
-  // A backup or a restore begins at the empty key. No right covers it.
-  const [what, advice] =
-    key === ""
-      ? ["the whole store", "Only an administrator may"]
-      : [format(key), ofSystem ?? `Ask an administrator for ${right}`]
+  const [what, advice] = wholeRanges.get(key) ?? [format(key), ofSystem ?? `Ask an administrator for ${right}`]
   return new StoreError.Denied({
     message: `User ${JSON.stringify(user)} may not use ${what}. Nothing was read or written. ${advice}`,
     key

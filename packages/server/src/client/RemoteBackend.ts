@@ -27,7 +27,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
-import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
+import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { reportContended } from "./reportContended.ts"
@@ -94,10 +94,9 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
         Effect.tap(seen.noteCommits),
         Effect.tapCause((cause) => Effect.sync(() => void (wasLost ||= !isAnswer(cause) && !wasNotSent(cause))))
       )
-      const asked = Effect.catchDefect(untilAnswered(copy, retry, millis, false, leaveServer), (defect) => {
-        const error = protocolError("Store.commit", defect)
-        return Effect.fail(isUnknownCall(defect) ? error : error.message)
-      })
+      const asked = Effect.catchDefect(untilAnswered(copy, retry, millis, false, leaveServer), (defect) =>
+        Effect.fail((isUnknownCall(defect) ? protocolError : misunderstanding)("Store.commit", defect))
+      )
       return Effect.matchEffect(asked, {
         onFailure: (error) => Effect.fail(typeof error === "string" ? unknownOutcome(requests, error) : error),
         onSuccess: (replies) =>

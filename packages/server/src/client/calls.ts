@@ -13,7 +13,7 @@ import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
 import { hasCallId } from "../protocol/callId.ts"
-import { defectOf, isUnknownCall, protocolError } from "../protocol/protocolError.ts"
+import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
 import { denialOf, isAnswer, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
 
@@ -76,8 +76,9 @@ export const make = ({
 
     /** The error if the protocol cannot encode a payload. Then it was not sent. */
     const unencodable = (tag: string, payload: unknown): StoreError | undefined => {
-      const { payloadSchema }: Rpc.AnyWithProps = group.requests.get(tag)!
-      const encoded = Schema.encodeUnknownExit(protocol.codecFor(payloadSchema) as Schema.Codec<unknown>)(payload)
+      const rpc: Rpc.AnyWithProps | undefined = group.requests.get(tag)
+      if (rpc === undefined) return notInLayer(tag)
+      const encoded = Schema.encodeUnknownExit(protocol.codecFor(rpc.payloadSchema) as Schema.Codec<unknown>)(payload)
       return Exit.isFailure(encoded) ? invalidPayload(tag, Cause.squash(encoded.cause)) : undefined
     }
 
@@ -91,7 +92,7 @@ export const make = ({
             ? Stream.runCollect(sent as Stream.Stream<unknown, unknown>)
             : (sent as typeof call)
         } catch (error) {
-          return Effect.fail(invalidPayload(tag, error))
+          return Effect.fail(group.requests.has(tag) ? invalidPayload(tag, error) : notInLayer(tag))
         }
         return Effect.catchCause(call, (cause) => {
           const millis = endMillis - steadyMillis(clock)
@@ -107,7 +108,7 @@ export const make = ({
             if (defect instanceof StoreError) return Effect.fail(defect)
             const error = unencodable(tag, payload) ?? protocolError(tag, defect)
             const mayHaveWritten = hasCallId(headers) && error.reason._tag === "Denied" && !isUnknownCall(defect)
-            return Effect.fail(mayHaveWritten ? lost(error.message) : error)
+            return Effect.fail(mayHaveWritten ? lost(misunderstanding(tag, defect)) : error)
           })
         })
       },
@@ -123,6 +124,14 @@ export const make = ({
         )
     }
   })
+
+/** The handle comes from another record than the connection. */
+const notInLayer = (tag: string): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same record as the remote handles`
+    })
+  )
 
 const formatIssue = SchemaIssue.makeFormatterDefault()
 

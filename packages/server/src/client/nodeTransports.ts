@@ -69,9 +69,15 @@ const connect = (
         : tls.connect(tlsOptions(host, port, certificates))
     sockets.add(socket)
     // It stays, because an error that nobody listens to ends the process. One can come after the connection was left.
-    socket.on("error", (cause) => resume(Effect.fail(cause)))
+    socket.on("error", (cause) => resume(Effect.fail(explained(cause))))
     socket.once(certificates === undefined ? "connect" : "secureConnect", () => resume(Effect.succeed(socket)))
   }).pipe(Effect.flatMap((socket) => Effect.map(introduce(socket, token), (state) => ({ ...state, server, socket }))))
+
+/** OpenSSL reports a server without TLS as one with a wrong version number. */
+const explained = (error: NodeJS.ErrnoException): Error =>
+  error.code === "ERR_SSL_WRONG_VERSION_NUMBER"
+    ? new Error("the server does not use TLS. Start it with --tls-cert and --tls-key, or use weft://", { cause: error })
+    : error
 
 const tlsOptions = (host: string, port: number, { ca, cert, key }: Certificates) => ({
   host,

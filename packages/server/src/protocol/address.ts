@@ -56,7 +56,10 @@ export const parseAddress = (url: string | ReadonlyArray<string>): Effect.Effect
   const all = [url].flat().map(parseOne)
   const [first] = all
   if (first === undefined || !all.every((each) => each !== undefined))
-    return invalidAddress("This is not the address of a Weft server", `Use weft://host:${defaultPort}`)
+    return invalidAddress(
+      "This is not the address of a Weft server",
+      `Use weft://host:${defaultPort}, or wefts://, ws:// or wss://`
+    )
   if (all.some(({ isSecure, isWebSocket }) => isSecure !== first.isSecure || isWebSocket !== first.isWebSocket))
     return invalidAddress("The addresses have different schemes", "Use the same one for all servers")
   const token = all.find((each) => each.token !== undefined)?.token

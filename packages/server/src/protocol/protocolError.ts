@@ -13,13 +13,13 @@ export const defectOf = (cause: Cause.Cause<unknown>): { readonly defect: unknow
 
 const textOf = (defect: unknown): string => (defect instanceof Error ? defect.message : String(defect))
 
+/** Says what has gone wrong, but not what became of the call. */
+export const misunderstanding = (call: string, defect: unknown): string =>
+  `The server and this process do not understand each other at ${call}: ${textOf(defect)}. Use the same version of @weft/server, and the same collections and Schemas, on both sides`
+
 /** The error of a call that changed nothing. */
 export const protocolError = (call: string, defect: unknown): StoreError =>
-  storeError(
-    new Denied({
-      message: `The server and this process do not understand each other at ${call}: ${textOf(defect)}. Nothing was changed. Use the same version of @weft/server, and the same collections, on both sides`
-    })
-  )
+  storeError(new Denied({ message: `${misunderstanding(call, defect)}. Nothing was changed` }))
 
 /** Whether the server has refused a call that it does not know. */
 export const isUnknownCall = (defect: unknown): boolean => textOf(defect).startsWith("Unknown request tag")

@@ -262,6 +262,7 @@ describe("the command line", () => {
         expect((yield* weft(shop, "get shop-none a")).errors).toContain("Use one of prices.")
         for (const line of ["get wages ada", "set prices tea 4", "export"])
           expect((yield* weft(shop, line)).errors).toContain('User "shop" may not')
+        expect((yield* weft(shop, "export")).errors).toContain("Name those that you may read")
       })
     ))
 

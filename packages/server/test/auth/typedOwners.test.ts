@@ -84,7 +84,7 @@ describe("a user of typed RPCs", () => {
         const headers = toHeaders({ series: "same", sequence: 1 })
         expect(yield* bob["secrets.remove"]({ key: "a" }, { headers })).toEqual(Option.some("secret"))
         const message = yield* refusal(ada["secrets.remove"]({ key: "a" }, { headers }))
-        expect(message).toContain('may not use the collection of "secrets.remove"')
+        expect(message).toContain('may not write the collection of "secrets.remove"')
         expect(message).not.toContain("hidden name")
         const remote = { template: JSON.stringify(toData(["secret"])) }
         yield* bob["space.take"](remote, { headers })

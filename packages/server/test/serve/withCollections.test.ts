@@ -8,9 +8,11 @@ import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
 import * as RpcClient from "effect/rpc/RpcClient"
+import * as Schema from "effect/Schema"
 import { SocketServer } from "effect/socket/SocketServer"
+import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
-import { Store } from "@weft/domain"
+import { DMap, DQueue, Store } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Api from "../../src/Api.ts"
 import * as Rights from "../../src/auth/Rights.ts"
@@ -130,6 +132,60 @@ it("WebSockets have the server's TLS, and certificates name their users", () =>
       expect(yield* size("wss", { ca: authority, ...eve }, 300)).toBe("Unavailable")
       expect(yield* size("wss", certificateOfAda, 300)).toBe("Unavailable")
       expect(yield* size("ws", { ca: authority })).toBe("InvalidInput")
+    })
+  ))
+
+it("a user whose rights name only a function may call it, and is told which right it lacks", () =>
+  run(
+    Effect.gen(function* () {
+      const port = yield* serve({ token, users: { ada } })
+      yield* Effect.provide(Rights.rights.set("ada", { functions: ["book"] }), rawStore(port))
+      yield* Effect.gen(function* () {
+        expect(yield* remote.book({ account: "ada", amount: 5n })).toBe(5n)
+        const { message } = yield* Effect.flip(remote.accounts.get("ada"))
+        expect(message).toContain('may not read the collection of "accounts.get"')
+      }).pipe(Effect.provide(clients.TCP([port], { token: ada })))
+    })
+  ))
+
+it("a client says what is wrong if its Layer lacks a member, or the server has no TLS", () =>
+  run(
+    Effect.gen(function* () {
+      const port = yield* serve()
+      const messageOf = (call: Effect.Effect<unknown, Error, Collections.Remote>, url: string) =>
+        Effect.provide(call, Client.layer({ letters: shop.letters }, url, { timeout: "2 seconds" })).pipe(
+          Effect.flip,
+          Effect.map(({ message }) => message)
+        )
+      for (const call of [
+        remote.accounts.size,
+        remote.accounts.set("a", 1n),
+        Stream.runDrain(remote.accounts.changes())
+      ])
+        expect(yield* messageOf(call, `weft://127.0.0.1:${port}`)).toContain("the client's Layer has no such member")
+      expect(yield* messageOf(remote.letters.size, `wefts://127.0.0.1:${port}`)).toContain("does not use TLS")
+    })
+  ))
+
+it("over WebSockets, a client with another Schema gets its values as they are, or an error", () =>
+  run(
+    Effect.gen(function* () {
+      const port = yield* serve()
+      const other = {
+        letters: DQueue.make("letters", { value: Schema.NullOr(Schema.String) }),
+        accounts: DMap.make("accounts", { key: Schema.String, value: Schema.Boolean })
+      }
+      const { accounts: flags, letters } = Collections.remote(other)
+      yield* Effect.provide(accounts.set("ada", 1n), rawStore(port))
+      yield* Effect.gen(function* () {
+        yield* letters.offer("ab")
+        const { message } = yield* Effect.flip(letters.offer(null))
+        expect(message).toContain("the same collections and Schemas")
+        // The client can't tell whether the request or the response was misunderstood.
+        expect(message).not.toContain("Nothing was changed")
+        expect((yield* Effect.flip(flags.get("ada"))).reason._tag).toBe("Denied")
+      }).pipe(Effect.provide(Client.layer(other, `ws://127.0.0.1:${port}`)))
+      expect(yield* Effect.provide(shop.letters.take, rawStore(port))).toBe("ab")
     })
   ))
 

@@ -15,7 +15,7 @@ import { inMillis } from "../../transaction/run/durations.ts"
 export const lost = (what: string): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${what} was lost, because its session ended: its lease ran out, or the store may have lost commits. Nothing that ran under it after that was committed. Take it again`
+      message: `The ${what} was lost, because its session ended: its lease ran out, its user lost a right, or the store may have lost commits. Nothing that ran under it after that was committed. Take it again`
     })
   })
 
