@@ -112,19 +112,26 @@ const record = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Endi
 const isAwaited = ({ isOptional }: StoredChild, { state }: Ending, stays: boolean): boolean =>
   state === "dead" && stays && isOptional !== true
 
+/**
+ * Returns the cell by which a parent waits for a job. There is none if the parent was removed, even if its id belongs to
+ * another job by now. So a forged link tells nothing about another queue, either.
+ */
+const pendingCell = (tx: TxView, link: ParentLink, { id, queue }: JobRef): StoredChild | undefined => {
+  const stored = tx.get(childKey(link, false, link.index))
+  const child = stored && (jsonOf(stored) as StoredChild)
+  return child?.queue === queue && child.id === id ? child : undefined
+}
+
 /** Tells the parents of a job how it has ended. Returns those that are settled, and those that still wait for it. */
 export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: Ending, stays: boolean) => {
   const settled: Array<Settled> = []
   const waiting: Array<ParentLink> = []
   for (const link of job.record.parents ?? []) {
-    const key = childKey(link, false, link.index)
-    const stored = tx.get(key)
-    const child = stored && (jsonOf(stored) as StoredChild)
-    // The parent was removed. Its id may belong to another job by now.
-    if (child?.queue !== name || child.id !== job.id) continue
+    const child = pendingCell(tx, link, { queue: name, id: job.id })
+    if (child === undefined) continue
     if (isAwaited(child, ending, stays)) waiting.push(link)
     else {
-      tx.delete(key)
+      tx.delete(childKey(link, false, link.index))
       settled.push({ ...link, failure: record(tx, link, child, ending) })
     }
   }
@@ -166,7 +173,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
       )
     }
     if (isDone(job.record) && !isAwaited(child, job.record, true)) return record(tx, parent, child, job.record)
-    const parents = [...stillWaiting(tx, job, parent), parent]
+    const parents = [...stillWaiting(tx, child, job, parent), parent]
     if (parents.length > maxParents)
       throw limitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
     isPending = true
@@ -180,6 +187,7 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
 /** The parents of a job besides a new one. Those that were removed are left out once they are in the way. */
 const stillWaiting = (
   tx: TxView,
+  child: JobRef,
   { record: { parents = [] } }: StoredJob,
   added: ParentLink
 ): ReadonlyArray<ParentLink> => {
@@ -187,7 +195,7 @@ const stillWaiting = (
     ({ id, index, queue }) => queue !== added.queue || id !== added.id || index !== added.index
   )
   if (others.length < maxParents) return others
-  return others.filter((link) => tx.get(childKey(link, false, link.index)) !== undefined)
+  return others.filter((link) => pendingCell(tx, link, child) !== undefined)
 }
 
 const cycle = (parent: JobRef, child: JobRef) =>
@@ -201,7 +209,7 @@ export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<Job
   for (const [key, { id, queue }] of ancestors) {
     if (wanted.has(key)) throw cycle(job, wanted.get(key)!)
     for (const link of cellsOf(queue).getJob(tx, id)?.record.parents ?? []) {
-      if (tx.get(childKey(link, false, link.index)) !== undefined) ancestors.set(childrenOf(link), link)
+      if (pendingCell(tx, link, { id, queue }) !== undefined) ancestors.set(childrenOf(link), link)
     }
   }
 }
