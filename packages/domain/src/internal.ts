@@ -18,7 +18,7 @@ export {
 export { IsYielding } from "./transaction/engine/Policy.ts"
 export { inBackground } from "./transaction/engine/timers.ts"
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
-export { liveQuery, readOnly } from "./transaction/run/liveQuery.ts"
+export { type InTurn, liveQuery, readOnly } from "./transaction/run/liveQuery.ts"
 export { attemptOf } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"

@@ -20,7 +20,7 @@ import { liveQuery, readOnly } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import type { Permit } from "./auth/permitted.ts"
+import type { ServerCall } from "./collections/Kind.ts"
 import type { ServerQuery } from "./collections/query.ts"
 import { wire } from "./protocol/Wire.ts"
 
@@ -67,8 +67,9 @@ export const make = <
   const call = (input: Input): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
     Tx.transactWith(readOnly(body(input), name), { label: name, store })
   const equivalence = Schema.toEquivalence(wire<S["Type"]>(success))
-  const results = (input: Input, permit: Permit, minVersion?: number) =>
-    liveQuery(permit(body(input)), store, { equivalence, label: name, minVersion })
-  const live = (input: Input) => Stream.map(results(input, identity), ({ value }) => value)
+  const results = (input: Input, { inTurn, permit }: Pick<ServerCall, "inTurn" | "permit">, minVersion?: number) =>
+    liveQuery(permit(body(input)), store, { equivalence, inTurn, label: name, minVersion })
+  const live = (input: Input) =>
+    Stream.map(results(input, { inTurn: identity, permit: identity }), ({ value }) => value)
   return Object.assign(call, { live, "~serverQuery": { name, store, payload, success, error, results } })
 }

@@ -28,6 +28,8 @@ export interface Target {
   readonly store: StoreKey<any> | undefined
   /** Whether the call may wait, for example until there is an item to take. */
   readonly waits: boolean
+  /** Whether the result stays in the store until the client ends its lease. So the server can withhold it. */
+  readonly isLease?: boolean | undefined
   /** Whether the call keeps a session alive or releases what it holds. Overload does not refuse it. */
   readonly isUpkeep?: boolean | undefined
 }
@@ -92,9 +94,6 @@ export const whileAllowed = <A, E, R>(
       : Effect.andThen(outsideTransactions(check(user, needs)), interruptedBy(lossOfRight(user, needs), call))
   )
 
-const guardedStream = <A, E, R>(user: string, needs: ReadonlyArray<Need>, stream: Stream.Stream<A, E, R>) =>
-  Stream.unwrap(Effect.as(check(user, needs), Stream.interruptWhen(stream, lossOfRight(user, needs))))
-
 /**
  * Runs a call if the user has the right for it, else fails with `Denied`. How it checks depends on where the data is:
  *
@@ -103,6 +102,7 @@ const guardedStream = <A, E, R>(user: string, needs: ReadonlyArray<Need>, stream
  * - In another store: a transaction there can't read the rights. They are checked first. If `call` runs inside a
  *   transaction, each attempt checks them again.
  * - Outside of transactions: there are no attempts. So a call that waits is interrupted when the user loses the right.
+ *   Its result may come before that interruption, so a lease is checked once more.
  */
 export const permitted = <A, E>(
   user: string,
@@ -112,7 +112,9 @@ export const permitted = <A, E>(
   const needs = needsOf(target)
   if (target.store === Store) return Tx.transactWith(Effect.andThen(check(user, needs), call), { label: target.name })
   const checked = Effect.andThen(outsideTransactions(check(user, needs)), call)
-  return target.store === undefined && target.waits ? interruptedBy(lossOfRight(user, needs), checked) : checked
+  if (target.store !== undefined || !target.waits) return checked
+  const result = interruptedBy(lossOfRight(user, needs), checked)
+  return target.isLease === true ? Effect.tap(result, check(user, needs)) : result
 }
 
 /** Checks the right of the user, then runs a part of a call. */
@@ -141,9 +143,16 @@ const interruptedBy = <A, E, R>(
     return yield* error !== undefined && Exit.hasInterrupts(exit) ? Effect.fail(error) : exit
   })
 
-/** The stream fails when the user loses the right. */
+/** The stream fails when the user loses the right. It has nothing that was written at that moment or later. */
 export const permittedStream = <A>(
   user: string,
   target: Target,
   stream: Stream.Stream<A, StoreError, any>
-): Stream.Stream<A, StoreError, any> => guardedStream(user, needsOf(target), stream)
+): Stream.Stream<A, StoreError, any> => {
+  const needs = needsOf(target)
+  const allowed = check(user, needs)
+  // An element may come before the interruption. A query has read the right with its result.
+  const checked =
+    target.kind === "function" ? stream : Stream.mapArrayEffect(stream, (elements) => Effect.as(allowed, elements))
+  return Stream.unwrap(Effect.as(allowed, Stream.interruptWhen(checked, lossOfRight(user, needs))))
+}

@@ -12,6 +12,7 @@ import type * as Stream from "effect/Stream"
 import type { OfferOptions } from "@weft/domain/DQueue"
 import type { StoreKey } from "@weft/domain/extension"
 import { Description } from "@weft/domain/internal"
+import type { InTurn } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Permit, Target } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
@@ -31,6 +32,8 @@ export interface ServerCall {
   readonly id: CallId | undefined
   /** For operations that run `unguarded`, and for streams that check the right again with what they read. */
   readonly permit: Permit
+  /** For a stream that reads again and again. Lets each read wait like a call, or fail with `Overloaded`. */
+  readonly inTurn: InTurn
   /** Deduplicates the calls of a member that lives in the server's memory. */
   readonly recentCalls: RecentCalls
   /** The sessions of the calling user in the store of the member. */

@@ -23,7 +23,6 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../client/fences.ts"
 import type { Remote } from "../client/Remote.ts"
-import { upkeep } from "../locks/sessionTable.ts"
 import { Name } from "../protocol/sessionHeaders.ts"
 import { Gap, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -31,7 +30,7 @@ import { limitPayload } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { addingHandle, addingTable } from "./jobs/adding.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { endOf, type Lease, LeaseId, leasing, remoteHandlers, toExit } from "./leases.ts"
+import { endIfPermitted, ending, endOf, type Lease, LeaseId, leasing, remoteHandlers } from "./leases.ts"
 
 /** A result that the queue does not keep is not sent. */
 const Dropped = Schema.Null.pipe(
@@ -46,7 +45,6 @@ export type LocalJobs<A, B> = DJobs<A, B, any, any> & { readonly forClients: Job
 
 const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>, error: Wire<any>) => {
   const id = { id: LeaseId }
-  const own = { right: "own" } as const
   return {
     lease: rpc(
       "wait",
@@ -69,29 +67,17 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>, 
       "read",
       { ...id, end: endOf(result, error) },
       Schema.Boolean,
-      (p) => h.forClients.end(p.id, toExit(p.end)),
-      upkeep
+      (p, server) => endIfPermitted(server, p.end, (exit) => h.forClients.end(p.id, exit)),
+      ending
     ),
-    complete: rpc(
-      "write",
-      { ...id, result },
-      Schema.Boolean,
-      (p) => h.forClients.use(p.id, (run) => completeRun(run, p.result)),
-      own
+    complete: rpc("write", { ...id, result }, Schema.Boolean, (p) =>
+      h.forClients.use(p.id, (run) => completeRun(run, p.result))
     ),
-    progress: rpc(
-      "write",
-      { ...id, progress: Schema.Json },
-      Schema.Boolean,
-      (p) => h.forClients.use(p.id, (run) => run.progress(p.progress)),
-      own
+    progress: rpc("write", { ...id, progress: Schema.Json }, Schema.Boolean, (p) =>
+      h.forClients.use(p.id, (run) => run.progress(p.progress))
     ),
-    postpone: rpc(
-      "write",
-      { ...id, delayMillis: Schema.Number },
-      Schema.Boolean,
-      (p) => h.forClients.use(p.id, (run) => run.postpone(p.delayMillis)),
-      own
+    postpone: rpc("write", { ...id, delayMillis: Schema.Number }, Schema.Boolean, (p) =>
+      h.forClients.use(p.id, (run) => run.postpone(p.delayMillis))
     ),
     cancellations: rpc(
       "wait",

@@ -26,6 +26,7 @@ import { Remote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/callId.ts"
 import { hasNoSession, Name } from "../protocol/sessionHeaders.ts"
 import { omittable } from "../protocol/Wire.ts"
+import type { ServerCall } from "./Kind.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
 type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
@@ -34,6 +35,16 @@ export const LeaseId = Schema.Struct({ series: Name, sequence: Schema.Int })
 
 /** The call that waits for a lease. A copy of it gets the same item. */
 export const leasing = { runs: "standalone", right: "write" } as const
+
+/** The call that ends a lease. See `endIfPermitted`. */
+export const ending = { right: "own", isUpkeep: true } as const
+
+/** Everybody may give an item back. To acknowledge it, or to count a failure, a user needs the right. */
+export const endIfPermitted = <B>(
+  { permit }: ServerCall,
+  how: End<B>,
+  end: (exit: Exit.Exit<B, unknown> | undefined) => Effect.Effect<boolean, StoreError, any>
+) => (how._tag === "Succeeded" || how._tag === "Failed" ? permit(end(toExit(how))) : end(toExit(how)))
 
 /**
  * The error of a handler. A schedule of retries sees it as it is if it has a Schema. Otherwise it sees an `Error` with its
@@ -81,8 +92,8 @@ const toEnd = <B>(
     : { ...failed, message: text }
 }
 
-/** For the server. `undefined` if the handler never got the item. */
-export const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
+/** `undefined` if the handler never got the item. */
+const toExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
   if (end._tag === "Cancelled") return undefined
   if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
   const { message, tag, name = tag } = end
@@ -106,7 +117,7 @@ export interface Lease<A, B> {
   readonly item: A
   readonly id: CallId
   readonly session: ClientSession
-  /** Runs a call under the session. Returns `false` if that has ended. */
+  /** Runs a call under the session, and retries it under overload. Returns `false` if the session has ended. */
   readonly call: (call: Calling<boolean>) => Effect.Effect<boolean, StoreError>
   /**
    * Ends the lease. Returns `false` if it was lost. If no server answers for some seconds, it returns `true`, and goes on
@@ -117,6 +128,8 @@ export interface Lease<A, B> {
 
 const orIfLost = <A, R>(call: Effect.Effect<A, StoreError | SessionLost, R>, result: A) =>
   Effect.catchTag(call, "SessionLost", () => Effect.succeed(result))
+
+const isOverloaded = (error: StoreError) => error.reason._tag === "Overloaded"
 
 /** A result that can't be sent or stored makes the run a failure. Such an error is sent only as text. */
 const isRefusedResult = (error: StoreError) => !error.isRetryable && error.reason._tag !== "CommitUnknown"
@@ -142,19 +155,22 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
             (error) =>
               calls.end(id, how._tag === "Failed" ? { ...how, error: undefined } : toEnd<B>(Exit.fail(error), worker))
           )
-          const ending = session.settle(
+          const settled = session.settle(
             Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
             // A server that refuses both, such as one without this member, holds nothing. The session need not end.
             (error) => error instanceof StoreError && !error.isRetryable && error.reason._tag === refusal?.reason._tag
           )
-          return Effect.map(withinGrace(ending), () => {
-            const exit = ending.pollUnsafe()
+          return Effect.map(withinGrace(settled), () => {
+            const exit = settled.pollUnsafe()
             return exit === undefined || (Exit.isSuccess(exit) && exit.value)
           })
         })
       const taken = yield* Effect.exit(restore(orIfLost(session.run(calls.take(id)), Option.none())))
       if (Exit.isSuccess(taken) && Option.isSome(taken.value)) {
-        const call = (call: Calling<boolean>) => orIfLost(session.run(provided(call)), false)
+        // A refusal would fail the handler, whose work would then be done again.
+        const untilAccepted = { schedule: session.connection.retry, while: isOverloaded }
+        const call = (call: Calling<boolean>) =>
+          orIfLost(session.run(Effect.retry(provided(call), untilAccepted)), false)
         return { item: taken.value.value, id, session, call, end }
       }
       yield* end({ _tag: "Cancelled" }, Option.getOrUndefined(Exit.findErrorOption(taken)))
@@ -203,8 +219,8 @@ export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>, labelOf: (item: A)
         const lease = yield* acquire(calls, restore)
         const exit = yield* Effect.exit(runWhileLeased(lease, handler, running))
         // The end travels with the next take. The worker waits for it when it ends.
-        const ending = finish(lease, yield* failIfInterruptedByItself(lease, exit, restore))
-        yield* Effect.forkChild(ending, { startImmediately: true, uninterruptible: true })
+        const finished = finish(lease, yield* failIfInterruptedByItself(lease, exit, restore))
+        yield* Effect.forkChild(finished, { startImmediately: true, uninterruptible: true })
       })
     )
 

@@ -5,11 +5,10 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Permit } from "../auth/permitted.ts"
 import type { Remote } from "../client/Remote.ts"
 import { omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { Version } from "./fields.ts"
-import { type Caller, feed, kind, type KindTypes, type Member, rpc, type Types } from "./Kind.ts"
+import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "./Kind.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
 export interface Query<in P, out A, out E, out R> {
@@ -30,10 +29,10 @@ interface Declaration {
 }
 
 interface Implementation<in P, out A, out E> extends Declaration {
-  /** Like `live`, with versions. Each run passes its body to `permit`. */
+  /** Like `live`, with versions. Each run waits for its turn, and passes its body to `permit`. */
   readonly results: (
     payload: P,
-    permit: Permit,
+    server: Pick<ServerCall, "inTurn" | "permit">,
     minVersion?: number
   ) => Stream.Stream<{ readonly value: A; readonly version: number }, E | StoreError, any>
 }
@@ -52,7 +51,7 @@ const queryTable = <P, A, E>(h: ServerQuery<P, A, E, any>, declaration: Declarat
     live: feed(
       { args, minVersion: omittable(Version) },
       Schema.Struct({ value, version: Version }),
-      (p, server) => h["~serverQuery"].results(p.args, server.permit, p.minVersion),
+      (p, server) => h["~serverQuery"].results(p.args, server, p.minVersion),
       { error, resume: (p, { version }) => ({ ...p, minVersion: version }) }
     )
   }

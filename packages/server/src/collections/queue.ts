@@ -14,12 +14,11 @@ import type { Delivery, DQueue } from "@weft/domain/DQueue"
 import type { QueueForClients } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
-import { upkeep } from "../locks/sessionTable.ts"
 import { changeOf, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
 import { limitField, limitPayload, optionsOf, requeue } from "./fields.ts"
 import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { endOf, LeaseId, leasing, remoteHandlers, toExit } from "./leases.ts"
+import { endIfPermitted, ending, endOf, LeaseId, leasing, remoteHandlers } from "./leases.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
 const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({
@@ -46,8 +45,8 @@ const leaseTable = <A>(h: LocalQueue<A>, value: Wire<A>) => ({
     "read",
     { id: LeaseId, end: endOf(Schema.Null) },
     Schema.Boolean,
-    (p) => h.forClients.end(p.id, toExit(p.end)),
-    upkeep
+    (p, server) => endIfPermitted(server, p.end, (exit) => h.forClients.end(p.id, exit)),
+    ending
   )
 })
 

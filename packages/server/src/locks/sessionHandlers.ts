@@ -6,19 +6,24 @@ import type { Headers } from "effect/http/Headers"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
-import { existsKey, heldFor, prefixes } from "@weft/domain/core/sessions/SessionCells"
+import { cleanupPrefix, existsKey, heldFor, prefixes } from "@weft/domain/core/sessions/SessionCells"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { ClientLocks, ClientSessions, type Fence, Fences } from "@weft/domain/internal"
 import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { mayHold } from "../auth/heldNeeds.ts"
+import { noRights } from "../auth/needs.ts"
 import { maxSessions, tooManySessions } from "../auth/ownCells.ts"
-import { requireAnyRight } from "../auth/permitted.ts"
+import { requireAnyRight, rightsOf } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
 import * as Header from "../protocol/sessionHeaders.ts"
 
 /** The stores that a server's members are in, by the keys of their services. */
 export type Stores = ReadonlyMap<string, StoreKey<any>>
+
+/** Cleanup actions to read at once. */
+const actionsPerRead = 1024
 
 const withId = <A>(name: string, use: (id: string) => Effect.Effect<A, StoreError, any>) =>
   Effect.flatMap(User, (user) => use(heldFor(user, name)))
@@ -34,6 +39,25 @@ const belowMaxSessions = (store: StoreKey<any>, id: string): Effect.Effect<void,
     })
   })
 
+/**
+ * Ends a session that holds something to which its user has lost the right. `superviseUsers` is faster, but only a store
+ * server has it, only for its own store, and a request in flight can overtake it.
+ */
+const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: string) {
+  const user = yield* User
+  if (user === undefined) return
+  const prefix = cleanupPrefix(id)
+  for (let start = prefix; ;) {
+    const range = { start, end: prefixEnd(prefix), limit: actionsPerRead }
+    const page = yield* Operation.make(store, "session.actions", (tx) => tx.peek(range))
+    // Reads them second, so they are not older than what the session holds.
+    const rights = Option.getOrElse(yield* rightsOf(user), () => noRights)
+    if (!page.every(({ value }) => mayHold(rights, value))) return yield* ClientSessions.close(store, id)
+    if (page.length < actionsPerRead) return
+    start = successor(page.at(-1)!.key)
+  }
+})
+
 /** The sessions of the calling user in a store. A user who has lost all rights loses its sessions, too. */
 export const sessionsIn = (store: StoreKey<any>) => ({
   open: (name: string, leaseMillis: number | undefined) =>
@@ -41,7 +65,12 @@ export const sessionsIn = (store: StoreKey<any>) => ({
       ClientSessions.open(store, id, leaseMillis, Effect.andThen(requireAnyRight, belowMaxSessions(store, id)))
     ),
   renew: (name: string, version: number) =>
-    withId(name, (id) => Effect.andThen(requireAnyRight, ClientSessions.renew(store, id, version))),
+    withId(name, (id) =>
+      requireAnyRight.pipe(
+        Effect.andThen(closeIfForbidden(store, id)),
+        Effect.andThen(ClientSessions.renew(store, id, version))
+      )
+    ),
   close: (name: string) => withId(name, (id) => ClientSessions.close(store, id))
 })
 

@@ -93,24 +93,24 @@ export class Workload {
    * Runs a call when it is its turn. If the call is refused, `start` is never called. If the call begins to wait for others,
    * it must call `yieldTurn`, because they may be in line behind it.
    */
-  call<A, R>(
+  call<A, E, R>(
     work: Work,
-    start: (yieldTurn: () => void) => Effect.Effect<A, StoreError, R>
-  ): Effect.Effect<A, StoreError, R> {
+    start: (yieldTurn: () => void) => Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E | StoreError, R> {
     return Effect.withFiber((fiber) => {
       let lane: Lane | undefined
       const { connection, weight } = work
       const isQuiet = connection.calls[work.lane] < quietCalls
       const turn: Turn = { connection, weight, isQuiet, sinceMillis: 0, state: "outside", resume: undefined }
       // Nothing is counted before the finalizer is in place, because an interruption can come between the two.
-      const counted = Effect.suspend(() => {
+      const counted = Effect.suspend((): Effect.Effect<A, E | StoreError, R> => {
         const own = this.#laneOf(work, fiber)
         const error = this.#count(work, own)
         if (error !== undefined) return this.refuse(work.user, error)
         lane = own
         const yieldTurn = () => own.leave(turn, fiber)
         if (own.enter(turn)) return start(yieldTurn)
-        return Effect.flatMap(own.wait(turn, fiber), (isStarted) =>
+        return Effect.flatMap(own.wait(turn, fiber), (isStarted): Effect.Effect<A, E | StoreError, R> =>
           isStarted ? start(yieldTurn) : this.refuse(work.user, own.backlog.tooLate(work.name))
         )
       })

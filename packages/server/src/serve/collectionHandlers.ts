@@ -1,12 +1,13 @@
 /** Runs the operations of the tables in `collections/` on a server: with rights, limits and deduplication. */
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
 import type * as Layer from "effect/Layer"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
-import { outsideTransactions } from "@weft/domain/internal"
+import { type InTurn, outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -42,13 +43,15 @@ class MemberCall implements ServerCall {
   readonly #others: Others
   readonly id: CallId | undefined
   readonly permit: Permit
+  readonly inTurn: InTurn
   took: { readonly taken: string; readonly undo: Undo } | undefined
 
-  constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit) {
+  constructor(member: Member, others: Others, id: CallId | undefined, permit: Permit, inTurn: InTurn = identity) {
     this.#member = member
     this.#others = others
     this.id = id
     this.permit = permit
+    this.inTurn = inTurn
   }
 
   get recentCalls(): RecentCalls {
@@ -157,20 +160,23 @@ const handlerOf = (
     kind: member.need,
     name: member.name,
     call: label,
-    isWrite: right === "write",
+    isWrite: right === "write" || isUpkeep === true,
     isReading: right === "read",
     store,
     waits: waits(mode),
+    isLease: mode === "wait" && runs === "standalone",
     isUpkeep
   }
   if (operation.mode === "feed") {
     const permitPart: Permit = (run) =>
       Effect.flatMap(User, (user) => (user === undefined ? run : permitted(user, target, run)))
-    return guard.stream(label, target, (payload, { headers }, permit) =>
+    return guard.stream(label, target, (payload, { client, headers }, permit) =>
       streamUnderHeaders(
         stores,
         headers,
-        permit(operation.run(payload, new MemberCall(member, others, undefined, permitPart)))
+        permit(
+          operation.run(payload, new MemberCall(member, others, undefined, permitPart, guard.inTurn(label, client)))
+        )
       )
     )
   }

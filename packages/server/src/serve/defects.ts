@@ -7,20 +7,30 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
+import { User } from "../auth/Rights.ts"
 import { defectOf, faultName } from "../protocol/protocolError.ts"
 
-/** `commit`: the call may have made this commit before the defect. */
-const failed = (name: string, defect: unknown, commit?: CommitId): Effect.Effect<never, StoreError> => {
+const reasonOf = (name: string, defect: unknown, commit: CommitId | undefined) => {
   const what = `The server has failed at ${name}: ${defect instanceof Error ? defect.message : String(defect)}`
-  const reason =
-    commit === undefined
-      ? new Unavailable({
-          message: `${what}. Nothing was changed. The log of the server has more`,
-          cause: Object.assign(new Error(String(defect)), { name: faultName })
-        })
-      : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
-  return Effect.andThen(Effect.logError(`${name} has a defect`, Cause.die(defect)), Effect.fail(storeError(reason)))
+  return commit === undefined
+    ? new Unavailable({
+        message: `${what}. Nothing was changed. The log of the server has more`,
+        cause: Object.assign(new Error(String(defect)), { name: faultName })
+      })
+    : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
 }
+
+/** A function runs with the server's rights, so its defect may quote what the user may not read. */
+const hidden = "it has a defect, which only administrators see"
+
+/** `commit`: the call may have made this commit before the defect. */
+const failed = (name: string, defect: unknown, commit?: CommitId): Effect.Effect<never, StoreError> =>
+  Effect.andThen(
+    Effect.logError(`${name} has a defect`, Cause.die(defect)),
+    Effect.flatMap(User, (user) =>
+      Effect.fail(storeError(reasonOf(name, user === undefined ? defect : hidden, commit)))
+    )
+  )
 
 export const withoutDefects = <A, R>(
   name: string,

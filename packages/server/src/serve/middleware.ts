@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Headers } from "effect/http/Headers"
 import type { ServerClient } from "effect/rpc/Rpc"
-import { IsYielding, OnWait } from "@weft/domain/internal"
+import { type InTurn, IsYielding, OnWait } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { User } from "../auth/Rights.ts"
 import { streamWithoutDefects, withoutDefects } from "./defects.ts"
@@ -44,12 +44,28 @@ const laneOf = (target: Target | undefined): LaneName => {
 const isOfReader = (user: string | undefined, target: Target | undefined): boolean =>
   user !== undefined && target?.isReading === true
 
+/** Lets the reads of streams wait among those of their user. They don't count towards `maxCalls` a second time. */
+const turnsIn = (workload: Workload) => {
+  const connections = new WeakMap<ServerClient, InFlight>()
+  return (name: string, client: ServerClient): InTurn => {
+    const connection = connections.get(client) ?? new InFlight()
+    connections.set(client, connection)
+    return (run) =>
+      Effect.flatMap(User, (user) =>
+        workload.call({ name, lane: "read", connection, user, bytes: 0, weight: 1 }, (yieldTurn) =>
+          Effect.provideService(run, OnWait, yieldTurn)
+        )
+      )
+  }
+}
+
 /** Returns the guards of one server, for calls with one result and for streams. */
 export const guards = (
   limits: WorkLimits
 ): {
   readonly call: Guard<Effect.Effect<any, StoreError, any>>
   readonly stream: Guard<Stream.Stream<any, StoreError, any>>
+  readonly inTurn: (name: string, client: ServerClient) => InTurn
 } => {
   const workload = new Workload(limits)
   const reportError = reportDenial(refusals())
@@ -68,6 +84,7 @@ export const guards = (
     }
   }
   return {
+    inTurn: turnsIn(workload),
     call: (name, target, handler) => {
       const lane = laneOf(target)
       return (payload, call) => {

@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
+import { identity } from "effect/Function"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import { InvalidInput, make as storeError, StoreError, Unavailable } from "../../backend/StoreError.ts"
@@ -28,7 +29,12 @@ export interface LiveOptions<A> {
   readonly equivalence?: ((a: A, b: A) => boolean) | undefined
   /** Version of a result that the consumer has from another process. No result is older. */
   readonly minVersion?: Version | undefined
+  /** Delays or refuses each run. */
+  readonly inTurn?: InTurn | undefined
 }
+
+/** Runs a transaction when a server has the capacity. */
+export type InTurn = <A, E, R>(run: Effect.Effect<A, E, R>) => Effect.Effect<A, E | StoreError, R>
 
 const nameOf = (label: string | undefined): string => (label === undefined ? "A query" : `The query "${label}"`)
 
@@ -92,9 +98,9 @@ const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Ef
 export const liveQuery = <A, E, R>(
   self: Effect.Effect<A, E, R>,
   store: StoreKey<any>,
-  { equivalence = Equal.equals, label, minVersion = -1 }: LiveOptions<A>
+  { equivalence = Equal.equals, inTurn = identity, label, minVersion = -1 }: LiveOptions<A>
 ): Stream.Stream<QueryResult<A>, E | StoreError, R> => {
-  const run = runQuery(self, store, { label })
+  const run = inTurn(runQuery(self, store, { label }))
   const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))
   const backoff = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
   /** An outage does not end the stream, as it does not end a wait. */

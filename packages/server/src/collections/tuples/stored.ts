@@ -69,9 +69,7 @@ const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
     receive: rpc("take", id, Schema.Boolean, (p, server) =>
       Effect.map(undoable(server, h.receive(p.id)), Array.isReadonlyArrayNonEmpty)
     ),
-    done: rpc("write", id, Schema.Boolean, (p) => Effect.map(h.receive(p.id), ({ tuples }) => tuples.length > 0), {
-      right: "own"
-    }),
+    done: rpc("write", id, Schema.Boolean, (p) => Effect.map(h.receive(p.id), ({ tuples }) => tuples.length > 0)),
     release: rpc(
       "read",
       { ...id, how: Schema.Literals(["cancelled", "released"]) },

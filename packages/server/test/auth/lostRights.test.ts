@@ -1,0 +1,143 @@
+/** After the loss of a right, a user gets, changes and keeps nothing, whatever it was waiting for or holding. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Redacted from "effect/Redacted"
+import * as RpcServer from "effect/rpc/RpcServer"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import * as Stream from "effect/Stream"
+import { describe, expect, it } from "vitest"
+import { DJobs, DMap, DQueue, DTopic, Store, Tx } from "@weft/domain"
+import * as Lock from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Sessions from "@weft/domain/Sessions"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { any } from "@weft/tuplespace/TupleSpace"
+import { rights } from "../../src/auth/Rights.ts"
+import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as Tcp from "../../src/Tcp.ts"
+import { run } from "../support/served.ts"
+import { twoServers, until } from "../support/twoServers.ts"
+
+const value = Schema.String
+const local = {
+  map: DMap.make("map", { key: Schema.String, value }),
+  queue: DQueue.make("queue", { value }),
+  jobs: DJobs.make("jobs", { value }),
+  topic: DTopic.make("topic", { value }),
+  space: StoreTupleSpace.make("space", { tuple: Schema.Tuple([value]) }),
+  tree: Lock.make("default"),
+  faulty: ServerFunction.make("faulty", {
+    payload: {},
+    success: Schema.Void,
+    run: () => Effect.die(new Error("classified"))
+  })
+}
+const { faulty, jobs, map, queue, space, topic, tree } = Collections.remote(local)
+const [token, ada] = [Redacted.make("secret"), Redacted.make("ada's")]
+
+type Any = Effect.Effect<unknown, unknown, any>
+type Receive = (got: (item: unknown) => Effect.Effect<void>) => Any
+
+const waits: Record<string, readonly [receive: Receive, put: (text: string) => Any]> = {
+  "queue.take": [(got) => Effect.flatMap(queue.take, got), local.queue.offer],
+  "queue.process": [(got) => queue.process(got), local.queue.offer],
+  "jobs.process": [(got) => jobs.process(got), (text) => local.jobs.add(text)],
+  "space.take": [(got) => Effect.flatMap(space.take([any]), got), (text) => local.space.out([text])],
+  "space.takeLeased": [
+    (got) =>
+      Effect.scoped(Effect.flatMap(space.takeLeased([any]), ({ done, tuple }) => Effect.andThen(got(tuple), done))),
+    (text) => local.space.out([text])
+  ],
+  "space.notify": [(got) => Stream.runForEach(space.notify([any]), got), (text) => local.space.out([text])],
+  "map.changes": [(got) => Stream.runForEach(map.changes(), got), (text) => local.map.set("key", text)],
+  "topic.messages": [(got) => Stream.runForEach(topic.messages(), got), (text) => local.topic.publish(text)]
+}
+
+describe("a user who loses its right while it waits", () => {
+  it.each(Object.entries(waits))("gets nothing by %s", (_, [receive, put]) =>
+    run(
+      Effect.gen(function* () {
+        const servers = yield* twoServers(local, { token, users: { ada } })
+        const { use } = yield* servers.client({ token: ada })
+        yield* servers.local(rights.set("ada", { read: [], write: ["*"] }))
+        const seen: Array<unknown> = []
+        const received = Effect.forever(receive((item) => Effect.sync(() => void seen.push(item))))
+        const fiber = yield* Effect.forkChild(use(Effect.flip(received)))
+        yield* until(Effect.delay(servers.local(put("public")), 20), () => seen.length > 0)
+        // The last wait is likely to have begun then. The result is the same if it has not.
+        yield* Effect.sleep(50)
+        const narrowed = rights.set("ada", { read: [], write: ["other"] })
+        yield* servers.local(Tx.transact(Effect.andThen(put("classified"), narrowed)))
+        expect(String(yield* Fiber.join(fiber))).toMatch(/Denied|the lease is over/)
+        expect(JSON.stringify(seen)).not.toContain("classified")
+      }) as Effect.Effect<void> // the table of waits has no types
+    )
+  )
+})
+
+/** A server of the application's own. Unlike a store server, it does not watch the rights. */
+const ownServer = Effect.fnUntraced(function* (leaseMillis: number) {
+  const store = yield* Layer.build(Store.layer(MemoryBackend.layer()))
+  const server = RpcServer.layer(Collections.rpcs(local)).pipe(
+    Layer.provide(Collections.layerHandlers(local)),
+    Layer.provideMerge(Tcp.layerServer({ port: 0, token, users: { ada } })),
+    Layer.provide(Layer.succeedContext(store))
+  )
+  const { address } = Context.get(yield* Layer.build(server), SocketServer)
+  const connection = Tcp.layerClient({ port: "port" in address ? address.port : 0, token: ada })
+  const client = Layer.provide(Collections.layerRemote(local), [connection, Layer.succeed(Sessions.Lease, leaseMillis)])
+  const direct = Effect.provideContext(store)
+  yield* direct(rights.set("ada", { read: [], write: ["*"], locks: [{ path: "/" }], functions: ["*"] }))
+  const narrow = direct(rights.set("ada", { read: [], write: ["other"] }))
+  return { direct, narrow, use: Effect.provideContext(yield* Layer.build(client)) }
+})
+
+describe("a user who loses its right while it holds something", () => {
+  it("can't acknowledge an item", () =>
+    run(
+      Effect.gen(function* () {
+        const { direct, narrow, use } = yield* ownServer(600_000)
+        yield* direct(local.queue.offer("item"))
+        yield* use(Effect.exit(queue.process(() => narrow)))
+        expect(yield* direct(local.queue.take)).toBe("item")
+      })
+    ))
+
+  it("can't complete a job, or remove a tuple", () =>
+    run(
+      Effect.gen(function* () {
+        const { direct, narrow, use } = yield* ownServer(600_000)
+        yield* direct(Effect.andThen(local.jobs.add("job"), local.space.out(["tuple"])))
+        const { done } = yield* use(space.takeLeased([any]))
+        const errors: Array<unknown> = []
+        const attempts = (complete: Effect.Effect<void, unknown, any>) =>
+          Effect.forEach([complete, done], (call) => Effect.catch(call, (error) => Effect.succeed(errors.push(error))))
+        yield* use(Effect.exit(jobs.process((_, job) => Effect.andThen(narrow, attempts(job.complete())))))
+        expect(errors).toMatchObject([{ reason: { _tag: "Denied" } }, { reason: { _tag: "Denied" } }])
+      })
+    ))
+
+  it("loses its lock with its next renewal", () =>
+    run(
+      Effect.gen(function* () {
+        const { direct, narrow, use } = yield* ownServer(6_000)
+        const error = yield* use(Effect.flip(tree.write("/a").withLock(Effect.andThen(narrow, Effect.never))))
+        expect(error.reason._tag).toBe("LockLost")
+        yield* direct(local.tree.write("/a").withLock(Effect.void))
+      })
+    ))
+})
+
+it("the defect of a function does not reach a user", () =>
+  run(
+    Effect.gen(function* () {
+      const { use } = yield* ownServer(600_000)
+      const { reason } = yield* use(Effect.flip(faulty({})))
+      expect(reason._tag).toBe("Unavailable")
+      expect(JSON.stringify([reason.message, String(reason.cause)])).not.toContain("classified")
+    })
+  ))
