@@ -141,17 +141,6 @@ it("marks only what is ambiguous", () => {
   })
 })
 
-it("an RPC keeps its binary form, unless it is ambiguous", () => {
-  const schema = Struct({
-    a: Schema.optional(Num),
-    b: Schema.Option(Cat),
-    c: Schema.NonEmptyArray(Struct({ d: Schema.Int }))
-  })
-  const value = { a: 0.5, b: Option.some(new Cat({ name: "a" })), c: [{ d: 1 }, { d: 2 }] }
-  const bytesOf = (codec: AnyCodec) => Schema.encodeUnknownSync(SchemaBinary.toCodec(codec))(value).slice()
-  expect(bytesOf(JsonCodec.unambiguous(schema))).toEqual(bytesOf(schema))
-})
-
 it("an RPC of a generated Schema also works in a binary serialization", { timeout: 600_000 }, () => {
   const random = Prng.make(Prng.chooseSeed())
   for (let i = 0; i < (process.env["WEFT_SCALE"] === "full" ? 3_000 : 100); i++) {

@@ -53,8 +53,9 @@ it("each call of each collection has a binary form", () => {
 })
 
 /**
- * Clients and servers of two versions may meet. A changed line means that one may misread the other: in binary, a field
- * that became `optional` instead of `optionalKey`, or nullable, reads as absent. New fields that may be absent are safe.
+ * Clients and servers of two versions may meet. A changed line means that one may refuse the other. The calls of the raw
+ * store may even be misread: in binary, a field that became `optional` instead of `optionalKey`, or nullable, reads as
+ * absent. New fields that may be absent are safe.
  * If the change is safe, record the lines again with `vitest -u`. Otherwise raise `protocol`, or give the call a new name.
  */
 it("calls keep their binary form", async () => {
@@ -63,7 +64,9 @@ it("calls keep their binary form", async () => {
   const lines = groups.flatMap(([kind, group]) =>
     Array.from(callsOf(group), (rpc) => {
       const { payload, success } = schemasOf(rpc)
-      const [sent, received] = [payload, success].map((schema) => hashOf(Shape.of(Schema.toEncoded(schema))))
+      const [sent, received] = [payload, success].map((schema) =>
+        hashOf(Shape.of(kind === "Store" ? Schema.toEncoded(schema) : Schema.toType(schema)))
+      )
       return `${kind} ${rpc._tag.split(".")[1]}: sent ${sent}, received ${received}\n`
     })
   )

@@ -38,23 +38,23 @@ export const of = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => code
 export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forStorage)
 
 /**
- * Returns a Schema that `Schema.toCodecJson` can't get wrong, for RPCs, whose serialization the user chooses. In a
- * binary serialization, only its ambiguous parts get other bytes.
+ * Returns a Schema that no serialization can get wrong, for RPCs, whose serialization the user chooses. It encodes to JSON
+ * also in a binary one. `SchemaBinary` of Effect 4.2.1 sends no types, so a side with another Schema would misread the bytes without an error.
  */
 export const unambiguous = <S extends Schema.Constraint>(
   schema: S
 ): Schema.Codec<S["Type"], unknown, S["DecodingServices"], S["EncodingServices"]> =>
-  Schema.make(forRpc.rewrite(schema.ast))
+  Schema.make(opaque(forText.rewrite(schema.ast)))
 
 const codecOf = <S extends Schema.Constraint>(schema: S, rewriter: Rewriter): JsonCodec<S> =>
   Schema.toCodecJson(Schema.make<Schema.Codec<S["Type"], unknown>>(rewriter.rewrite(schema.ast)))
 
 /** Rewrites a Schema so that its JSON is unambiguous. Returns the same node if nothing below it changes. */
 class Rewriter {
-  readonly #purpose: "text" | "storage" | "rpc"
+  readonly #purpose: "text" | "storage"
   readonly #done = new WeakMap<AST, AST>()
 
-  constructor(purpose: "text" | "storage" | "rpc") {
+  constructor(purpose: "text" | "storage") {
     this.#purpose = purpose
   }
 
@@ -74,7 +74,7 @@ class Rewriter {
     if (this.#purpose === "storage" && isDisguised(ast)) return marked(ast, nameOf(ast))
     switch (ast._tag) {
       case "Number":
-        return this.#purpose === "rpc" ? copy(ast, onlyInJson) : encodedAs(ast, NumberJson.ast, numberFromJson)
+        return encodedAs(ast, NumberJson.ast, numberFromJson)
       case "Objects":
         return changed(ast, {
           propertySignatures: mapOrSame(ast.propertySignatures, (field) => changed(field, this.#typeOf(field))),
@@ -155,7 +155,6 @@ const splitNumber = (ast: AST): ReadonlyArray<AST> => {
 
 const forText = new Rewriter("text")
 const forStorage = new Rewriter("storage")
-const forRpc = new Rewriter("rpc")
 
 /**
  * The members that need a mark. Those that JSON has as they are need none, and of the others each one that can't be
@@ -304,13 +303,6 @@ const numberFromJson = SchemaTransformation.transform<number, number | string>({
   decode: Number,
   encode: (n) => (isJsonNumber(n) ? n : n === 0 ? "-0" : String(n))
 })
-
-/** Replaces the method by which `Schema.toCodecJson` converts a number, because that loses -0. `SchemaBinary` ignores it. */
-const onlyInJson: object = {
-  toCodecJson(this: AST): AST {
-    return encodedAs(this, NumberJson.ast, numberFromJson)
-  }
-}
 
 /** Gives an encoding to a node that has none. */
 const encodedAs = (ast: AST, to: AST, transformation: SchemaAST.Link["transformation"]): AST =>

@@ -92,7 +92,8 @@ class SessionWatch<S extends AnySession> {
 
   readonly #whileRuns: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
     while (this.#runs.size > 0 && !this.#session.isLost()) {
-      if (yield* this.#hasLongRun()) yield* Effect.raceFirst(Effect.forever(this.#interruptNext), this.#untilAllAreShort)
+      if (yield* this.#hasLongRun())
+        yield* Effect.raceFirst(Effect.forever(this.#interruptNext), this.#untilAllAreShort)
     }
     this.#isRunning = false
   })
