@@ -174,7 +174,10 @@ export class RawRequests {
     const after = prng.chance(0.05) ? this.#number(0) : undefined
     const hasChecks = prng.chance(0.2)
     return requestCodec.encode({
-      id: { session: `eve ${prng.below(3)}`, sequence: this.#number(++this.#sequence) },
+      // After a very high sequence, the store refuses all lower ones of that client.
+      id: prng.chance(0.03)
+        ? { session: "eve odd", sequence: prng.pick(oddNumbers) }
+        : { session: `eve ${prng.below(3)}`, sequence: ++this.#sequence },
       resolvedBelow: 0,
       base: version,
       atMillis: this.#number(0),
