@@ -32,3 +32,20 @@ it("shows a job with the stack and the typed error of each attempt", () =>
       expect((yield* show("m2")).exitCode).toBe(2)
     })
   ))
+
+it("shows the group and the flow of a job, and why it is dead without an attempt", () =>
+  run(
+    Effect.gen(function* () {
+      const file = path.join(yield* directory, "desk.weft")
+      const orphan = Effect.all([
+        mails.add("ada", { id: "child" }),
+        mails.add("bob", { id: "parent", group: "shop", children: [mails.ref("child")] }),
+        mails.add("eve", { id: "root", children: [mails.ref("parent")] }),
+        mails.remove("child")
+      ])
+      yield* Effect.provide(orphan, [Store.layer(FileBackend.layer({ path: file })), Logger.layer([])])
+      const weft = runWeft({ WEFT_STORE: `file:${file}` })
+      const { printed } = yield* Effect.promise(() => weft("job", "show", "mails", "parent"))
+      expect(printed).toMatch(/state +dead\ngroup +shop\nchildren +1\nparents .*root.*failure .*"child".*was removed/s)
+    })
+  ))

@@ -30,8 +30,22 @@ export const show = Command.make(
     const found = yield* onStore(options, read)
     if (Option.isNone(found)) return yield* new NothingThere({ message: `There is no job ${id}.` })
     if (json) return yield* printValue(json, found.value)
-    const { addedMillis, attempts, failures, progress, result, state, value } = found.value
-    const fields = Object.entries({ id, state, attempts, added: dateOf(addedMillis), value, progress, result })
+    const { addedMillis, attempts, children, failure, failures, group, parents, progress, result, state, value } =
+      found.value
+    const fields = Object.entries({
+      id,
+      state,
+      group: group?.key,
+      children: children > 0 ? children : undefined,
+      parents: parents.length > 0 ? parents : undefined,
+      attempts,
+      added: dateOf(addedMillis),
+      value,
+      progress,
+      result,
+      // A parent that has lost a child is dead without an attempt, so only this says why.
+      failure
+    })
     for (const [field, each] of fields) if (each !== undefined) yield* Console.log(field.padEnd(10) + textOf(each))
     for (const { attempt, cause, finishedMillis, isCrash, session, startedMillis, worker = session } of failures) {
       const ended = `${isCrash ? "crashed" : "failed"} after ${Math.max(0, Math.round(finishedMillis - startedMillis))} ms`
