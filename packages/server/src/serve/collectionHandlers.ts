@@ -7,11 +7,11 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
-import { type InTurn, outsideTransactions } from "@weft/domain/internal"
+import { type InTurn, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { type Permit, permitted, requireRights } from "../auth/permitted.ts"
+import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
 import type { Call, Member, Operation, ServerCall, Undo } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
@@ -77,6 +77,11 @@ class MemberCall implements ServerCall {
     if (needs.length === 0) return Effect.void
     // A transaction on another store can't read the rights.
     return this.#member.store === Store ? requireRights(needs) : outsideTransactions(requireRights(needs))
+  }
+
+  ifWriter(write: Effect.Effect<unknown, StoreError, any>) {
+    const permit: Permit = (run) => Effect.andThen(this.requireWrite([this.#member.name]), run)
+    return ifPermitted(permit, Effect.provideService(write, IsYielding, false))
   }
 
   check(condition: boolean) {

@@ -8,6 +8,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { inSmallSteps, type StoreShape } from "@weft/domain/extension"
+import { IsYielding } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { Transaction } from "@weft/domain/Transaction"
 import type { Compiled } from "../core/Template.ts"
@@ -34,10 +35,11 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
     return compiled.mask === 0 || this.#known.get(engine)?.has(nameOf(compiled)) === true
   }
 
-  /** Registers the template's mask and indexes existing tuples, in steps. Does nothing within a transaction. */
+  /** Registers the template's mask and indexes existing tuples, in steps. Does nothing within a transaction, or for a caller that may only read. */
   register(compiled: Compiled, { engine }: StoreShape): Effect.Effect<void, StoreError, any> {
     return Effect.flatMap(Effect.context<never>(), (context) => {
-      if (Context.getOrUndefined(context, Transaction) !== undefined) return Effect.void
+      if (Context.getOrUndefined(context, Transaction) !== undefined || Context.get(context, IsYielding))
+        return Effect.void
       let known = this.#known.get(engine)
       if (known === undefined) this.#known.set(engine, (known = new Map()))
       const name = nameOf(compiled)

@@ -41,5 +41,8 @@ export const ProgramPolicy = Context.Reference<Policy | "default" | undefined>("
 export const withDefaultPolicy = <R>(context: Context.Context<R>): Context.Context<R> =>
   Context.add(context, ProgramPolicy, "default")
 
-/** Whether a transaction neither queues for keys nor takes priority. So a server keeps readers from slowing writers. */
+/**
+ * Whether the caller neither queues for keys, nor takes priority, nor indexes tuples. So a server keeps readers from
+ * slowing writers.
+ */
 export const IsYielding = Context.Reference<boolean>("@weft/domain/IsYielding", { defaultValue: () => false })

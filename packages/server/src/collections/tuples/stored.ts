@@ -35,12 +35,18 @@ const shown = (template: Tuple): ReadonlyArray<Schema.Json> =>
     JSON.stringify(template, (_, field) => (typeof field === "bigint" || field === undefined ? String(field) : field))
   )
 
-/** Calls run in transactions, where the space would not index its tuples for a new template. */
+/**
+ * Calls run in transactions, where the space would not index its tuples for a new template. A space has few indexes, and
+ * each slows its writers. So a user who may only read adds none.
+ */
+const preparedTemplate = (h: SpaceForClients<any>, p: WithTemplate, server: ServerCall) =>
+  Effect.tap(templateOf(h.space.name, p), (fields) => server.ifWriter(h.prepare(fields)))
+
 const usingTemplate =
   (h: SpaceForClients<any>) =>
   <P extends WithTemplate, A>(run: (template: any, p: P, server: ServerCall) => Effect.Effect<A, StoreError, any>) =>
   (p: P, server: ServerCall) =>
-    Effect.flatMap(Effect.tap(templateOf(h.space.name, p), h.prepare), (fields) => run(fields, p, server))
+    Effect.flatMap(preparedTemplate(h, p, server), (fields) => run(fields, p, server))
 
 const takeTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
   const template = templateField
@@ -95,7 +101,7 @@ const streamTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => 
     rest: (template: any, from: typeof Position.Type) => Stream.Stream<A, StoreError, any>
   ) =>
     Stream.unwrap(
-      Effect.map(templateOf(h.space.name, p), (fields) =>
+      Effect.map(preparedTemplate(h, p, server), (fields) =>
         afterStart(
           p.from,
           server,
