@@ -185,6 +185,7 @@ const workersOf = <A, B>(
     () => {
       const orLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
         Effect.flatMap(call(step), (isOurs) => (isOurs ? Effect.void : Effect.fail(jobLost(name, item.id))))
+      let isPostponed = false
       const handled = () =>
         handler(item.value, {
           queue: name,
@@ -194,9 +195,15 @@ const workersOf = <A, B>(
           complete: (...[result]: ReadonlyArray<any>) => orLost(send("complete", { id, result })),
           progress: (progress) => orLost(send("progress", { id, progress })),
           postpone: (delay) =>
-            Effect.flatMap(inMillis("A delay", delay), (delayMillis) => orLost(send("postpone", { id, delayMillis })))
+            Effect.flatMap(inMillis("A delay", delay), (delayMillis) =>
+              Effect.map(orLost(send("postpone", { id, delayMillis })), () => void (isPostponed = true))
+            )
         })
-      return observer.observe(item, () => withTimeLimit(handled(), item.id, item.timeoutMillis))
+      return observer.observe(
+        item,
+        () => withTimeLimit(handled(), item.id, item.timeoutMillis),
+        () => isPostponed
+      )
     }
   return {
     process: (handler) => handle((lease) => cancels.runOrFail(runOf(lease), withRun(handler, lease))),

@@ -20,4 +20,6 @@ export interface ActiveJob<A> extends LeasedItem {
   entry: Cell | undefined
   /** Whether the handler has completed it. Its transaction may still fail. */
   isCompleted: boolean
+  /** Whether the handler has put it off. That transaction may fail, too. */
+  isPostponed: boolean
 }

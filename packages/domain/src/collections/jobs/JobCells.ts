@@ -330,22 +330,22 @@ export class JobCells {
   }
 
   /** Returns the first jobs of a list by time, until a time, as `listBatch` does. */
-  listUntil(tx: TxView, state: TimedState, millis: number, start = this.lists[state]): JobPage {
-    return this.listBatch(tx, state, start, this.#endAfter(state, millis))
+  listUntil(tx: TxView, state: TimedState, millis: number, max: number, start = this.lists[state]): JobPage {
+    return this.listBatch(tx, state, start, this.#endAfter(state, millis), max)
   }
 
   /**
-   * Returns the first jobs of a part of a list. `isMore`: whether others follow. At most `maxTimedJobs`, and no more than
+   * Returns the first jobs of a part of a list. `isMore`: whether others follow. At most `max`, and no more than
    * one transaction can write again.
    */
-  listBatch(tx: TxView, state: TimedState, from: Key, end: Key): JobPage {
+  listBatch(tx: TxView, state: TimedState, from: Key, end: Key, max: number): JobPage {
     const jobs: Array<StoredJob> = []
     // A schedule writes its value twice, and the caller may write other jobs.
     const maxBytes = limitsOf(tx).requestBytes / 4
     let bytes = 0
     let start = from
     // Begins with few, because they may be too large for one response of the store.
-    for (let limit = 16; limit > 0; limit = Math.min(2 * limit, maxTimedJobs - jobs.length)) {
+    for (let limit = Math.min(16, max); limit > 0; limit = Math.min(2 * limit, max - jobs.length)) {
       const page = this.listJobs(tx, state, { start, end, limit })
       for (const job of page) {
         if (bytes > maxBytes) return { jobs, isMore: true }

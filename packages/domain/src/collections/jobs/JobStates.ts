@@ -17,6 +17,7 @@ import {
   isDone,
   JobCells,
   maxRecordBytes,
+  maxTimedJobs,
   type StoredJob,
   usedUntil,
   withoutRun
@@ -198,6 +199,20 @@ export class JobStates extends JobCells {
     tx.prefetch(keys, [...ranges, ...Groups.readsOfEnds(this, linked)])
   }
 
+  /** Fetches what these jobs read of their groups, children and schedules when they start, in one round trip. */
+  prefetchStarts(tx: TxView, jobs: ReadonlyArray<StoredJob>): void {
+    const entering = jobs.filter(({ record }) => record.slot === undefined)
+    const groups = new Set(entering.flatMap(({ record }) => record.group?.key ?? []))
+    const parents = entering.filter(({ record }) => record.children !== undefined)
+    tx.prefetch(
+      jobs.flatMap((job) => this.#lastOf(job) ?? []),
+      [
+        ...[...groups].flatMap((key) => Groups.readsOfJoin(this, key)),
+        ...parents.map(({ id }) => Flows.lastPending({ queue: this.name, id }, 1))
+      ]
+    )
+  }
+
   // Cancelling and putting off ---------------------------------------------------------------------------------------
 
   /** Cancels a job that is not done, and drops the next one with its id. An active job stays so until its run ends. */
@@ -287,16 +302,17 @@ export class JobStates extends JobCells {
 
   // States -----------------------------------------------------------------------------------------------------------
 
-  /** Makes delayed jobs ready whose time has come. Returns whether more are due. */
-  makeDueJobsReady(tx: TxView): boolean {
-    const { isMore, jobs } = this.listUntil(tx, "delayed", tx.nowMillis())
-    const lastJobs = jobs.flatMap((job) => this.#lastOf(job) ?? [])
-    if (lastJobs.length > 1) tx.prefetch(lastJobs, [])
-    for (const job of jobs) {
+  /** Makes delayed jobs ready whose time has come. Returns how many, and whether more are due. */
+  makeDueJobsReady(tx: TxView, max = maxTimedJobs): { readonly count: number; readonly isMore: boolean } {
+    const { isMore, jobs } = this.listUntil(tx, "delayed", tx.nowMillis(), max)
+    if (jobs.length > 1) this.prefetchStarts(tx, jobs)
+    for (const [i, job] of jobs.entries()) {
       if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
       else this.#runSchedule(tx, job)
+      // An import delays a cancelled job. Its end changes its parents, which may be among the rest.
+      if (job.record.cancel !== undefined) return { count: i + 1, isMore: true }
     }
-    return isMore
+    return { count: jobs.length, isMore }
   }
 
   /** Starts a job that is delayed or done as if it was new. A schedule adds a job, and keeps its time. */

@@ -19,7 +19,7 @@ import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type * as Changes from "../Changes.ts"
 import type { Collection } from "../Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
-import { type ItemProvider, LeasedHandlers, type Unreadable } from "../leases/LeasedHandlers.ts"
+import { type ItemProvider, LeasedHandlers, type Prepared, type Unreadable } from "../leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../leases/leasedRuns.ts"
 import { ClientLeases } from "../leases/ClientLeases.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
@@ -229,12 +229,14 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
 
   // Running ----------------------------------------------------------------------------------------------------------
 
-  #take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable> {
+  #take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
     const cells = this.#cells
-    cells.makeDueJobsReady(tx)
+    const { count: due } = cells.makeDueJobsReady(tx)
     const allowed = this.#limits.countStartable(tx, count)
     const jobs = allowed === 0 ? [] : cells.listJobs(tx, "waiting", { limit: allowed })
     if (jobs.length === 0) {
+      // Waiting would undo these changes, and more jobs may be due behind them.
+      if (due > 0) return [{ isPrepared: true }]
       const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
       if (next !== undefined) tx.wakeAt(next)
       tx.waitInQueue(cells)
@@ -299,7 +301,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       record,
       key,
       entry,
-      isCompleted: false
+      isCompleted: false,
+      isPostponed: false
     }
   }
 
@@ -351,8 +354,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
         })
       )
       // A cancel interrupts a handler in the same way, and is no failure.
-      if (isFailure && Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause)
-        yield* this.#observer.failed(observedOf(job), cause)
+      const isByItself = Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause
+      if (isFailure && (isByItself || job.isPostponed)) yield* this.#observer.failed(observedOf(job), cause)
       if (isOurs && isFailure && backoff === undefined) {
         yield* Effect.logWarning(
           `${this.#label}: ${job.label} is dead after ${attemptsOf(job.record)} attempts. \`retry\` starts it again. ${reason.message}`
@@ -371,8 +374,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   }
 
   #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) {
-    return this.#observer.observe(observedOf(job), () =>
-      withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis)
+    return this.#observer.observe(
+      observedOf(job),
+      () => withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis),
+      () => job.isPostponed
     )
   }
 
@@ -440,7 +445,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
         failIfLost(Effect.map(this.#complete(job, result as B, true), (isOurs) => (job.isCompleted = isOurs))),
       progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
       postpone: (delay) =>
-        change("postpone", (tx) => ({ postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)) }))
+        Effect.map(
+          change("postpone", (tx) => ({ postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)) })),
+          () => void (job.isPostponed = true)
+        )
     }
   }
 

@@ -16,7 +16,8 @@ import { releaseInBackground } from "../../transaction/run/eventually.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../Collection.ts"
 import { type KeepCounts, removeExcess } from "./finished/keepCounts.ts"
-import type { TimedState, WorkerName } from "./JobCells.ts"
+import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
+import { maxTimedJobs, type TimedState, type WorkerName } from "./JobCells.ts"
 import type { JobStates } from "./JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
 
@@ -45,6 +46,9 @@ interface NextRound {
 /** Least time between two rounds of `process`, in milliseconds. */
 const processIntervalMillis = 60_000
 
+/** Least time between two warnings about a job that cannot be removed, in milliseconds. */
+const warningIntervalMillis = 60_000
+
 const isSame = (one: WorkerName | undefined, other: WorkerName | undefined): boolean =>
   one !== undefined && one.session === other?.session && one.slot === other.slot
 
@@ -56,6 +60,7 @@ export class Maintenance {
   readonly #keepCounts: KeepCounts
   /** When `process` last did this, for each engine. */
   readonly #ranMillis = new WeakMap<object, number>()
+  #warnedMillis = Number.NEGATIVE_INFINITY
 
   constructor(
     base: Collection<any>,
@@ -74,17 +79,45 @@ export class Maintenance {
     ]
   }
 
-  /** Does what is due. Returns whether there may be more. */
-  #doDue(tx: TxView): boolean {
-    const cells = this.#cells
-    let isMore = cells.makeDueJobsReady(tx)
-    for (const [state, keepMillis] of this.#kept) {
-      if (keepMillis === Number.POSITIVE_INFINITY) continue
-      const found = cells.listUntil(tx, state, tx.nowMillis() - keepMillis)
-      for (const job of found.jobs) cells.removeFinished(tx, job)
-      isMore ||= found.isMore
-    }
+  /** Removes up to `max` jobs of a state that were kept long enough. Returns whether there are more. */
+  #removeOld(tx: TxView, [state, keepMillis]: readonly [TimedState, number], max: number): boolean {
+    if (keepMillis === Number.POSITIVE_INFINITY) return false
+    const { isMore, jobs } = this.#cells.listUntil(tx, state, tx.nowMillis() - keepMillis, max)
+    for (const job of jobs) this.#cells.removeFinished(tx, job)
     return isMore
+  }
+
+  /** Runs `first` and does what is due, in one transaction unless that is too large. Returns whether there may be more. */
+  #doDue(first?: (tx: TxView) => void): Effect.Effect<boolean, StoreError, any> {
+    const start = (tx: TxView, max: number) => (first?.(tx), this.#cells.makeDueJobsReady(tx, max).isMore)
+    const removals = this.#kept.map((kept) => (tx: TxView, max: number) => this.#removeOld(tx, kept, max))
+    const together = this.#base.operation("keep", (tx) =>
+      [start, ...removals].map((step) => step(tx, maxTimedJobs)).includes(true)
+    )
+    const alone = (step: typeof start) => inSmallerBatches((max) => this.#base.operation("keep", (tx) => step(tx, max)))
+    return Effect.catchIf(together, isTooLarge, () =>
+      Effect.map(Effect.all([alone(start), ...removals.map((step) => this.#orWarn(alone(step)))]), (all) =>
+        all.includes(true)
+      )
+    )
+  }
+
+  /** Removes the jobs that are too many. Returns whether there are more. */
+  #removeExcess(): Effect.Effect<boolean, StoreError, any> {
+    const each = (limit: KeepCounts[number]) => this.#orWarn(removeExcess(this.#base, this.#cells, limit))
+    return Effect.map(Effect.forEach(this.#keepCounts, each), (all) => all.includes(true))
+  }
+
+  /** One old job must not stop the workers. */
+  #orWarn(removal: Effect.Effect<boolean, StoreError, any>): Effect.Effect<boolean, StoreError, any> {
+    return Effect.catchIf(removal, isTooLarge, (error) =>
+      Effect.flatMap(Clock.currentTimeMillis, (now) => {
+        if (Math.abs(now - this.#warnedMillis) < warningIntervalMillis) return Effect.succeed(false)
+        this.#warnedMillis = now
+        const message = `Job queue ${JSON.stringify(this.#base.name)} cannot remove the oldest job that is done, so newer ones stay, too. Its parents may be too large for one commit. Then remove some of them. ${error.message}`
+        return Effect.as(Effect.logWarning(message), false)
+      })
+    )
   }
 
   /** Returns when something is due next. Old jobs are removed together, not before `removalMillis`. */
@@ -144,16 +177,16 @@ export class Maintenance {
       const isDue = isScheduler && dueMillis <= nowMillis
       // The worker that was woken for these jobs may be dead or blocked.
       const wakes = isBusy && hasIdle
-      const work = this.#base.operation("keep", (tx) => {
+      const prepare = (tx: TxView): void => {
         if (claims && Sessions.exists(tx, session)) {
           Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
           tx.set(cells.scheduler, jsonValue(name))
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
-        return isDue && this.#doDue(tx)
-      })
-      const isMoreDue = (claims || isDue || wakes) && (yield* work)
-      const isMore = (isScheduler && (yield* removeExcess(this.#base, cells, this.#keepCounts))) || isMoreDue
+      }
+      if (!isDue && (claims || wakes)) yield* this.#base.operation("keep", prepare)
+      const isMoreDue = isDue && (yield* this.#doDue(prepare))
+      const isMore = (isScheduler && (yield* this.#removeExcess())) || isMoreDue
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)
       let untilMillis = until(isBusy ? maxLateMillis : session.leaseMillis / 2, lateMillis)
       if (isMore || (isScheduler && isBusy)) untilMillis = until(isMore ? 0 : busyIntervalMillis, delayedMillis)
@@ -207,13 +240,9 @@ export class Maintenance {
         const before = this.#ranMillis.get(engine) ?? Number.NEGATIVE_INFINITY
         if (Math.abs(now - before) < processIntervalMillis) return Effect.void
         this.#ranMillis.set(engine, now)
-        return Effect.zipWith(
-          this.#base.operation("keep", (tx) => this.#doDue(tx)),
-          removeExcess(this.#base, this.#cells, this.#keepCounts),
-          (isMoreDue, isMoreKept) => {
-            if (isMoreDue || isMoreKept) this.#ranMillis.delete(engine)
-          }
-        )
+        return Effect.zipWith(this.#doDue(), this.#removeExcess(), (isMoreDue, isMoreKept) => {
+          if (isMoreDue || isMoreKept) this.#ranMillis.delete(engine)
+        })
       })
     )
   }

@@ -66,7 +66,7 @@ const childrenOf = ({ id, queue }: JobRef): Key => {
 export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
   childrenOf(parent) + encode([isSettled, index])
 
-const lastPending = (parent: JobRef, limit: number): Range => ({
+export const lastPending = (parent: JobRef, limit: number): Range => ({
   ...keysAfter(childrenOf(parent) + encodePart(false)),
   reverse: true,
   limit

@@ -75,7 +75,7 @@ export class ClientLeases<H extends LeasedItem, B> {
         const earlier = ClientRequests.find(tx, session, id)
         if (earlier !== undefined) return earlier === "late" ? undefined : this.#find(tx, session, earlier.stamp)?.held
         const [item] = provider.take(tx, 1, session)
-        if ("unreadable" in item!) return item
+        if ("unreadable" in item! || "isPrepared" in item!) return item
         const index = tx.nextIndex()
         ClientRequests.record(tx, session, id, index)
         const cell = cleanupValue({ kind: "remove", keys: [], nonce: referenceOf(item!) })

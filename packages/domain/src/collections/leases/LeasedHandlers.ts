@@ -39,6 +39,11 @@ export interface Unreadable {
   readonly why: string
 }
 
+/** Nothing was taken, but the take has made changes that must commit before it may wait. */
+export interface Prepared {
+  readonly isPrepared: true
+}
+
 /** How a collection takes items and returns them. Each function is a step of a transaction. */
 export interface ItemProvider<H extends LeasedItem> {
   readonly base: Collection<any>
@@ -47,7 +52,7 @@ export interface ItemProvider<H extends LeasedItem> {
   /** Cells that every take reads. They are fetched together with the session. */
   readonly keys?: ReadonlyArray<Key>
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
-  readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable>
+  readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
   /** Lets the store decide takes that compete with other processes. `collect` is `take` for items that are claimed. */
   readonly claiming?: {
     readonly claims: QueueClaims
@@ -71,7 +76,7 @@ interface SessionEnded {
   readonly ended: Sessions.Session
 }
 
-type TakeAnswer<H> = H | Unreadable | SessionEnded
+type TakeAnswer<H> = H | Unreadable | Prepared | SessionEnded
 
 const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "session" in taken
 
@@ -92,7 +97,7 @@ const sourceOf = <H extends LeasedItem>({
       Effect.flatMap(Sessions.current(base.store), (session) => {
         // Those of the last run. Earlier runs have committed nothing.
         let taken: ReadonlyArray<TakeAnswer<H>> = []
-        const underSession = (tx: TxView, run: () => ReadonlyArray<H | Unreadable>): ReadonlyArray<TakeAnswer<H>> => {
+        const underSession = (tx: TxView, run: () => ReadonlyArray<TakeAnswer<H>>): ReadonlyArray<TakeAnswer<H>> => {
           taken = []
           if (keys !== undefined) tx.prefetch([session.existsKey, ...keys], [])
           return Sessions.exists(tx, session) ? (taken = run()) : [{ ended: session }]
@@ -157,8 +162,9 @@ export class LeasedHandlers<H extends LeasedItem> {
   })
 
   /** Called if a take found no item for this process. */
-  handleMissing(taken: Unreadable | SessionEnded): Effect.Effect<void, StoreError, any> {
+  handleMissing(taken: Unreadable | Prepared | SessionEnded): Effect.Effect<void, StoreError, any> {
     const { base, label } = this.#provider
+    if ("isPrepared" in taken) return Effect.void
     // The next take opens a new session, unless another one has done so already.
     if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
     return Effect.flatMap(Clock.currentTimeMillis, (now) => {

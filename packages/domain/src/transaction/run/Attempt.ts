@@ -254,6 +254,10 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return entry.base === undefined ? 0 : entry.base.version
   }
 
+  hasWritten(key: Key): boolean {
+    return (this.journal.find(key)?.kind ?? WriteKind.none) !== WriteKind.none || this.parent?.hasWritten(key) === true
+  }
+
   counter(key: Key): number {
     const value = this.get(key)
     return value === undefined ? 0 : this.numberOf(key, value)

@@ -33,6 +33,8 @@ export interface TxView {
    * write is not acknowledged yet, the engine waits for its version.
    */
   readonly versionOf: (key: Key) => Version
+  /** Whether the transaction has written or deleted this very key. Reads nothing. */
+  readonly hasWritten: (key: Key) => boolean
   /** Like `get` for a counter, 0 if absent. Throws `StoreError` (`Corrupt`) if the cell is no counter. */
   readonly counter: (key: Key) => number
   /** Returns the items of a range, including own writes. Adds the range up to the last key returned to the read set. */

@@ -72,9 +72,21 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
     throw invalidInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`)
   const isPending = before !== undefined && !isDone(before.record)
   if (isPending && children !== undefined) Flows.refuseCycle(tx, { queue: cells.name, id }, children.jobs)
-  if (before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis())
-    return { id, outcome: "kept" }
-  if (isPending) return { id, outcome: addDuplicate(tx, cells, before, { id, value, record }, onDuplicate, children) }
+  const isTaken = before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis()
+  if (isPending) {
+    // All who have added this id wait for the job that runs last.
+    const last = cells.nextOf(tx, before) ?? before
+    const keepResult = Math.max(record.keepResult ?? 0, last.record.keepResult ?? 0) || undefined
+    const job = { id, value, record: { ...record, keepResult } }
+    const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, onDuplicate, children)
+    if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult) {
+      const longer = { id, value: last.value!, record: { ...last.record, keepResult } }
+      if (last === before) cells.replace(tx, before, longer)
+      else cells.putNext(tx, before, longer)
+    }
+    return { id, outcome }
+  }
+  if (isTaken) return { id, outcome: "kept" }
   cells.put(tx, before, { id, value, record }, children)
   return { id, outcome: "added" }
 }

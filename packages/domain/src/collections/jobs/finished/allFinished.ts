@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { type Key, successor } from "../../../core/keys/Key.ts"
 import type { TxView } from "../../../transaction/run/TxView.ts"
-import * as Groups from "../groups.ts"
+import { inSmallerBatches } from "../inSmallerBatches.ts"
 import { keysAfter, type StoredJob } from "../JobCells.ts"
 import type { JobQueue } from "../JobQueue.ts"
 import * as JobSchemas from "../JobSchemas.ts"
@@ -28,10 +28,10 @@ const forAll = Effect.fnUntraced(function* <A>(
     const [last] = tx.peek({ ...list, reverse: true, limit: 1 })
     return { start: list.start, untilMillis: Math.max(tx.nowMillis(), last ? cells.timeAt(state, last.key) : 0) }
   }
-  const step = (rest: Rest | undefined) =>
+  const step = (rest: Rest | undefined) => (max: number) =>
     base.operation(label, (tx) => {
       const { start, untilMillis } = rest ?? all(tx)
-      const { isMore, jobs } = cells.listUntil(tx, state, untilMillis, start)
+      const { isMore, jobs } = cells.listUntil(tx, state, untilMillis, max, start)
       change(tx, jobs)
       const last = isMore ? jobs.at(-1) : undefined
       return {
@@ -42,7 +42,7 @@ const forAll = Effect.fnUntraced(function* <A>(
   let total = 0
   let rest: Rest | undefined
   do {
-    const done = yield* step(rest)
+    const done = yield* inSmallerBatches(step(rest))
     total += done.count
     rest = done.rest
   } while (rest !== undefined)
@@ -52,11 +52,7 @@ const forAll = Effect.fnUntraced(function* <A>(
 export const retryAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
   forAll(queue, "retryAll", state, (tx, jobs) => {
     const { cells } = queue
-    const groups = new Set(jobs.flatMap(({ record }) => record.group?.key ?? []))
-    tx.prefetch(
-      [],
-      [...groups].flatMap((key) => Groups.readsOfJoin(cells, key))
-    )
+    cells.prefetchStarts(tx, jobs)
     for (const job of jobs) cells.restart(tx, job, startMillis(tx))
   })
 

@@ -29,7 +29,8 @@ const resultOf = <A, B>(
   if (record === undefined || (record.state === "used" && record.finished === undefined)) return none("gone", gone)
   if (record.schedule !== undefined) throw invalidInput(`The ${job} is a schedule, which has no result`)
   if (!isDone(record)) {
-    if (tx.versionOf(key) !== 0) throw retry
+    // A transaction that waits commits nothing.
+    if (!tx.hasWritten(key)) throw retry
     throw invalidInput(`The ${job} cannot start before this transaction has committed. Wait for it afterwards`)
   }
   if (record.state === "dead") return none("dead", `is dead. \`retry\` starts it again. ${record.failure}`)

@@ -72,15 +72,21 @@ export class RunObserver {
     this.#metrics = metricsOf(queue)
   }
 
-  /** Runs a handler. */
-  observe<A, E, R>(run: ObservedRun, handler: () => Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+  /** Runs a handler. Its failure does not count if it `isPostponed` by then. */
+  observe<A, E, R>(
+    run: ObservedRun,
+    handler: () => Effect.Effect<A, E, R>,
+    isPostponed: () => boolean
+  ): Effect.Effect<A, E, R> {
     return Effect.withFiber((fiber) => {
       const clock = fiber.getRef(Clock.Clock)
       const began = clock.currentTimeMillisUnsafe()
       this.#metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
       const observed = Effect.onExitPrimitive(Effect.suspend(handler), (exit) => {
         this.#metrics.runMillis.updateUnsafe(Math.max(0, clock.currentTimeMillisUnsafe() - began), fiber.context)
-        return Exit.isSuccess(exit) || Cause.hasInterruptsOnly(exit.cause) ? undefined : this.failed(run, exit.cause)
+        return Exit.isSuccess(exit) || Cause.hasInterruptsOnly(exit.cause) || isPostponed()
+          ? undefined
+          : this.failed(run, exit.cause)
       })
       return isTraced(fiber) ? this.#withSpan(run, observed) : observed
     })

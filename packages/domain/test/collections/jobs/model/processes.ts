@@ -6,8 +6,8 @@ import { Backend } from "../../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import { Store } from "../../../../src/transaction/Store.ts"
 
-export const makeProcesses = () => {
-  const server = MemoryBackend.make()
+export const makeProcesses = (options?: MemoryBackend.Options) => {
+  const server = MemoryBackend.make(options)
   const isOver = Deferred.makeUnsafe<void>()
   const open = Effect.gen(function* () {
     const state = { isKilled: false }
