@@ -23,6 +23,7 @@ import { versionedOf } from "../../transaction/run/withVersion.ts"
 import type { Collection } from "../Collection.ts"
 import type { LeasedHandlers, Unreadable } from "../leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../leases/leasedRuns.ts"
+import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
 import { keysAfter, maxTakenJobs, runSuffix } from "./JobCells.ts"
 import type { JobLimits } from "./JobLimits.ts"
 import type { JobStates } from "./JobStates.ts"
@@ -233,18 +234,21 @@ export class Dispatcher<A, B> {
     const { joinsIdle, session, started } = round
     this.#known = { session, exists }
     if (joinsIdle) this.#idleKey = this.#idleKeyOf(round)
-    let found = 0
-    const opened =
-      taken?.length === 0
-        ? Effect.succeed([])
-        : base.operation("worker.open", (tx) => {
-            const entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
-            found = entries.length
-            return open(tx, entries, session)
-          })
+    let entries: ReadonlyArray<Item | Entry> = []
+    const together = base.operation("worker.open", (tx) => {
+      entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
+      return open(tx, entries, session)
+    })
+    // Jobs that this process cannot read are written again.
+    const oneByOne = () =>
+      Effect.map(
+        Effect.forEach(entries, (entry) => base.operation("worker.open", (tx) => open(tx, [entry], session))),
+        (jobs) => jobs.flat()
+      )
+    const opened = taken?.length === 0 ? Effect.succeed([]) : Effect.catchIf(together, isTooLarge, oneByOne)
     return Effect.flatMap(opened, (jobs) => {
       round.isHandedOver = true
-      this.#state = found === count ? "busy" : joinsIdle ? "idle" : "unknown"
+      this.#state = entries.length === count ? "busy" : joinsIdle ? "idle" : "unknown"
       let unreadable: Unreadable | undefined
       for (const job of jobs) {
         if ("unreadable" in job) unreadable = job
@@ -335,14 +339,20 @@ export class Dispatcher<A, B> {
     const keys = [this.#idleKeyOf(round), this.#idleKey ?? []].flat()
     this.#idleKey = undefined
     this.#state = "unknown"
-    const requeue = base.operation("worker.cancel", (tx) => {
-      for (const { key } of cells.activeEntries(tx, runSuffix(session.id, started))) {
-        const job = cells.activeJob(tx, key)
-        if (job !== undefined) cells.endInterrupted(tx, job)
-      }
-      for (const key of keys) cells.idleWorkers.leave(tx, key)
-      cells.idleWorkers.wakeOne(tx)
-    })
+    const requeueSome = (max: number) =>
+      base.operation("worker.cancel", (tx) => {
+        const entries = cells.activeEntries(tx, runSuffix(session.id, started))
+        for (const { key } of entries.slice(0, max)) {
+          const job = cells.activeJob(tx, key)
+          if (job !== undefined) cells.endInterrupted(tx, job)
+        }
+        for (const key of keys) cells.idleWorkers.leave(tx, key)
+        cells.idleWorkers.wakeOne(tx)
+        return entries.length > max
+      })
+    const requeue: Effect.Effect<void, StoreError, any> = Effect.flatMap(inSmallerBatches(requeueSome), (isMore) =>
+      isMore ? requeue : Effect.void
+    )
     return releaseInBackground(base.store, requeue, exit)
   }
 

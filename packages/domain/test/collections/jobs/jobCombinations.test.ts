@@ -165,3 +165,23 @@ test("jobs of many groups that are due together become ready in a few round trip
     yield* jobs.process(Effect.succeed)
     expect(((yield* Clock.currentTimeMillis) - before) / 2).toBeLessThan(50)
   }))
+
+test("a worker goes on after it has taken more large jobs that it cannot read than one commit can delay", () =>
+  Effect.gen(function* () {
+    const jobs = make("jobs")
+    for (const value of [...idsOf(12).map(() => large), "short"]) yield* jobs.add(value)
+    const strict = DJobs.make("jobs", { value: Schema.String.check(Schema.isMaxLength(5)) })
+    yield* Effect.timeoutOption(strict.worker(Effect.succeed, { concurrency: 20 }), 500)
+    expect(yield* jobs.counts).toMatchObject({ active: 0, waiting: 0, delayed: 12 })
+  }))
+
+test("a worker that is stopped while it takes many large jobs returns them all", () =>
+  Effect.gen(function* () {
+    const jobs = make("jobs")
+    for (const id of idsOf(12)) yield* jobs.add(large, { id })
+    for (let millis = 4; millis < 30; millis += 4) {
+      const worker = jobs.worker(() => Effect.never, { concurrency: 20, grace: 0 })
+      yield* Effect.andThen(Effect.timeoutOption(worker, millis), Effect.sleep(300))
+      expect(yield* jobs.counts).toMatchObject({ active: 0, waiting: 12 })
+    }
+  }))
