@@ -19,6 +19,7 @@ import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import * as RpcClient from "effect/rpc/RpcClient"
+import { RpcClientDefect, RpcClientError } from "effect/rpc/RpcClientError"
 import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { checkFormat, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
@@ -216,6 +217,11 @@ const continuing = <E>(
     return Stream.mapError(Stream.retry(rest, whileLost), orUnavailable)
   })
 
+/** Counts as a lost response, so the read is sent again. */
+const serverBehind = new RpcClientError({
+  reason: new RpcClientDefect({ message: "the server is behind the last one", cause: undefined })
+})
+
 /**
  * The newest version that a client has seen. If servers read locally, the next one may be behind the last one. The client
  * must not go back with it, so it tries the others.
@@ -228,16 +234,14 @@ const seenVersions = (isLocal: boolean, leaveServer = () => Effect.void) => {
       Effect.sync(() => {
         for (const reply of replies) if (reply._tag === "Committed") note(reply.version)
       }),
-    refuseOlder: <E>(asked: Effect.Effect<ReadResponse, E>): Effect.Effect<ReadResponse, E | string> => {
+    refuseOlder: <E>(asked: Effect.Effect<ReadResponse, E>): Effect.Effect<ReadResponse, E | RpcClientError> => {
       if (!isLocal) return asked
       return Effect.suspend(() => {
         const seenBefore = newest
         const leave = leaveServer()
         return Effect.tap(asked, ({ version }) => {
           note(version)
-          return version < seenBefore
-            ? Effect.andThen(leave, Effect.fail("the server is behind the last one"))
-            : Effect.void
+          return version < seenBefore ? Effect.andThen(leave, Effect.fail(serverBehind)) : Effect.void
         })
       })
     }
