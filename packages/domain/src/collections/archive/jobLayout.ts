@@ -64,6 +64,9 @@ const afterRun = (active: JobRecord): JobRecord => {
   return postponed === undefined ? { ...record, state: "waiting" } : { ...record, state: "delayed", ready: postponed }
 }
 
+/** A value that this process has written still has the fields that are `undefined`. Its bytes don't. */
+const withoutUndefined = (fields: unknown): object => JSON.parse(JSON.stringify(fields))
+
 export const jobLayout = (base: Collection<any>): Layout => {
   const cells = new JobCells(base.name)
   const ids = new KeyOf<string>(Schema.String, `job queue ${JSON.stringify(base.name)}`)
@@ -99,14 +102,14 @@ export const jobLayout = (base: Collection<any>): Layout => {
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: ({ key, value: stored }) => {
-      if (key === controls) return { controls: jsonOf(stored) }
+      if (key === controls) return { controls: withoutUndefined(jsonOf(stored)) }
       if (key.startsWith(cells.children)) {
         const [id, , index] = decode(key.slice(cells.children.length))
-        return { id, index, child: jsonOf(stored) }
+        return { id, index, child: withoutUndefined(jsonOf(stored)) }
       }
       if (key.startsWith(cells.failures.prefix)) {
         const [id, index] = decode(key.slice(cells.failures.prefix.length))
-        return { id, index, failed: jsonOf(stored) }
+        return { id, index, failed: withoutUndefined(jsonOf(stored)) }
       }
       const { record, value } = decodeJob(stored)
       const { state, ...rest } = record.state === "active" ? afterRun(record) : record
@@ -116,8 +119,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
         ...(isNext ? { isNext } : {}),
         state,
         ...(value === undefined ? {} : { value }),
-        // Without the fields that are `undefined`.
-        ...(JSON.parse(JSON.stringify(rest)) as object)
+        ...withoutUndefined(rest)
       }
     },
     cellOf,

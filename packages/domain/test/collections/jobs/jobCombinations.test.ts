@@ -185,3 +185,14 @@ test("a worker that is stopped while it takes many large jobs returns them all",
       expect(yield* jobs.counts).toMatchObject({ active: 0, waiting: 12 })
     }
   }))
+
+test("an export has the children that have ended without a result or a failure", () =>
+  Effect.gen(function* () {
+    const jobs = make("jobs")
+    const children = (yield* jobs.addAll(idsOf(2).map((id) => ({ id, value: "" })))).map(({ id }) => jobs.ref(id))
+    yield* jobs.add("", { id: "parent", children, onChildFailure: "continue" })
+    yield* Effect.andThen(jobs.process(Effect.succeed), jobs.cancel("j1"))
+    const text = yield* exportText([jobs])
+    const found = yield* inNewStore(Effect.andThen(importText([jobs], text), jobs.childrenOf(jobs.ref("parent"))))
+    expect(found.map(({ state }) => state)).toEqual(["completed", "cancelled"])
+  }))
