@@ -4,7 +4,7 @@
  * `dist/consumer/node_modules`, where Node does not strip types, and run. Writes only to `dist/`.
  */
 import { spawnSync } from "node:child_process"
-import { cpSync, existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs"
+import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { build, packageNames, staged } from "./build.ts"
 import { root } from "./files.ts"
@@ -21,19 +21,11 @@ const run = (cwd: string, command: string, args: ReadonlyArray<string>): boolean
   return status === 0
 }
 
-/** Entry points of `./*`, which attw does not find by itself: the modules directly in `src`. */
-const modules = (name: string): ReadonlyArray<string> =>
-  readdirSync(join(staged, name, "src"))
-    .filter((file) => file.endsWith(".ts") && file !== "index.ts")
-    .map((file) => file.slice(0, -".ts".length))
-
 const validate = (name: string): boolean => {
   const folder = join(staged, name)
-  const entries = modules(name)
-  const include = entries.length === 0 ? [] : ["--include-entrypoints", ...entries]
   const results = [
     run(root, "publint", [folder, "--strict"]),
-    run(root, "attw", ["--pack", folder, "--profile", "esm-only", "--no-emoji", "--format", "ascii", ...include])
+    run(root, "attw", ["--pack", folder, "--profile", "esm-only", "--no-emoji", "--format", "ascii"])
   ]
   return results.every(Boolean)
 }

@@ -20,9 +20,10 @@ it("refuses an operation that does not fit its Schemas, and a call that does not
   rpc("read", {}, Schema.String, () => counter.get)
   // @ts-expect-error `add` takes a number.
   rpc("write", { delta: Schema.String }, Schema.Void, (p) => counter.add(p.delta))
-  const failing = () => Effect.fail(new Negative())
-  // @ts-expect-error The error is not declared.
-  rpc("read", {}, Schema.Void, failing)
+  // An error must be declared.
+  type Run = Parameters<typeof rpc<Record<never, never>, Schema.Void>>[3]
+  expectTypeOf<() => Effect.Effect<void, StoreError>>().toExtend<Run>()
+  expectTypeOf<() => Effect.Effect<void, Negative>>().not.toExtend<Run>()
   // @ts-expect-error The elements are numbers.
   feed({}, Schema.String, () => Stream.make(1))
   const table = {
