@@ -150,7 +150,9 @@ export class Peer {
 
   /** Returns false if the message cannot be sent now, because there is no connection or too much is waiting. */
   send(message: Message): boolean {
-    const connection = hasData(message) ? this.data : this.control
+    // A follower that has heard a heartbeat forwards at once. Nobody sends a lost reply again, so it takes any connection.
+    const isDiverted = message._tag === "ForwardReply" && !this.data.isReady
+    const connection = hasData(message) && !isDiverted ? this.data : this.control
     if (!connection.isReady) return false
     return connection.send(encodeMessageParts(message, headBytes), this.options.maxQueueBytes)
   }

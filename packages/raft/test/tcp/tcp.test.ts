@@ -10,6 +10,7 @@ import { formatAddress, isLoopback, parseAddress } from "../../src/tcp/address.t
 import { closeFrame, FrameReader, withHead } from "../../src/tcp/frames.ts"
 import { FrameSocket } from "../../src/tcp/FrameSocket.ts"
 import { decodeHello, encodeHello, encodeWelcome, refusalOf } from "../../src/tcp/handshake.ts"
+import { Peer } from "../../src/tcp/Peer.ts"
 import { SeededRandom } from "../../testing/sim/Random.ts"
 import { certificates } from "../support/certificates.ts"
 import { awaitEvent, awaitLeader, startNode, startOnTcp } from "../support/nodes.ts"
@@ -91,6 +92,24 @@ describe("handshake", () => {
     assert.include(refusalOf({ ...hello, from: "a" }, self), "two nodes")
     assert.include(refusalOf({ ...hello, min: 3, max: 4 }, self), "Update the older node")
   })
+})
+
+it("a leader answers a forwarded command although only its connection for heartbeats is ready", () => {
+  const sent: Array<string> = []
+  const peer = new Peer({
+    addresses: ["a:1"],
+    maxQueueBytes: 1024,
+    connect: (_, purpose, listener) => {
+      if (purpose === "control") listener.ready(1)
+      // A peer that only sends uses no other method.
+      return { send: () => sent.push(purpose) > 0 } as unknown as FrameSocket
+    },
+    unreachable: () => {},
+    warn: () => {}
+  })
+  const reply = { from: "a", to: "b", term: 1, requestId: 1, runId: 1, index: 1, entryTerm: 1, refused: undefined }
+  assert.isTrue(peer.send({ _tag: "ForwardReply", ...reply }))
+  assert.deepStrictEqual(sent, ["control"])
 })
 
 describe("nodes on TCP", () => {
