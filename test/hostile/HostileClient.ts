@@ -12,6 +12,7 @@ import type { FromServerEncoded } from "effect/rpc/RpcMessage"
 import * as RpcSchema from "effect/rpc/RpcSchema"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import * as Schema from "effect/Schema"
+import { JsonCodec } from "@weft/domain/internal"
 import { Store } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import type { Prng } from "@weft/domain/testing/Prng"
@@ -66,9 +67,19 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
   const samples = new Map<string, ReadonlyArray<unknown>>()
   // A payload on the wire has no transformations, so a generator can make all of its forms.
   const schemaOf = (tag: string) => Schema.toEncoded(rpcs.get(tag)!.payloadSchema)
+  // That of a typed call is any JSON, so its form comes from the table.
+  const fields = new Map(
+    planOf(served).served.flatMap(([tag, { table }]) =>
+      Object.entries(table).map(([name, { payload }]) => [`${tag}.${name}`, payload] as const)
+    )
+  )
+  const formOf = byTag((tag) =>
+    fields.has(tag) ? Schema.toEncoded(JsonCodec.of(Schema.Struct(fields.get(tag)!))) : schemaOf(tag)
+  )
+  const fits = byTag((tag) => Schema.is(formOf(tag)))
   const encoder = byTag((tag) => Schema.encodeUnknownOption(codecFor(schemaOf(tag))))
   const encoded = (tag: string, payload: unknown) => Option.filter(encoder(tag)(payload), Predicate.isUint8Array)
-  const arbitraryOf = byTag((tag) => Arbitrary.schema(schemaOf(tag)))
+  const arbitraryOf = byTag((tag) => Arbitrary.schema(formOf(tag)))
   const decodeExit = byTag((tag) => Schema.decodeUnknownOption(wire(codecFor(Rpc.exitSchema(rpcs.get(tag)!)))))
   /** Replaces most strings and numbers by those that mean something. */
   const aimed = (value: unknown, field?: string | number): unknown => {
@@ -89,7 +100,8 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
       samples.set(tag, yield* Effect.orDie(Arbitrary.sampleEffect(arbitraryOf(tag), options)))
     }
     const sample = prng.pick(samples.get(tag)!)
-    return Option.orElse(encoded(tag, aimed(sample)), () => encoded(tag, sample))
+    const changed = aimed(sample)
+    return encoded(tag, fits(tag)(changed) ? changed : sample)
   })
   const damaged = (bytes: Uint8Array): Uint8Array =>
     prng.chance(0.3)
