@@ -68,7 +68,7 @@ export const makeRequests = Effect.fnUntraced(function* (served: object, prng: P
   // A payload on the wire has no transformations, so a generator can make all of its forms.
   const schemaOf = (tag: string) => Schema.toEncoded(rpcs.get(tag)!.payloadSchema)
   // That of a typed call is any JSON, so its form comes from the table.
-  const fields = new Map(
+  const fields = new Map<string, Schema.Struct.Fields>(
     planOf(served).served.flatMap(([tag, { table }]) =>
       Object.entries(table).map(([name, { payload }]) => [`${tag}.${name}`, payload] as const)
     )
