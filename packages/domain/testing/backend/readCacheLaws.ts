@@ -141,6 +141,8 @@ export const readCacheLaws: ReadonlyArray<Law> = [
         const from = yield* client.write(set("a", "1"))
         yield* client.write(set("b", "1"), deleteKey("absent"))
         const to = yield* client.write(deleteRange("a", "b"))
+        // A follower can get the leader's reply before it has applied the commit. A read waits for that.
+        assert.equal(yield* versionOf(store), to)
         assert.deepEqual(store.recentKeys!(from, to), [["b"], ["a"]])
         assert.deepEqual(store.recentKeys!(from, to - 1), [["b"]])
         assert.deepEqual(store.recentKeys!(from, to + 1), [])
