@@ -1,0 +1,74 @@
+/** Shares what the stores of one server have in common, such as connections, among all stores of this process. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Scope from "effect/Scope"
+
+interface Entry<A, E> {
+  readonly scope: Scope.Closeable
+  readonly opening: Fiber.Fiber<A, E>
+  users: number
+}
+
+const objectIds = new WeakMap<object, number>()
+let objectCount = 0
+
+const isData = (value: object): boolean => Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype
+
+/** Replaces what JSON can't tell apart by its identity. `toJSON` may hide a password, so this looks at the original. */
+function byIdentity(this: Readonly<Record<string, unknown>>, name: string): unknown {
+  const value = this[name]
+  if (typeof value === "function" || (typeof value === "object" && value !== null && !isData(value))) {
+    if (!objectIds.has(value)) objectIds.set(value, objectCount++)
+    return { object: objectIds.get(value) }
+  }
+  return value
+}
+
+export class SharedResources<A, E> {
+  private readonly entries = new Map<string, Entry<A, E>>()
+
+  /**
+   * Returns the resource of a key until the scope closes. The first user opens it, with its own services, and the last
+   * one closes it. Users that come during the opening share its result. A failure is not kept.
+   *
+   * Arrays and plain objects in the key are compared by their contents, and other objects by their identity.
+   */
+  use<R>(key: ReadonlyArray<unknown>, open: Effect.Effect<A, E, R>): Effect.Effect<A, E, R | Scope.Scope> {
+    const id = JSON.stringify(key, byIdentity)
+    const enter = Effect.flatMap(Effect.context<R>(), (context) =>
+      Effect.sync(() => {
+        const entry = this.entries.get(id) ?? this.start(id, Effect.runForkWith(context), open)
+        entry.users++
+        return entry
+      })
+    )
+    return Effect.flatMap(
+      Effect.acquireRelease(enter, (entry) => this.leave(id, entry)),
+      (entry) => Effect.onError(Fiber.join(entry.opening), () => Effect.sync(() => this.forgetFailed(id, entry)))
+    )
+  }
+
+  private start<R>(
+    id: string,
+    fork: (effect: Effect.Effect<A, E, R>) => Fiber.Fiber<A, E>,
+    open: Effect.Effect<A, E, R>
+  ): Entry<A, E> {
+    const scope = Scope.makeUnsafe()
+    // A fiber of its own, because the first user may be interrupted while others wait.
+    const opening = fork(Effect.onError(Scope.provide(open, scope), () => Scope.close(scope, Exit.void)))
+    const entry = { scope, opening, users: 0 }
+    this.entries.set(id, entry)
+    return entry
+  }
+
+  private forgetFailed(id: string, entry: Entry<A, E>): void {
+    if (entry.opening.pollUnsafe()?._tag === "Failure" && this.entries.get(id) === entry) this.entries.delete(id)
+  }
+
+  private leave(id: string, entry: Entry<A, E>): Effect.Effect<void> {
+    if (--entry.users > 0) return Effect.void
+    if (this.entries.get(id) === entry) this.entries.delete(id)
+    return Effect.andThen(Fiber.interrupt(entry.opening), Scope.close(entry.scope, Exit.void))
+  }
+}
