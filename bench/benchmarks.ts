@@ -1,7 +1,7 @@
 /** All benchmarks. Each is loaded only when it runs, so that a broken one does not affect the others. */
 import type { Needed } from "../packages/backends/test/services/kit.ts"
+import { postgres } from "../packages/backends/test/services/postgres.ts"
 import type { Workload } from "./lib.ts"
-import { postgres } from "./support/postgres.ts"
 
 export interface Benchmark {
   readonly title: string

@@ -2,7 +2,6 @@
 import { DatabaseSync, type SQLInputValue, type StatementSync } from "node:sqlite"
 import { DatabaseError, Pool } from "pg"
 import { CALLERS } from "../support/callers.ts"
-import { POSTGRES_USER } from "../support/postgres.ts"
 import { CUSTOMERS, DISTRICTS, filler, ITEMS, restock, type Shop, type Totals, WAREHOUSES } from "./ordersModel.ts"
 
 type Row = Readonly<Record<string, unknown>>
@@ -114,7 +113,7 @@ const takeAllLines = `
 
 /** Serializable transactions, prepared statements, a connection for each terminal, one statement for all lines. */
 export const postgresShop = (port: number): Shop => {
-  const connection = { host: "127.0.0.1", port, user: POSTGRES_USER, database: "postgres" }
+  const connection = { host: "127.0.0.1", port, user: "weft", database: "weft" }
   const pool = new Pool({ ...connection, max: CALLERS, options: "-c deadlock_timeout=50ms" })
   const names = new Map<string, string>()
   let attempts = 0

@@ -2,12 +2,11 @@
 import { once } from "node:events"
 import { connect } from "node:net"
 import { join } from "node:path"
-import { Client } from "pg"
 import { freePort, Running, until } from "../../packages/backends/test/services/kit.ts"
+import { createData, handOver, PostgresServer } from "../../packages/backends/test/services/postgres.ts"
 import { onServer as onRedis } from "../servers/redis.ts"
 import { type Counts, cpuMicrosOf } from "./counts.ts"
 import { inDirectory } from "./disk.ts"
-import { POSTGRES_USER, startPostgres } from "./postgres.ts"
 import { withProxy } from "./proxy.ts"
 
 /** Weft's stores. `served` is a file behind `weft serve`. */
@@ -65,12 +64,17 @@ const accepts = async (port: number): Promise<true> => {
   return true
 }
 
-/** PostgreSQL listens before it lets clients in. */
-const admits = async (port: number): Promise<true> => {
-  const client = new Client({ host: "127.0.0.1", port, user: POSTGRES_USER, database: "postgres" })
-  await client.connect()
-  await client.end()
-  return true
+/** PostgreSQL with its default settings. So each commit is synced. */
+const postgres = async <A>(directory: string, use: Use<A>): Promise<A> => {
+  // Without this setting, the server would log each serialization failure.
+  const server = new PostgresServer(await freePort(), handOver(directory), { log_min_messages: "fatal" })
+  await createData(server.data)
+  try {
+    await server.start()
+    return await use(server.port, async () => ({ cpuMicros: cpuMicrosOf(server.pid) }))
+  } finally {
+    await server.remove()
+  }
 }
 
 const weftCommand = join(import.meta.dirname, "../../packages/server/src/weft.ts")
@@ -78,19 +82,16 @@ const weftCommand = join(import.meta.dirname, "../../packages/server/src/weft.ts
 const withServer = async <A>(options: Options, directory: string, path: string, use: Use<A>): Promise<A> => {
   const { appendfsync = "always", system } = options
   if (system === "file" || system === "SQLite") return use(0, async () => ({}))
-  if (system !== "served" && system !== "PostgreSQL") return redis(appendfsync, use)
+  if (system === "PostgreSQL") return postgres(directory, use)
+  if (system !== "served") return redis(appendfsync, use)
   await options.prepare?.(path)
   const port = await freePort()
-  const server =
-    system === "served"
-      ? new Running(process.execPath, [weftCommand, "serve", `file:${path}`, "--port", `${port}`], directory)
-      : startPostgres(directory, port)
+  const server = new Running(process.execPath, [weftCommand, "serve", `file:${path}`, "--port", `${port}`], directory)
   try {
-    await until(`the server (${system})`, () => (system === "served" ? accepts : admits)(port), 60, server.log)
+    await until("weft serve", () => accepts(port), 60, server.log)
     return await use(port, async () => ({ cpuMicros: cpuMicrosOf(server.pid) }))
   } finally {
-    // On SIGQUIT, PostgreSQL ends its children at once and frees its shared memory.
-    await server.end(system === "served" ? "SIGKILL" : "SIGQUIT")
+    await server.end()
   }
 }
 

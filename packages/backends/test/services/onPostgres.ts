@@ -1,0 +1,48 @@
+/** Registers tests that run on a PostgreSQL server of their own, or says why they are skipped. */
+import { afterAll, beforeAll, type TestOptions } from "@effect/vitest"
+import { describeUnless } from "./describeUnless.ts"
+import { type PgBouncer, startPgBouncer, withoutPgBouncer } from "./pgbouncer.ts"
+import { type PostgresServer, startPostgres, withoutPostgres } from "./postgres.ts"
+
+export interface OnPostgres {
+  /** The server, while tests run. */
+  readonly server: () => PostgresServer
+  /** Where clients connect, as a role without superuser: the server, or the pooler in front of it. */
+  readonly url: () => string
+  /** Settings of a store that is empty, on that server. */
+  readonly fresh: () => { readonly url: string; readonly schema: string }
+  /** The address of a store that is empty, on that server. */
+  readonly address: () => string
+}
+
+const withServer = (isPooled: boolean, register: (on: OnPostgres) => void) => (): void => {
+  let server: PostgresServer | undefined
+  let pooler: PgBouncer | undefined
+  let schemas = 0
+  beforeAll(async () => {
+    server = await startPostgres()
+    if (isPooled) pooler = await startPgBouncer(server)
+  })
+  afterAll(async () => {
+    await pooler?.remove()
+    await server?.remove()
+  })
+  const url = () => (pooler ?? server!).url
+  register({
+    server: () => server!,
+    url,
+    fresh: () => ({ url: url(), schema: `test${++schemas}` }),
+    address: () => `${url()}?schema=test${++schemas}`
+  })
+}
+
+export const onPostgres = (name: string, register: (on: OnPostgres) => void): void =>
+  withPostgres(name, withServer(false, register))
+
+/** Like `onPostgres`, behind PgBouncer in transaction mode. */
+export const onPgBouncer = (name: string, register: (on: OnPostgres) => void): void =>
+  describeUnless(withoutPgBouncer(), name, withServer(true, register))
+
+/** Registers tests that start servers of their own, or says why they are skipped. */
+export const withPostgres = (name: string, register: () => void, options: TestOptions = {}): void =>
+  describeUnless(withoutPostgres(), name, register, options)
