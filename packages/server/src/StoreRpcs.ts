@@ -2,5 +2,6 @@
  * The RPCs of a store and their handlers, to serve a store over any transport of `effect/rpc`. `RemoteBackend` is the
  * client. For TCP, use `StoreServer` and `RemoteStore`.
  */
-export { layerSerialization, protocol, StoreRpcs } from "./protocol/StoreRpcs.ts"
+export { protocols } from "./protocol/protocols.ts"
+export { layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
 export { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"

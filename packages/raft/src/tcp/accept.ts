@@ -8,7 +8,7 @@ import type { NodeId } from "../core/Types.ts"
 import type { Endpoint } from "../Transport.ts"
 import { BadFrame, withHead } from "./frames.ts"
 import { FrameSocket } from "./FrameSocket.ts"
-import { answersSince, decodeHello, encodeWelcome, type Hello, refusalOf } from "./handshake.ts"
+import { decodeHello, encodeWelcome, type Hello, refusalOf } from "./handshake.ts"
 
 export interface Acceptor {
   readonly endpoint: Endpoint
@@ -54,7 +54,7 @@ export const accept = (socket: Socket, acceptor: Acceptor): FrameSocket => {
     hello = received
     connection.acceptHandshake(maxFrameBytes)
     connection.flush()
-    if (received.purpose === "data" && received.max >= answersSince) connections.replyThrough(connection, received)
+    if (received.purpose === "data") connections.replyThrough(connection, received)
     if (received.purpose !== "request") connections.handleConnected(received.from)
   }
   const receive = (payload: Uint8Array, sender: Hello): void => {

@@ -16,11 +16,8 @@ export type Purpose = "control" | "data" | "request"
 
 const purposes: ReadonlyArray<Purpose> = ["control", "data", "request"]
 
-/** From this version on, a node reads the responses to its appends from the connection of the appends. */
-export const answersSince = 2
-
 /** Versions of the protocol that this node speaks. Both nodes use the highest common one. */
-const protocols = { min: 1, max: 2 }
+const protocols = { min: 1, max: 1 }
 
 /** No valid handshake is longer: two names of nodes, and one of a cluster. */
 export const maxHandshakeBytes = 8192

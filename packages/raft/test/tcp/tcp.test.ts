@@ -81,7 +81,7 @@ describe("handshake", () => {
   const hello = decodeHello(encodeHello({ cluster: "test", from: "b", runId: 5, to: "a", purpose: "data" }))
 
   it("accepts the right node", () => {
-    assert.deepStrictEqual(hello, { min: 1, max: 2, cluster: "test", from: "b", runId: 5, to: "a", purpose: "data" })
+    assert.deepStrictEqual(hello, { min: 1, max: 1, cluster: "test", from: "b", runId: 5, to: "a", purpose: "data" })
     assert.isUndefined(refusalOf(hello, self))
     assert.isUndefined(refusalOf({ ...hello, to: undefined, max: 9 }, self))
   })

@@ -29,11 +29,14 @@ import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
+import { protocols } from "../protocol/protocols.ts"
 import { joinChunks, maxReadCalls, type ReadChunk, type ReadResponse } from "../protocol/readChunks.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { reportContended } from "./reportContended.ts"
 import { hasLostStore, isAnswer, refusalForNow, retryOf, untilAnswered, wasNotSent, whyUnanswered } from "./retry.ts"
-import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
+import { identityHeader, StoreRpcs } from "../protocol/StoreRpcs.ts"
+
+const offer = { protocol: protocols.newest, oldest: protocols.oldest }
 
 export interface Options {
   /** Backoff after a call without a response. Default: exponential from 50 ms to 500 ms, with jitter. */
@@ -74,7 +77,11 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const orProtocolError = <A>(name: string, asked: Effect.Effect<A, StoreError.StoreError>) =>
     Effect.catchDefect(asked, (defect) => Effect.fail(protocolError(name, defect)))
 
-  const { limits, ...supported } = yield* ask(client("Store.open", { protocol }, { headers: options.headers })).pipe(
+  const {
+    limits,
+    protocol: _,
+    ...supported
+  } = yield* ask(client("Store.open", offer, { headers: options.headers })).pipe(
     // A server without these RPCs answers with a defect.
     Effect.catchDefect((defect) => Effect.fail(notAStore(defect)))
   )

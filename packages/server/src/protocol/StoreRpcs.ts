@@ -1,7 +1,7 @@
 /**
  * The RPCs by which a server lets its clients use its store: reads, commits and streams of changes.
  *
- * A client first calls `Store.open` with the protocol number that it speaks. So a client and a server that do not
+ * A client first calls `Store.open` with the protocols that it speaks. So a client and a server that do not
  * understand each other get an error that says so.
  */
 import * as Effect from "effect/Effect"
@@ -19,9 +19,6 @@ import { limitMessages, maxFrameBytes } from "./messageSize.ts"
 import type { ReadChunk, ReadResponse } from "./readChunks.ts"
 import { wire } from "./Wire.ts"
 import type { OnWire } from "./wireValues.ts"
-
-/** Number of the protocol of this group. It rises when an older client or server would misunderstand a message. */
-export const protocol = 1
 
 /**
  * With this header, a client names the store that it has opened, if that ends with its server. After a restart, the
@@ -162,8 +159,9 @@ const AnyChange = wire<OnWire<Change>>(
   ])
 )
 
-const StoreCapabilities = wire<Capabilities>(
+const StoreCapabilities = wire<Capabilities & { readonly protocol: number }>(
   Schema.Struct({
+    protocol: Schema.Number,
     name: Schema.String,
     durability: Schema.Literals(["memory", "disk", "quorum"]),
     reach: Schema.Literals(["process", "host", "network"]),
@@ -197,9 +195,13 @@ const Contended = wire<ContendedTransaction>(
 const validatedOnce = <Fields extends Schema.Struct.Fields>(fields: Fields): Schema.Struct<Fields> =>
   Object.defineProperty(Schema.Struct(fields), "make", { value: identity })
 
-/** The RPCs of a store. `open` comes first and returns what the store supports. */
+/** The RPCs of a store. `open` comes first, and returns the chosen protocol and what the store supports. */
 export class StoreRpcs extends RpcGroup.make(
-  Rpc.make("Store.open", { payload: { protocol: Schema.Number }, success: StoreCapabilities, error: StoreError }),
+  Rpc.make("Store.open", {
+    payload: { protocol: Schema.Number, oldest: Schema.optional(Schema.Number) },
+    success: StoreCapabilities,
+    error: StoreError
+  }),
   // If the response would be longer than one chunk, it is a ticket for `readInChunks`.
   Rpc.make("Store.read", {
     payload: validatedOnce({ request: Read, since }),

@@ -2,8 +2,8 @@
  * Identifies a client by the first lines on its connection to a store server, before any message. So the server reads
  * only a few bytes from unauthenticated clients, and tells a client in words why it is refused.
  *
- * 1. The client says which protocol it speaks.
- * 2. The server sends a random text, the challenge.
+ * 1. The client says which protocols it speaks.
+ * 2. The server chooses one, and sends a random text, the challenge.
  * 3. The client proves that it knows its token (`tokenProof.ts`). The token itself is never sent, and a recorded proof
  * is useless on another connection.
  * 4. The server accepts or refuses. After that, both sides send the messages of `effect/rpc`.
@@ -12,7 +12,7 @@ import { randomBytes } from "node:crypto"
 import type { Duplex } from "node:stream"
 import * as Effect from "effect/Effect"
 import type * as Redacted from "effect/Redacted"
-import * as StoreError from "@weft/domain/StoreError"
+import type * as StoreError from "@weft/domain/StoreError"
 import {
   FromServer,
   Hello,
@@ -22,9 +22,9 @@ import {
   Proof,
   receive,
   send,
-  type ServerState,
-  version
+  type ServerState
 } from "./introduction.ts"
+import { agree } from "./protocols.ts"
 import { proven, type TokenCheck } from "./tokenProof.ts"
 
 export type { ServerState } from "./introduction.ts"
@@ -45,10 +45,10 @@ export const greet = <A>(
   state: () => ServerState = () => ({})
 ): Effect.Effect<A, StoreError.Reason> =>
   Effect.gen(function* () {
-    const { weft } = yield* receive(linesOf(socket), Hello)
-    if (weft !== version) return yield* Effect.fail(otherProtocol(weft))
+    const { oldest, weft: newest } = yield* receive(linesOf(socket), Hello)
+    const protocol = yield* agree({ oldest: oldest ?? newest, newest })
     const challenge = randomBytes(32).toString("hex")
-    send(linesOf(socket), FromServer, { challenge })
+    send(linesOf(socket), FromServer, { protocol, challenge })
     const { proof } = yield* receive(linesOf(socket), Proof)
     const client = yield* identify(proof === undefined ? undefined : proven(proof, challenge))
     send(linesOf(socket), FromServer, state())
@@ -95,9 +95,4 @@ const readLine = (socket: Duplex): Effect.Effect<string, StoreError.Reason> =>
     socket.on("readable", read).on("end", closed).on("close", closed).on("error", failed)
     if (socket.destroyed) closed()
     return Effect.sync(stop)
-  })
-
-const otherProtocol = (theirs: number): StoreError.Reason =>
-  new StoreError.Denied({
-    message: `The client speaks protocol ${theirs} and the server ${version}. Nothing was read or written. Install the same version of @weft/server on both`
   })

@@ -4,11 +4,12 @@ import * as Hex from "effect/encoding/Hex"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as StoreError from "@weft/domain/StoreError"
+import { protocols } from "./protocols.ts"
 
-/** Number of the protocol of these lines. */
-export const version = 1
-
-export const Hello = Schema.fromJsonString(Schema.Struct({ weft: Schema.Number }))
+/** The newest protocol of the client, and its oldest. Without `oldest`, it has only one. */
+export const Hello = Schema.fromJsonString(
+  Schema.Struct({ weft: Schema.Number, oldest: Schema.optionalKey(Schema.Number) })
+)
 export const Proof = Schema.fromJsonString(Schema.Struct({ proof: Schema.optionalKey(Schema.String) }))
 const ServerState = Schema.Struct({
   /** The store of the server does not answer at the moment. The client should prefer another server. */
@@ -21,6 +22,8 @@ export type ServerState = typeof ServerState.Type
 export const FromServer = Schema.fromJsonString(
   Schema.Struct({
     ...ServerState.fields,
+    /** The protocol that the server has chosen. It comes with the challenge. */
+    protocol: Schema.optionalKey(Schema.Number),
     challenge: Schema.optionalKey(Schema.String),
     refused: Schema.optionalKey(Schema.toCodecJson(StoreError.Reason))
   })
@@ -47,7 +50,7 @@ export const introduceOver = (
   token: Redacted.Redacted | undefined
 ): Effect.Effect<ServerState, StoreError.Reason> =>
   Effect.gen(function* () {
-    send(lines, Hello, { weft: version })
+    send(lines, Hello, { weft: protocols.newest, oldest: protocols.oldest })
     const { challenge, refused } = yield* receive(lines, FromServer)
     if (refused !== undefined) return yield* Effect.fail(refused)
     if (challenge === undefined) return yield* Effect.fail(noWeft("no challenge"))

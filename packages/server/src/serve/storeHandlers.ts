@@ -12,8 +12,9 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import { contendedOn, type ContendedTransaction } from "@weft/domain/internal"
 import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
+import { agree } from "../protocol/protocols.ts"
 import { chunksOf, fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
-import { identityHeader, protocol, StoreRpcs } from "../protocol/StoreRpcs.ts"
+import { identityHeader, StoreRpcs } from "../protocol/StoreRpcs.ts"
 import { isChanges, isCommit, isId, isRead, isVersion } from "../protocol/wellFormed.ts"
 import { changeCodec, readCodec, replyCodec, requestCodec } from "../protocol/wireValues.ts"
 import { answerWhenRead, partsWhenRead } from "./backpressure.ts"
@@ -43,10 +44,12 @@ export const layerHandlers: Layer.Layer<
         : Effect.fail(otherStore)
     }
     return StoreRpcs.of({
-      "Store.open": ({ protocol: theirs }) =>
-        theirs === protocol
-          ? Effect.map(ConnectionStore, (own) => (own ?? shared).capabilities)
-          : Effect.fail(otherProtocol(theirs)),
+      "Store.open": ({ oldest, protocol: newest }) =>
+        Effect.zipWith(
+          Effect.mapError(agree({ oldest: oldest ?? newest, newest }), storeError),
+          ConnectionStore,
+          (protocol, own) => ({ ...(own ?? shared).capabilities, protocol })
+        ),
       "Store.read": ({ request, since }, call) =>
         withoutDefects(
           "Store.read",
@@ -150,10 +153,3 @@ const otherStore = storeError(
       "Nothing was read or written here. Open the store again"
   })
 )
-
-const otherProtocol = (theirs: number): StoreError =>
-  storeError(
-    new Denied({
-      message: `The client speaks protocol ${theirs} and the server ${protocol}. Nothing was read or written. Install the same version of @weft/server on both`
-    })
-  )

@@ -12,13 +12,17 @@ import * as Stream from "effect/Stream"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import * as RpcServer from "effect/rpc/RpcServer"
+import * as RpcTest from "effect/rpc/RpcTest"
+import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
 import { DMap, DRef, Store, type StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Collections from "../../src/Collections.ts"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
-import { layerHandlers, protocol as protocolNumber, StoreRpcs } from "../../src/StoreRpcs.ts"
+import { layerHandlers, protocols, StoreRpcs } from "../../src/StoreRpcs.ts"
+import { agree } from "../../src/protocol/protocols.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
 import { listen, protocol, storeServer } from "../support/connection.ts"
 
 const run = <A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
@@ -91,6 +95,50 @@ it("a store without one of the calls", () =>
     }).pipe(Effect.provide(MemoryBackend.layer()))
   ))
 
+describe("ranges of protocols", () => {
+  const range = (oldest: number, newest: number) => ({ oldest, newest })
+  const outcome = (...ranges: Parameters<typeof agree>) =>
+    Effect.runSync(Effect.catch(agree(...ranges), ({ message }) => Effect.succeed(message)))
+
+  it("both sides use the newest that they have in common", () => {
+    expect(outcome(range(1, 3), range(2, 5))).toBe(3)
+    expect(outcome(range(2, 5), range(1, 2))).toBe(2)
+  })
+
+  it("without one, the error names both ranges and the side to upgrade", () => {
+    expect(outcome(range(1, 1), range(2, 3))).toMatch(/protocol 1 and the server protocols 2 to 3.*on the client/)
+    expect(outcome(range(4, 5), range(2, 3))).toMatch(/protocols 4 to 5.*on the server/)
+  })
+
+  it("the handshake and Store.open accept a later client, unless it has dropped this protocol", () =>
+    run(
+      Effect.gen(function* () {
+        const { newest } = protocols
+        const { address } = Context.get(yield* Layer.build(StoreServer.layer({ port: 0 })), SocketServer)
+        const port = "port" in address ? address.port : 0
+        const hello = (oldest: number) =>
+          Effect.callback<string>((resume) => {
+            const socket = net.connect(port, "127.0.0.1", () => socket.write(`{"weft":99,"oldest":${oldest}}\n`))
+            socket.once("data", (line) =>
+              resume(
+                Effect.as(
+                  Effect.sync(() => socket.destroy()),
+                  String(line)
+                )
+              )
+            )
+          })
+        expect(JSON.parse(yield* hello(newest))).toMatchObject({ protocol: newest })
+        expect(yield* hello(newest + 1)).toContain("Upgrade Weft on the server")
+
+        const client = yield* RpcTest.makeClient(StoreRpcs, { flatten: true })
+        const open = (oldest: number) => client("Store.open", { protocol: 99, oldest })
+        expect((yield* open(newest)).protocol).toBe(newest)
+        expect(yield* reasonOf(open(newest + 1))).toBe("Denied")
+      }).pipe(Effect.provide(Layer.provideMerge(layerHandlers, MemoryBackend.layer())))
+    ))
+})
+
 /** What a client of each protocol sends to open a store, to set the cell "a", and to read it. */
 const recorded = path.join(import.meta.dirname, "recorded")
 
@@ -116,6 +164,6 @@ describe("clients of each protocol, as recorded", () => {
   }
 
   it("the present protocol is among them", () => {
-    expect(fs.readdirSync(recorded)).toContain(`protocol-${protocolNumber}.txt`)
+    expect(fs.readdirSync(recorded)).toContain(`protocol-${protocols.newest}.txt`)
   })
 })

@@ -55,7 +55,7 @@ export const randomTag = (): string => {
 }
 
 /** The first byte of a head. Weft refuses formats that it does not know. */
-const formatByte = 2
+const formatByte = 1
 
 export const encodeHead = ({ first, flushedTo, seq, shards, tag, version }: Head): Uint8Array => {
   const size = shards.reduce((sum, { object, start }) => sum + 3 + object.length + start.length, 35 + tagBytes)

@@ -24,7 +24,7 @@ import * as SyncFailure from "./syncFailure.ts"
 export const applicationId = 0x57656674
 
 /** The file format of this version of Weft. A file with another one is rejected. */
-export const fileFormat = 4
+export const fileFormat = 1
 
 export interface OpenOptions {
   readonly path: string

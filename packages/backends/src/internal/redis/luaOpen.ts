@@ -17,6 +17,9 @@
  */
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
 
+/** The format of the keys of a store. It is the eleventh item of `meta` in every format. */
+export const redisFormat = 1
+
 export const openLua = String.raw`
 local call, spack, sunpack, floor, max = redis.call, struct.pack, struct.unpack, math.floor, math.max
 local sub, byte, format = string.sub, string.byte, string.format
@@ -36,11 +39,15 @@ local server = string.match(info, 'master_replid:(%x+)')
 if ARGUMENT[1] > 0 and (now > ARGUMENT[1] or server ~= ARGUMENT[2]) then return mpack({ 1, now, server }) end
 
 local keyCount = call('EXISTS', unpack(KEYS))
+-- { server, history, version, version watermark, kept, uses of all clients, halfVersion, bytes, latest client, used reserve, format }
+local packedMeta = call('GET', META)
+local meta = packedMeta and munpack(packedMeta) or nil
+if meta and meta[11] ~= ${redisFormat} then
+  return redis.error_reply('WEFTFORMAT It has format ' .. tostring(meta[11]) .. ', but this version of Weft knows only format ${redisFormat}. It was not changed. Use the Weft that wrote it.')
+end
 if keyCount ~= 0 and keyCount ~= #KEYS then
   return redis.error_reply('WEFTCORRUPT ' .. keyCount .. ' of ' .. #KEYS .. ' keys are left')
 end
--- { server, history, version, version watermark, kept, uses of all clients, halfVersion, bytes, latest client, used reserve }
-local meta = keyCount > 0 and munpack(call('GET', META)) or nil
 local isNewHistory = meta == nil or meta[1] ~= server or seenVersion > meta[3]
   or (ARGUMENT[3] ~= '' and ARGUMENT[3] ~= meta[2] and floor(seenVersion / EPOCH) == floor(meta[3] / EPOCH))
 

@@ -3,7 +3,7 @@
  * checked the whole batch.
  */
 import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
-import { missedLua } from "./luaOpen.ts"
+import { missedLua, redisFormat } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
 
 /** Largest batch that the server pushes to change readers, in bytes. They read a larger one from the stream. */
@@ -134,7 +134,7 @@ if uses > 0 then
   end
 end
 if isNewHistory or uses > 0 or version > versionBefore then
-  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient or false, full and full.reserved }))
+  call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient or false, full and full.reserved or 0, ${redisFormat} }))
 end
 return mpack({ 0, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
 `

@@ -71,6 +71,7 @@ const failuresByCode: ReadonlyArray<readonly [RegExp, Failure]> = [
   [/^(TRYAGAIN|CLUSTERDOWN|LOADING|BUSY|READONLY|NOREPLICAS|MASTERDOWN|MOVED|ASK|MISCONF|UNBLOCKED)\b/, "refused"],
   [/^NOSCRIPT\b/, "unloaded"],
   [/^OOM\b/, "full"],
+  [/^WEFTFORMAT\b/, "misaddressed"],
   [/^WEFTLARGE\b/, "large"],
   [/^(NOAUTH|WRONGPASS|NOPERM|DENIED)\b/, "denied"],
   // Redis 7.0 and 7.2 say so if the user may run the script, but not one of its commands.

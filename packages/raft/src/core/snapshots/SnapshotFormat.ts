@@ -8,7 +8,7 @@ import { decodeNumber, encodeNumber } from "../membership/Configurations.ts"
 import { ENTRY_OVERHEAD_BYTES, noData } from "../replication/Log.ts"
 import type { Index } from "../Types.ts"
 
-const FORMAT = 2
+const FORMAT = 1
 const LENGTH_BYTES = 8
 /** Sessions are joined into parts of about this size. */
 const SESSION_PART_BYTES = 64 * 1024
