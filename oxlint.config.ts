@@ -40,7 +40,8 @@ const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
   "packages/backends": [...node, "@weft/domain", "@weft/raft", "redis", "koffi"],
   "packages/tuplespace": ["node:", "@weft/domain"],
   "packages/server": [...node, "@weft/domain", "@weft/raft", "@weft/backends", "@weft/tuplespace"],
-  "apps/demo": [...node, "@weft/"]
+  "apps/demo": [...node, "@weft/"],
+  "apps/billing": [...node, "@weft/"]
 }
 
 const dependenciesOf = (home: string, more: ReadonlyArray<string> = []): Ban =>

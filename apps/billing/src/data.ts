@@ -1,0 +1,36 @@
+/** All that the service stores. A collection is a name and a Schema: making one opens nothing. */
+import { Schema, Struct } from "effect"
+import { DCounter, DJobs, DMap, Migrations } from "@weft/domain"
+import { Customer, Invoice, Mail } from "./model.ts"
+
+export const customers = DMap.indexed("customers", {
+  key: Schema.Int,
+  value: Customer,
+  indexes: { email: { key: Schema.String, of: ({ email }) => [email.toLowerCase()], unique: true } }
+})
+
+/** Invoices as they were stored before there were reminders. */
+const InvoiceV1 = Invoice.mapFields(Struct.omit(["remindAt"]))
+
+export const invoices = DMap.indexed("invoices", {
+  key: Schema.Int,
+  value: Invoice,
+  migrations: [Migrations.migration(InvoiceV1, (old) => ({ ...old, remindAt: old.dueAt }))],
+  indexes: {
+    customer: { key: Schema.Int, of: ({ customerId }) => [customerId] },
+    // An entry without an index key is not in the index. So these two have only the open invoices.
+    open: { key: Schema.Int, of: ({ customerId, status }) => (status === "open" ? [customerId] : []) },
+    remindAt: { key: Schema.DateTimeUtcFromMillis, of: ({ remindAt, status }) => (status === "open" ? [remindAt] : []) }
+  }
+})
+
+export const lastCustomerId = DCounter.make("lastCustomerId")
+export const lastInvoiceId = DCounter.make("lastInvoiceId")
+
+export const mails = DJobs.make("mails", { value: Mail })
+
+/** A job charges the invoice with this id, and returns its cents. */
+export const charges = DJobs.make("charges", { value: Schema.Int, result: Schema.Int })
+/** A job waits for some charges, then tells the customer with this id. */
+export const receipts = DJobs.make("receipts", { value: Schema.Int })
+export const paidCents = DCounter.make("paidCents")

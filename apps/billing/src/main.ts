@@ -1,0 +1,35 @@
+/** Starts the service. Run as many processes as you like, each with a `PORT` of its own. */
+import { createServer } from "node:http"
+import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
+import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
+import { Config, Effect, Layer } from "effect"
+import { HttpRouter } from "effect/http"
+import { Migrations, Sessions } from "@weft/domain"
+import { apiRoutes } from "./api.ts"
+import { dashboardRoutes } from "./dashboard.ts"
+import { charges, customers, invoices, mails, receipts } from "./data.ts"
+import { Mailer, sendMails } from "./mailer.ts"
+import { Cards, chargeInvoices, sendReceipts } from "./payments.ts"
+import { remind } from "./reminders.ts"
+import { storeLayer } from "./store.ts"
+
+const httpServer = NodeHttpServer.layerConfig(createServer, {
+  // The API has no login, so by default only this machine can reach it.
+  host: Config.String("HOST").pipe(Config.withDefault("127.0.0.1")),
+  port: Config.Int("PORT").pipe(Config.withDefault(3000)),
+  // A dashboard's request never ends, so don't wait long for it.
+  gracefulShutdownTimeout: Config.succeed("2 seconds")
+})
+
+const serve = Layer.launch(HttpRouter.serve(Layer.merge(apiRoutes, dashboardRoutes)).pipe(Layer.provide(httpServer)))
+
+// If the code does not fit the stored data, the process ends here, before its first request.
+const checkedStore = Migrations.layerCheck([customers, invoices, mails, charges, receipts]).pipe(
+  Layer.provideMerge(storeLayer)
+)
+
+Effect.all([serve, sendMails, chargeInvoices, sendReceipts, remind], { concurrency: "unbounded" }).pipe(
+  Effect.provide([checkedStore, Mailer.layerLog, Cards.layerLog]),
+  Effect.provideService(Sessions.Owner, `billing ${process.pid}`),
+  NodeRuntime.runMain
+)

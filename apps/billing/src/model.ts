@@ -1,0 +1,33 @@
+/** The Schemas that the store and the HTTP API share. */
+import { Schema } from "effect"
+
+export const Customer = Schema.Struct({
+  name: Schema.String.check(Schema.isMinLength(1), Schema.isMaxLength(200)),
+  email: Schema.String.check(Schema.isPattern(/^[^@\s]+@[^@\s]+$/), Schema.isMaxLength(254))
+})
+
+export const Cents = Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: 100_000_000 }))
+
+export const Invoice = Schema.Struct({
+  customerId: Schema.Int,
+  cents: Cents,
+  dueAt: Schema.DateTimeUtc,
+  remindAt: Schema.DateTimeUtc,
+  status: Schema.Literals(["open", "collecting", "paid"])
+})
+
+export const Mail = Schema.Struct({ to: Schema.String, subject: Schema.String })
+
+export const dollars = (cents: number) => `$${(cents / 100).toFixed(2)}`
+
+export class EmailTaken extends Schema.TaggedError<EmailTaken>()(
+  "EmailTaken",
+  { email: Schema.String },
+  { httpApiStatus: 409 }
+) {}
+
+export class NoSuchCustomer extends Schema.TaggedError<NoSuchCustomer>()(
+  "NoSuchCustomer",
+  { id: Schema.Int },
+  { httpApiStatus: 404 }
+) {}

@@ -1,0 +1,58 @@
+/** A flow: one job charges each open invoice of a customer. When all have succeeded, one more sends a receipt. */
+import { Context, Effect, Layer, Option, Schema } from "effect"
+import { Tx } from "@weft/domain"
+import { getCustomer } from "./billing.ts"
+import { charges, invoices, mails, paidCents, receipts } from "./data.ts"
+import { dollars } from "./model.ts"
+
+export class CardDeclined extends Schema.TaggedError<CardDeclined>()("CardDeclined", { message: Schema.String }) {}
+
+interface Charge {
+  readonly customerId: number
+  readonly cents: number
+  /** A job may run twice, so the provider must charge each key once. */
+  readonly idempotencyKey: string
+}
+
+export class Cards extends Context.Service<
+  Cards,
+  { readonly charge: (charge: Charge) => Effect.Effect<void, CardDeclined> }
+>()("Cards") {
+  /** Only logs. Replace it by a Layer that calls your payment provider. */
+  static readonly layerLog = Layer.succeed(Cards, {
+    charge: ({ cents, customerId }) => Effect.log(`charge customer ${customerId}: ${dollars(cents)}`)
+  })
+}
+
+/** Starts the flow for up to 1,000 open invoices. They are no longer open then, so a second call leaves them alone. */
+export const collect = Tx.fn("collect")(function* (customerId: number) {
+  yield* getCustomer(customerId)
+  const open = yield* invoices.by.open.entries({ from: customerId, through: customerId, limit: 1000 })
+  yield* invoices.setMany(open.map(([id, invoice]) => [id, { ...invoice, status: "collecting" }]))
+  const added = yield* charges.addAll(open.map(([id]) => ({ value: id })))
+  if (added.length > 0) yield* receipts.add(customerId, { children: added.map(({ id }) => charges.ref(id)) })
+  return { invoiceIds: open.map(([id]) => id) }
+})
+
+export const chargeInvoices = charges.worker(
+  Effect.fnUntraced(function* (id, run) {
+    const { cents, customerId } = Option.getOrThrow(yield* invoices.get(id))
+    // Outside the transaction, because Weft runs a transaction again after a conflict.
+    yield* (yield* Cards).charge({ customerId, cents, idempotencyKey: `invoice-${id}` })
+    // The job ends in the transaction that books the payment, so the payment counts once.
+    const markPaid = invoices.modify(id, (invoice) => ({ ...invoice, status: "paid" }))
+    yield* Tx.transact(Effect.all([markPaid, paidCents.add(cents), run.complete(cents)]))
+    return cents
+  }),
+  { concurrency: 10 }
+)
+
+export const sendReceipts = receipts.worker(
+  Tx.fn("sendReceipt")(function* (customerId, run) {
+    const { email } = yield* getCustomer(customerId)
+    const children = yield* charges.childrenOf(run)
+    const cents = children.reduce((sum, { result }) => sum + Option.getOrElse(result, () => 0), 0)
+    yield* mails.add({ to: email, subject: `We have received ${dollars(cents)}` })
+    yield* run.complete()
+  })
+)

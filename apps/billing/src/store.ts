@@ -1,0 +1,8 @@
+/** The only module that knows the store. `WEFT_STORE` names it: a file, PostgreSQL, Redis or a Weft server. */
+import { Config } from "effect"
+import * as Backends from "@weft/backends/Backends"
+import { Store } from "@weft/domain"
+
+const address = Config.String("WEFT_STORE").pipe(Config.withDefault("file:billing.weft"))
+
+export const storeLayer = Store.layer(Backends.layerConfig(address))
