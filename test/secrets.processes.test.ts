@@ -56,9 +56,7 @@ const addresses = [
 ]
 
 const layerOf = (address: string) =>
-  address.startsWith("ws:") ? RemoteStore.layer({ url: address }) : registry.layer(address)
-
-const registry = RemoteStore.plugins.reduce((all, plugin) => all.with(plugin), builtIn)
+  address.startsWith("ws:") ? RemoteStore.layer({ url: address }) : builtIn.layer(address)
 
 // Each Redis store tries to connect for 10 seconds.
 it.concurrent.each(addresses)("no secret reaches an error or a log: %s", { timeout: 1_200_000 }, async (pattern) => {

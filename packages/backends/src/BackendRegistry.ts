@@ -1,7 +1,7 @@
 /**
  * Opens stores by name, so that settings or a command line can choose one: `memory`, `file:desk.weft`,
- * `redis://host:6379`, `ceph://monitor/pool`, `raft://a=host:7000,b=host:7000?id=a`. A store is the database below a
- * Weft program.
+ * `redis://host:6379`, `ceph://monitor/pool`, `raft://a=host:7000,b=host:7000?id=a`, `weft://host`. A store is the database
+ * below a Weft program.
  *
  * A plugin describes a store: its name, the Schema of its settings, how to read the text after the name, and how to
  * open it. A store and the packages that it needs are imported when it is opened. To add a store, call `with` on a registry and
@@ -101,9 +101,6 @@ export class BackendRegistry {
   }
 
   private unknown(name: string): StoreError.StoreError {
-    if (name === "weft" || name === "wefts") {
-      return invalid(`"${name}:" names a server. Add \`RemoteStore.plugins\` of @weft/server to the registry.`)
-    }
     return invalid(
       `There is no store called "${name}". Use one of ${this.names.join(", ")}, or add a plugin. A file needs \`file:\` before its path.`
     )
@@ -241,7 +238,28 @@ export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Option
       )
     : Effect.fail(invalid("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))
 
-/** The stores of this package. `inproc` is another name for `memory`. */
+/** The part of `@weft/server/RemoteStore` that opens a store. */
+interface RemoteStore {
+  readonly layer: (options: { readonly url: string }) => Layer.Layer<Backend, StoreError.StoreError>
+}
+
+/** Reads `weft://token@host:7411`. The client is in `@weft/server`, an optional peer that depends on this package. */
+const server = (name: "weft" | "wefts", summary: string): Plugin<{ readonly url: string }> => ({
+  name,
+  summary,
+  settings: Schema.Struct({ url: Schema.NonEmptyString }),
+  fromText: (text) => ({ url: `${name}:${text}` }),
+  open: async (settings) => {
+    // The cast hides the cycle from the compiler. Bundlers still see the name, and `catch` tells them that it may be missing.
+    const client: RemoteStore = await import("@weft/server/RemoteStore" as string).catch((cause) =>
+      Promise.reject(cause)
+    )
+    return client.layer(settings)
+  },
+  install: "npm install @weft/server @effect/platform-node"
+})
+
+/** The stores of this package, and servers. `inproc` is another name for `memory`. */
 export const builtIn: BackendRegistry = new BackendRegistry([
   memory,
   { ...memory, name: "inproc" },
@@ -249,7 +267,9 @@ export const builtIn: BackendRegistry = new BackendRegistry([
   redis("redis", "a Redis server or cluster; for many processes on many machines"),
   redis("rediss", "the same over TLS"),
   ceph,
-  raft
+  raft,
+  server("weft", "a Weft server; for many clients"),
+  server("wefts", "the same over TLS")
 ])
 
 /** The current registry: `builtIn`, unless you provide another one. */

@@ -44,17 +44,26 @@ describe("Backends", () => {
 
   it.effect("lists every built-in store", () =>
     Effect.sync(() =>
-      assert.deepStrictEqual(builtIn.names, ["ceph", "file", "inproc", "memory", "raft", "redis", "rediss"])
+      assert.deepStrictEqual(builtIn.names, [
+        "ceph",
+        "file",
+        "inproc",
+        "memory",
+        "raft",
+        "redis",
+        "rediss",
+        "weft",
+        "wefts"
+      ])
     )
   )
 
   it.effect("an unknown name fails with an error that lists the known ones", () =>
     Effect.gen(function* () {
-      const expected = `InvalidInput: There is no store called "mongo". Use one of ceph, file, inproc, memory, raft, redis, rediss, or add a plugin. A file needs \`file:\` before its path.`
+      const expected = `InvalidInput: There is no store called "mongo". Use one of ceph, file, inproc, memory, raft, redis, rediss, weft, wefts, or add a plugin. A file needs \`file:\` before its path.`
       for (const store of ["mongo", "mongo:x", { _tag: "mongo" }]) {
         assert.strictEqual(yield* refusal(Backends.layer(store)), expected)
       }
-      assert.include(yield* refusal(Backends.layer("weft://127.0.0.1")), "Add `RemoteStore.plugins` of @weft/server")
     })
   )
 

@@ -9,9 +9,7 @@
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Redacted from "effect/Redacted"
-import * as Schema from "effect/Schema"
 import type * as RpcClient from "effect/rpc/RpcClient"
-import type { Plugin } from "@weft/backends/BackendRegistry"
 import * as Settings from "@weft/backends/Settings"
 import type { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
@@ -111,17 +109,3 @@ const connect = ({
         : layerProtocol(servers, tcpTransport({ token, certificates }), failoverMillis)
     })
   )
-
-const plugin = (name: "weft" | "wefts", summary: string): Plugin<{ readonly url: string }> => ({
-  name,
-  summary,
-  settings: Schema.Struct({ url: Schema.NonEmptyString }),
-  fromText: (text) => ({ url: `${name}:${text}` }),
-  open: (settings) => Promise.resolve(layer(settings))
-})
-
-/** For a `BackendRegistry`, so that a string such as `weft://host:7411` opens the store. */
-export const plugins = [
-  plugin("weft", "a Weft server; for many clients"),
-  plugin("wefts", "the same over TLS")
-] as const

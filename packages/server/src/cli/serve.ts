@@ -28,7 +28,7 @@ import * as Monitoring from "../Monitoring.ts"
 import * as Page from "../Page.ts"
 import { readCredentials } from "../serve/credentialFiles.ts"
 import * as StoreServer from "../StoreServer.ts"
-import { announceWait, fileOf, json, showStoreError, token } from "./common.ts"
+import { announceWait, fileOf, json, refuse, showStoreError, token } from "./common.ts"
 import { loadModule } from "./userModule.ts"
 
 /** A whole number from 1 on. The server has the default. */
@@ -157,6 +157,11 @@ const untilStopped = Effect.flatMap(Backend, ({ read }) =>
 /** Runs the servers until the process or the store is stopped. */
 const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const { allowAnyone, audit, httpHost, httpPort, json, store } = given
+  if (/^wefts?:/i.test(store)) {
+    return yield* refuse(
+      `${Backends.withoutPassword(store)} is a server, so nothing was started. Name the store to serve, such as file:PATH.`
+    )
+  }
   // `Config` takes an empty variable for a missing one. But here a secret that failed to load must not open the server.
   const fixed = Option.getOrElse(given.token, () => (process.env["WEFT_TOKEN"] === "" ? Redacted.make("") : undefined))
   const paths = { adminTokens: given.adminTokens, users: given.users, cert: given.cert, key: given.key, ca: given.ca }

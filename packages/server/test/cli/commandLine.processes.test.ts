@@ -318,6 +318,7 @@ describe("the command line", () => {
       [["tuple", "take", "tasks", "_", "9007199254740993"], 1, "9007199254740993, which would be rounded"],
       [["list", "--store", "nowhere:x"], 1, "no store called"],
       [["serve", "memory", "--port", "0", "--http-port", "99999"], 1, "A port is a whole number"],
+      [["serve", "weft://secret@host"], 1, "weft://host is a server, so nothing was started"],
       [["list", "--store", `file:${typo}`], 1, "no file"],
       [["lock", "run", "/reports", "--", "no-such-program"], 1, "no such program. The lock is free again"],
       [["lock", "run", "/reports", "--", "sh", "-c", "kill -9 $$"], 137, ""]
