@@ -36,11 +36,12 @@ export const withCallTimeouts = (
     const message = `no response within ${limitMillis} ms`
     const error = new RpcClientError({ reason: new RpcClientDefect({ message, cause: undefined }) })
 
-    const end = (requestId: RequestEncoded["id"], { clientId }: OpenCall) =>
-      Effect.andThen(
-        Effect.ignore(protocol.send(clientId, { _tag: "Interrupt", requestId })),
-        clients.get(clientId)?.({ _tag: "ClientProtocolError", error, requestIds: [requestId] }) ?? Effect.void
-      )
+    const end = Effect.fnUntraced(function* (requestId: RequestEncoded["id"], { clientId }: OpenCall) {
+      // Sending waits as long as there is no connection. The call must end anyway.
+      const interrupt = Effect.timeout(protocol.send(clientId, { _tag: "Interrupt", requestId }), limitMillis)
+      yield* Effect.forkChild(Effect.ignore(interrupt), { startImmediately: true })
+      yield* clients.get(clientId)?.({ _tag: "ClientProtocolError", error, requestIds: [requestId] }) ?? Effect.void
+    })
 
     const check = Effect.gen(function* () {
       const latest = steadyMillis(clock) - limitMillis

@@ -1,4 +1,6 @@
 /** One port serves a store, its collections and its functions, over TCP and WebSockets. */
+import { once } from "node:events"
+import * as net from "node:net"
 import * as path from "node:path"
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import * as Context from "effect/Context"
@@ -63,6 +65,20 @@ describe.each(Object.entries(clients))("over %s", (_, client) => {
         expect(yield* Effect.provide(accounts.get("ada"), rawStore(port))).toEqual(Option.some(5n))
         const refused = yield* Effect.flip(Effect.provide(remote.accounts.size, client([port], { token: ada })))
         expect(refused.reason._tag).toBe("Denied")
+      })
+    ))
+
+  it("a call keeps its time limit while the client is still connecting", () =>
+    run(
+      Effect.gen(function* () {
+        const silent = yield* Effect.acquireRelease(
+          Effect.sync(() => net.createServer((socket) => socket.on("error", () => {}).resume())),
+          (listener) => Effect.sync(() => listener.close())
+        )
+        yield* Effect.promise(() => once(silent.listen(0, "127.0.0.1"), "listening"))
+        const { port } = silent.address() as net.AddressInfo
+        const error = yield* Effect.flip(Effect.provide(remote.accounts.size, client([port], { timeout: 20 })))
+        expect(error.reason._tag).toBe("Unavailable")
       })
     ))
 
