@@ -37,7 +37,7 @@ const node = ["node:", "@effect/platform-node"]
 const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
   "packages/domain": [],
   "packages/raft": node,
-  "packages/backends": [...node, "@weft/domain", "@weft/raft", "redis", "koffi"],
+  "packages/backends": [...node, "@weft/domain", "@weft/raft", "@effect/sql-pg", "redis", "koffi"],
   "packages/tuplespace": ["node:", "@weft/domain"],
   "packages/server": [...node, "@weft/domain", "@weft/raft", "@weft/backends", "@weft/tuplespace"],
   "apps/demo": [...node, "@weft/"],
@@ -91,7 +91,7 @@ const layer = (name: string, files: ReadonlyArray<string>, ban: Ban): OxlintOver
   )
 
 const clientOnly = "The client loads nothing of the server: import only client/ and protocol/."
-const stores = ["file", "redis", "ceph", "raft"]
+const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
   layer("domain", ["transaction/**"], {

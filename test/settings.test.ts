@@ -5,7 +5,14 @@ import { join } from "node:path"
 import { Context, Effect, Layer, Redacted, type SchemaAST } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { afterAll, expect, it } from "vitest"
-import { CephSettings, FileSettings, raftOptionsOf, RaftSettings, RedisSettings } from "@weft/backends/BackendRegistry"
+import {
+  CephSettings,
+  FileSettings,
+  PostgresSettings,
+  raftOptionsOf,
+  RaftSettings,
+  RedisSettings
+} from "@weft/backends/BackendRegistry"
 import * as Backends from "@weft/backends/Backends"
 import { Backend } from "@weft/domain/Backend"
 import { workerArguments } from "../packages/backends/test/file/faults/faults.ts"
@@ -18,6 +25,7 @@ import { ada, authority, server } from "../packages/server/test/support/certific
 const guide = readFileSync(new URL("../docs/guide/settings.md", import.meta.url), "utf8")
 const schemas = {
   file: FileSettings,
+  postgres: PostgresSettings,
   redis: RedisSettings,
   raft: RaftSettings,
   ceph: CephSettings,

@@ -1,7 +1,7 @@
 /**
  * Opens stores by name, so that settings or a command line can choose one: `memory`, `file:desk.weft`,
- * `redis://host:6379`, `ceph://monitor/pool`, `raft://a=host:7000,b=host:7000?id=a`, `weft://host`. A store is the database
- * below a Weft program.
+ * `postgres://host/database`, `redis://host:6379`, `ceph://monitor/pool`, `raft://a=host:7000,b=host:7000?id=a`,
+ * `weft://host`. A store is the database below a Weft program.
  *
  * A plugin describes a store: its name, the Schema of its settings, how to read the text after the name, and how to
  * open it. A store and the packages that it needs are imported when it is opened. To add a store, call `with` on a registry and
@@ -19,6 +19,8 @@ import type * as FileBackend from "./FileBackend.ts"
 import { raftFromText, raftOptions, RaftSettings } from "./internal/raft/settings.ts"
 import { decodeAddress, splitAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
 import * as Settings from "./Settings.ts"
+import type * as PostgresBackend from "./PostgresBackend.ts"
+import { postgresFromText, PostgresSettings } from "./internal/postgres/settings.ts"
 import type * as RaftBackend from "./RaftBackend.ts"
 import type * as RedisBackend from "./RedisBackend.ts"
 import { RedisSettings, settingsOfAddress } from "./internal/redis/settings.ts"
@@ -171,7 +173,16 @@ const file: Plugin<typeof FileSettings.Type> = {
   open: async (settings) => (await import("./FileBackend.ts")).layer(settings)
 }
 
-export { RaftSettings, RedisSettings }
+export { PostgresSettings, RaftSettings, RedisSettings }
+
+/** Reads `postgres://user:password@host:5432/database?namespace=desk`. */
+const postgres = (name: "postgres" | "postgresql", summary: string): Plugin<typeof PostgresSettings.Type> => ({
+  name,
+  summary,
+  settings: PostgresSettings satisfies { readonly fields: Settings.FieldsFor<PostgresBackend.Options, "client"> },
+  fromText: (text) => postgresFromText(`${name}:${text}`),
+  open: async (settings) => (await import("./PostgresBackend.ts")).layer(settings)
+})
 
 /** Reads `redis://host:6379?namespace=desk`. */
 const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSettings.Type> => ({
@@ -264,6 +275,8 @@ export const builtIn: BackendRegistry = new BackendRegistry([
   memory,
   { ...memory, name: "inproc" },
   file,
+  postgres("postgres", "a PostgreSQL server; durable, for many processes on many machines"),
+  postgres("postgresql", "the same"),
   redis("redis", "a Redis server or cluster; for many processes on many machines"),
   redis("rediss", "the same over TLS"),
   ceph,

@@ -9,15 +9,24 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
 import type { StoreError } from "@weft/domain/StoreError"
-import { CephSettings, FileSettings, RaftSettings, RedisSettings, Registry, type Named } from "./BackendRegistry.ts"
+import {
+  CephSettings,
+  FileSettings,
+  PostgresSettings,
+  RaftSettings,
+  RedisSettings,
+  Registry,
+  type Named
+} from "./BackendRegistry.ts"
 
 /**
  * Settings of the built-in stores: `{ _tag: "memory" }`, `{ _tag: "file", path }`, `{ _tag: "redis", url }`,
- * `{ _tag: "ceph", monitors, pool }`, `{ _tag: "raft", id, members, path }`.
+ * `{ _tag: "postgres", url }`, `{ _tag: "ceph", monitors, pool }`, `{ _tag: "raft", id, members, path }`.
  */
 export const BackendConfig = Schema.Union([
   Schema.TaggedStruct("memory", {}),
   Schema.TaggedStruct("file", FileSettings.fields),
+  Schema.TaggedStruct("postgres", PostgresSettings.fields),
   Schema.TaggedStruct("redis", RedisSettings.fields),
   Schema.TaggedStruct("ceph", CephSettings.fields),
   Schema.TaggedStruct("raft", RaftSettings.fields)

@@ -49,6 +49,8 @@ describe("Backends", () => {
         "file",
         "inproc",
         "memory",
+        "postgres",
+        "postgresql",
         "raft",
         "redis",
         "rediss",
@@ -60,7 +62,7 @@ describe("Backends", () => {
 
   it.effect("an unknown name fails with an error that lists the known ones", () =>
     Effect.gen(function* () {
-      const expected = `InvalidInput: There is no store called "mongo". Use one of ceph, file, inproc, memory, raft, redis, rediss, weft, wefts, or add a plugin. A file needs \`file:\` before its path.`
+      const expected = `InvalidInput: There is no store called "mongo". Use one of ceph, file, inproc, memory, postgres, postgresql, raft, redis, rediss, weft, wefts, or add a plugin. A file needs \`file:\` before its path.`
       for (const store of ["mongo", "mongo:x", { _tag: "mongo" }]) {
         assert.strictEqual(yield* refusal(Backends.layer(store)), expected)
       }

@@ -15,13 +15,14 @@ import type {
   Write
 } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes, prefixEnd, type Key } from "@weft/domain/core/keys/Key"
-import { stampBytes, stampLength } from "@weft/domain/core/keys/KeyCodec"
+import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { tooOld } from "@weft/domain/core/commits/Apply"
 import { duplicateAppend } from "@weft/domain/core/commits/Plan"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as Writes from "@weft/domain/core/commits/Writes"
+import { existsAfter } from "../shared/existsAfter.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 
 /**
@@ -98,23 +99,6 @@ const writeRead = (to: Writer, batch: ReadonlyArray<CommitRequest>, { after, key
   to.text(key)
   if (after === undefined) to.number(version).number(-1)
   else to.number(existsAfter(batch[after]!, key)).number(after)
-}
-
-/**
- * Whether a key exists after a request: 1, 0, or -v if it exists only if the request takes effect at version v (an
- * append).
- */
-const existsAfter = (request: CommitRequest, key: Key): number => {
-  const others = request.writes.filter(({ _tag }) => _tag !== "Append")
-  if (Writes.leavesPresent({ ...request, writes: others }, 0, key)) return 1
-  for (const write of request.writes) {
-    if (write._tag !== "Append") continue
-    const at = write.prefix.length
-    if (key.length !== at + stampLength + write.suffix.length || !key.startsWith(write.prefix)) continue
-    const version = [1, 2, 3, 4, 5, 6, 7, 8].reduce((sum, i) => sum * 256 + key.charCodeAt(at + i), 0)
-    if (Number.isSafeInteger(version) && Writes.leavesPresent(request, version, key)) return -version
-  }
-  return 0
 }
 
 const writeRange = (to: Writer, batch: ReadonlyArray<CommitRequest>, range: RangeCheck): void => {

@@ -1,7 +1,7 @@
 /** The settings of a Redis store that an address or a configuration can give, and how an address is read. */
 import * as Schema from "effect/Schema"
 import * as Settings from "../../Settings.ts"
-import { decodeText, splitAddress } from "../shared/addressSecrets.ts"
+import { encodeCredentials, splitAddress } from "../shared/addressSecrets.ts"
 
 /** Certificates for TLS, as PEM text. */
 export interface Certificates {
@@ -43,17 +43,11 @@ export const settingsOfAddress = (address: string): unknown => {
   return { ...Settings.fromQuery(query), url: query === undefined ? address : address.slice(0, -query.length - 1) }
 }
 
-/** Encodes a user and a password, which may or may not be encoded already. */
-const encoded = (credentials: string): string =>
-  (/^([^:]*):(.*)$/s.exec(credentials)?.slice(1) ?? [credentials])
-    .map((part) => encodeURIComponent(decodeText(part).toWellFormed()))
-    .join(":")
-
 /** Splits `redis://user:password@one:6379,two:6379/0` into one URL for each node. `undefined` if it is no Redis URL. */
 export const nodeUrls = (url: string): ReadonlyArray<string> | undefined => {
   const { credentials, place, start } = splitAddress(url)
   if (!/^rediss?:/.test(start)) return undefined
-  const user = credentials === undefined ? "" : `${encoded(credentials)}@`
+  const user = credentials === undefined ? "" : `${encodeCredentials(credentials)}@`
   const [, hosts, database] = /^([^/]*)(\/\d*)?$/s.exec(place) ?? []
   const urls = hosts?.split(",").map((host) => `${start}${user}${host}${database ?? ""}`)
   return urls?.every((each) => URL.canParse(each) && new URL(each).hostname !== "") ? urls : undefined

@@ -10,7 +10,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 
 /** The beginning of a setting with a secret, also under names that other libraries use. */
-const secretSetting = /[?&][\w.-]*(?:pass(?:word)?|pwd|key|token|secret|auth)=/i
+const secretSetting = /[?&][\w.-]*(?:pass(?:word)?|pwd|key|token|secret|auth|url)=/i
 
 const isAmbiguous = (address: string): boolean => {
   const before = address.slice(0, address.lastIndexOf("@") + 1)
@@ -31,6 +31,12 @@ export const decodeText = (text: string): string =>
     Result.try(() => decodeURIComponent(text)),
     () => text
   )
+
+/** Encodes a user and a password, which may or may not be encoded already. */
+export const encodeCredentials = (credentials: string): string =>
+  (/^([^:]*):(.*)$/s.exec(credentials)?.slice(1) ?? [credentials])
+    .map((part) => encodeURIComponent(decodeText(part).toWellFormed()))
+    .join(":")
 
 /** Returns the address of a store for messages: without its user and password, and cut at a setting with a secret. */
 export const withoutPassword = (address: string): string => {

@@ -1,0 +1,224 @@
+/**
+ * A store in a PostgreSQL database, for many processes on many machines.
+ *
+ * One SQL function validates and applies a whole batch of commits: one round trip and one sync. Commits that arrive in
+ * the meantime go into the next batch. One schema holds any number of stores, and those of a process share their
+ * connections.
+ *
+ * Needs the package `@effect/sql-pg` and PostgreSQL 15 or later, but no superuser and no extension.
+ * docs/internals/POSTGRES.md says how it works.
+ */
+import type * as PgConnection from "@effect/sql-pg/PgConnection"
+import * as Config from "effect/Config"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Redacted from "effect/Redacted"
+import * as Schema from "effect/Schema"
+import * as Struct from "effect/Struct"
+import { Backend, type Limits } from "@weft/domain/Backend"
+import { checkFormat, ReadBatcher } from "@weft/domain/BackendKit"
+import { rules } from "@weft/domain/core/commits/Apply"
+import * as MachineLimits from "@weft/domain/core/commits/Limits"
+import * as StoreError from "@weft/domain/StoreError"
+import * as ChangeReader from "./internal/postgres/ChangeReader.ts"
+import { install } from "./internal/postgres/install.ts"
+import * as Notifier from "./internal/postgres/Notifier.ts"
+import { PostgresStore } from "./internal/postgres/PostgresStore.ts"
+import { installSql } from "./internal/postgres/schemaSql.ts"
+import * as Server from "./internal/postgres/Server.ts"
+import { driverUrl, postgresFromText, PostgresSettings, SchemaName } from "./internal/postgres/settings.ts"
+import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
+import { SharedResources } from "./internal/shared/SharedResources.ts"
+import { outcome } from "./internal/shared/storeMethods.ts"
+
+/** Give either `url` or `client`. */
+export interface Options {
+  /**
+   * `postgres://user:password@host:5432/database`, with the usual parameters such as `sslmode=require`. The options below
+   * may follow, except `client`: `?namespace=desk`. An option beside the address overrides it.
+   */
+  readonly url?: string | undefined
+  /**
+   * A `PgClient` of `@effect/sql-pg`, or `{ config }` with the settings for one. The store opens connections of its own
+   * with these settings. It neither uses nor closes the client itself.
+   */
+  readonly client?: { readonly config: object } | undefined
+  /** The schema that has the tables. Default: "weft". */
+  readonly schema?: string | undefined
+  /** Stores with different names in the same schema are independent. At most 512 characters. Default: "default". */
+  readonly namespace?: string | undefined
+  /** Whether to create and upgrade the schema. With `false`, run `migrationSql` yourself. Default: `true`. */
+  readonly migrate?: boolean | undefined
+  /**
+   * Turns on TLS, with these certificates as PEM text. Set `ca` if Node does not trust the issuer of the server's
+   * certificate, and `cert` and `key` if the server asks for a certificate.
+   */
+  readonly tls?: { readonly ca?: string; readonly cert?: string; readonly key?: string } | undefined
+  /** Connections that all stores of this schema share in a process, besides one that listens. Default: 6. */
+  readonly maxConnections?: number | undefined
+  /** Behind a pooler: an address that can `LISTEN`, such as that of the server itself. Without it, the store polls. */
+  readonly listenUrl?: string | undefined
+  /** How often a process that waits and can't listen asks for commits of others, in milliseconds. Default: 100. */
+  readonly pollMillis?: number | undefined
+  /** Longest wait for one response before the call is sent again, in milliseconds. Default: 10,000. */
+  readonly replyMillis?: number | undefined
+  /** How long a call is retried before it fails, in milliseconds. Make it longer than a failover. Default: 30,000. */
+  readonly patienceMillis?: number | undefined
+  /**
+   * How many epochs the crashes of the server may begin in a short time. One comes back each week. The store can't tell
+   * a crash from the start of a base backup, nor from a hosted database that wakes up. Use 0 for one that sleeps. A
+   * promotion or any other restore always begins an epoch. Default: 16.
+   */
+  readonly restartEpochs?: number | undefined
+  /** Bytes of recent commits that the server keeps for the streams of each store. Default: 64 MiB. */
+  readonly recentBytes?: number | undefined
+  /** `keyBytes` is at most 2,048, because an index of PostgreSQL takes no much longer keys. */
+  readonly limits?: Partial<Limits> | undefined
+}
+
+const maxKeyBytes = 2048
+
+/** Default limits. A batch holds the lock of its store, so it must not take long. */
+export const limitsDefault: Partial<Limits> = {
+  keyBytes: maxKeyBytes,
+  valueBytes: 8 * 1024 * 1024,
+  requestBytes: 32 * 1024 * 1024,
+  requestWrites: 20_000,
+  recentCommits: 8192
+}
+
+/** Defaults of the other options. */
+export const defaults = {
+  schema: "weft",
+  namespace: "default",
+  migrate: true,
+  maxConnections: 6,
+  pollMillis: 100,
+  replyMillis: 10_000,
+  patienceMillis: 30_000,
+  restartEpochs: 16,
+  recentBytes: 64 * 1024 * 1024
+}
+
+/** Reads of one store that are in flight at once. With two, a read need not wait for the round trip of another. */
+const maxReadCalls = 2
+
+/**
+ * Opens the store. Fails with `InvalidInput` for a bad option, with `Unavailable` if the server can't be reached within
+ * 10 seconds, and with `Denied` if it refuses the user, is a standby, or lacks tables that the store may not create.
+ */
+export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
+  Layer.effect(Backend, make(options))
+
+/** Opens the store with settings from the configuration: `url`, `schema` and `namespace`, as in `Options`. */
+export const layerConfig = (
+  config: Config.Config<Options> = Config.all({
+    url: Config.String("url"),
+    schema: Config.String("schema").pipe(Config.withDefault(undefined)),
+    namespace: Config.String("namespace").pipe(Config.withDefault(undefined))
+  })
+): Layer.Layer<Backend, StoreError.StoreError | Config.ConfigError> =>
+  Layer.effect(Backend, Effect.flatMap(config, make))
+
+/**
+ * Returns one SQL statement that creates or upgrades the schema, for teams that migrate by hand. It is safe to run again.
+ * With `role`, it also grants that role all that a store needs. Throws `RangeError` for an invalid name.
+ */
+export const migrationSql = (
+  options: { readonly schema?: string | undefined; readonly role?: string | undefined } = {}
+): string => {
+  const { role, schema = defaults.schema } = options
+  if (!Schema.is(SchemaName)(schema))
+    throw new RangeError(`The name of a schema has at most 63 letters, digits, _ and -, but is "${schema}"`)
+  if (role !== undefined && !/^[^$\0]+$/.test(role))
+    throw new RangeError(`The name of a role must not be empty or contain $, but is "${role}"`)
+  return installSql(schema, role)
+}
+
+/** Opens the store until the scope closes. Fails as `layer` does. */
+export const make = Effect.fnUntraced(function* (given: Options) {
+  yield* checkFormat
+  const options = yield* resolve(given)
+  const { namespace, recentBytes, restartEpochs, schema } = options
+  const asked = MachineLimits.make({ ...limitsDefault, ...options.limits })
+  const limits = { ...asked, keyBytes: Math.min(asked.keyBytes, maxKeyBytes) }
+  const place = `schema "${schema}" of ${options.url === undefined ? "the given client" : withoutPassword(options.url)}`
+  const common = Struct.omit(options, ["namespace", "limits", "recentBytes", "restartEpochs"])
+  const { notifier, server } = yield* schemas.use([common], openSchema(common, place))
+  const label = `namespace "${namespace}" in ${place}`
+  const { announce } = notifier
+  const store = new PostgresStore({ server, announce, schema, namespace, label, limits, recentBytes, restartEpochs })
+  const { cache, commit } = store
+  const read = yield* ReadBatcher.make({ cache, send: store.read, maxCalls: maxReadCalls })
+  const changes = yield* ChangeReader.make(store, notifier)
+  yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
+  yield* read({ keys: [], ranges: [] })
+  return Backend.of({
+    capabilities: {
+      name: "postgres",
+      durability: server.session()?.isDurable === true ? "disk" : "memory",
+      reach: "network",
+      history: false,
+      rules,
+      limits
+    },
+    read,
+    commit,
+    changes,
+    outcome: (id) => outcome(commit, id),
+    raiseEpoch: store.raiseEpoch,
+    recentKeys: cache.recentKeys,
+    readCache: cache
+  })
+})
+
+const invalid = (problem: string) =>
+  StoreError.make(new StoreError.InvalidInput({ message: `${problem} Nothing was opened.` }))
+
+const defined = (options: object): object =>
+  Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
+
+/** Checks the options, and adds those of the address and the defaults. */
+const resolve = Effect.fnUntraced(function* ({ client, url: address, ...beside }: Options) {
+  if ((address === undefined) === (client === undefined))
+    return yield* Effect.fail(invalid("A PostgreSQL store needs either the option url or client."))
+  const given = { ...postgresFromText(address ?? "client"), ...defined(beside) }
+  const settings = yield* Effect.mapError(decodeAddress(address ?? "", PostgresSettings, given), (why) =>
+    invalid(`The options of the PostgreSQL store are invalid: ${why}.`)
+  )
+  const url = address === undefined ? undefined : settings.url
+  if ([url, settings.listenUrl].some((each) => each !== undefined && driverUrl(each) === undefined)) {
+    const problem = "This is not the address of a PostgreSQL server. Use postgres://user:password@host:5432/database."
+    return yield* Effect.fail(invalid(problem))
+  }
+  return { ...defaults, ...settings, url, config: client?.config }
+})
+
+type Resolved = Effect.Success<ReturnType<typeof resolve>>
+
+const schemas = new SharedResources<
+  { readonly server: Server.Server; readonly notifier: Notifier.Notifier },
+  StoreError.StoreError
+>()
+
+/** Opens what the stores of one schema share. */
+const openSchema = Effect.fnUntraced(function* (
+  options: Omit<Resolved, "namespace" | "limits" | "recentBytes" | "restartEpochs">,
+  place: string
+) {
+  const { listenUrl, pollMillis, schema, tls, url } = options
+  const ssl = tls === undefined ? {} : { ssl: tls }
+  const configOf = (address: string): PgConnection.Config => ({
+    url: Redacted.make(driverUrl(address)!),
+    ...(!address.includes("application_name=") && { applicationName: "weft" }),
+    ...ssl
+  })
+  const config = url === undefined ? { ...options.config, ...ssl } : configOf(url)
+  const server = yield* Server.make({ ...options, config })
+  yield* install(server, schema, options.migrate, place)
+  const { isDirect, isDurable } = server.session()!
+  if (!isDurable)
+    yield* Effect.logWarning(`The server of ${place} has fsync off, so a power cut can destroy the store. Turn it on.`)
+  const listenConfig = listenUrl === undefined ? (isDirect ? config : undefined) : configOf(listenUrl)
+  return { server, notifier: yield* Notifier.make({ server, schema, listenConfig, pollMillis }) }
+})

@@ -1,0 +1,259 @@
+/** The calls of one store to the SQL functions of its schema, and what the process learns from their responses. */
+import * as Effect from "effect/Effect"
+import { type CacheUpdate, epochAfter, ReadCache } from "@weft/domain/BackendKit"
+import type {
+  Cell,
+  CommitRecord,
+  CommitRequest,
+  Entry,
+  KeyChange,
+  Range,
+  ReadReply,
+  ReadRequest,
+  Reply
+} from "@weft/domain/core/commits/Commit"
+import * as Limits from "@weft/domain/core/commits/Limits"
+import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
+import * as StoreError from "@weft/domain/StoreError"
+import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
+import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
+import { type CallFailed, toStoreError } from "./postgresError.ts"
+import { quoted } from "./schemaSql.ts"
+import type { Server } from "./Server.ts"
+
+export interface Options {
+  readonly server: Server
+  /** Tells other processes of a commit. */
+  readonly announce: (namespace: string, version: Version) => void
+  readonly schema: string
+  readonly namespace: string
+  /** How messages name the store. */
+  readonly label: string
+  readonly limits: Limits.Limits
+  readonly recentBytes: number
+  readonly restartEpochs: number
+}
+
+/** Some commits after a version. */
+export interface LogPage {
+  /** The version of the store. */
+  readonly version: Version
+  /** The log has every commit after this version. */
+  readonly logStart: Version
+  readonly records: ReadonlyArray<CommitRecord>
+}
+
+type Column<A> = ReadonlyArray<A> | null
+
+interface Missed {
+  readonly missed_keys: Column<Uint8Array>
+  readonly missed_versions: Column<Version>
+}
+
+/** The result of `commit_batch`. */
+export interface CommitRow extends RepliesRow, Missed {
+  readonly store_version: Version
+  readonly change_keys: Column<Uint8Array>
+  readonly change_versions: Column<Version>
+}
+
+/** The result of `read_cells`. */
+interface CellsRow extends Missed {
+  readonly store_version: Version
+  readonly found_positions: Column<number>
+  readonly found_keys: ReadonlyArray<Uint8Array>
+  readonly found_versions: ReadonlyArray<Version>
+  readonly found_values: ReadonlyArray<Uint8Array>
+}
+
+/** A result of `read_log`. */
+interface LogRow {
+  readonly store_version: Version
+  readonly log_start: Version
+  readonly last_version: Version
+  readonly clients: Column<Uint8Array>
+  readonly sequences: ReadonlyArray<number>
+  readonly times: ReadonlyArray<number>
+  readonly keys: ReadonlyArray<Uint8Array>
+  readonly versions: ReadonlyArray<Version>
+  readonly old_versions: ReadonlyArray<Version>
+  readonly old_values: ReadonlyArray<Uint8Array | null>
+  readonly new_values: ReadonlyArray<Uint8Array | null>
+}
+
+/** A batch that is ready to be sent. */
+export interface EncodedBatch {
+  /** The arguments of `commit_batch`. */
+  readonly params: ReadonlyArray<unknown>
+  /** Call it with the result, once that is committed. Updates the read cache, and wakes the streams of all processes. */
+  readonly accept: (row: CommitRow) => ReadonlyArray<Reply>
+}
+
+export class PostgresStore {
+  readonly namespace: string
+  readonly cache = new ReadCache()
+  /** Called when a read or a commit has found a higher version than any before. */
+  onNewVersion: () => void = () => {}
+  isClosed = false
+  private readonly options: Options
+  private readonly settings: string
+  /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */
+  private seen: Version = -1
+
+  constructor(options: Options) {
+    const { limits, recentBytes, restartEpochs } = options
+    const settings = { ...limits, recentBytes, restartEpochs }
+    this.options = options
+    this.namespace = options.namespace
+    this.settings = arrayText(settingFields.map((name) => settings[name]))
+  }
+
+  /** The name of the schema, quoted for SQL. */
+  get schema(): string {
+    return quoted(this.options.schema)
+  }
+
+  /** The pool outlives the store while other stores use it. */
+  whileOpen<A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError.StoreError, R> {
+    return Effect.suspend((): Effect.Effect<A, E | StoreError.StoreError, R> =>
+      this.isClosed ? Effect.fail(StoreError.closedError()) : effect
+    )
+  }
+
+  readonly commit = (requests: ReadonlyArray<CommitRequest>) =>
+    Effect.suspend(() => {
+      const { limits } = this.options
+      if (requests.length <= limits.batchRequests) return this.send(requests, this.seen)
+      return Effect.succeed(requests.map(() => Limits.exceeded("batchRequests", limits, requests.length)))
+    })
+
+  /** The server begins an epoch for a process that claims the last version of the one before. */
+  readonly raiseEpoch = (above: Version): Effect.Effect<void, StoreError.StoreError> =>
+    Effect.flatMap(epochAfter(above), () =>
+      Effect.asVoid(this.send([], Math.max(this.seen, makeVersion(epochOf(above), maxNumber))))
+    )
+
+  /** The steps of `commit` before and after the call, for a caller that sends it within a transaction of its own. */
+  encode(requests: ReadonlyArray<CommitRequest>, seen: Version = this.seen): EncodedBatch {
+    const { announce, limits, namespace } = this.options
+    const refused = requests.map((request, i) => Limits.check(limits, request, i))
+    return {
+      params: [namespace, String(seen), String(this.cache.version()), this.settings, ...encodeBatch(requests, refused)],
+      accept: (row) => {
+        const { store_version: version } = row
+        const replies = decodeReplies(row, requests, refused, limits)
+        const own = recentKeysOf(row.change_keys, row.change_versions)
+        const recentKeys = [...recentKeysOf(row.missed_keys, row.missed_versions), ...own]
+        this.cache.addCommits(requests, replies, { version, recentKeys })
+        if (own.length > 0 || (seen >= 0 && epochOf(version) !== epochOf(seen))) announce(namespace, version)
+        this.see(version)
+        return replies
+      }
+    }
+  }
+
+  private send(
+    requests: ReadonlyArray<CommitRequest>,
+    seen: Version
+  ): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> {
+    if (this.isClosed) return Effect.fail(StoreError.closedError())
+    const { label, server } = this.options
+    const { accept, params } = this.encode(requests, seen)
+    const id = requests.find((request) => request.id !== undefined)?.id
+    const unknown = (why: string, cause?: unknown) => {
+      const message = `A commit was sent to ${label}, and its response is lost: ${why}. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.`
+      return StoreError.make(new StoreError.CommitUnknown({ message, ...id!, cause }))
+    }
+    const sql = `select * from ${this.schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8)`
+    return Effect.matchEffect(server.query<CommitRow>(sql, params), {
+      onFailure: (failure) =>
+        Effect.fail(failure.mayHaveRun && id ? unknown(failure.message, failure.cause) : this.toError(failure)),
+      onSuccess: ({ isResent, rows }) => {
+        const replies = accept(rows[0]!)
+        // The engine sends the batch again, and asks for the outcomes of these ids.
+        return isResent && id !== undefined && replies.some(({ _tag }) => _tag === "TooOld")
+          ? Effect.fail(unknown("the store no longer knows its outcome"))
+          : Effect.succeed(replies)
+      }
+    })
+  }
+
+  /** For `ReadBatcher`. */
+  readonly read = (
+    { keys, ranges }: ReadRequest,
+    since: Version
+  ): Effect.Effect<ReadReply & CacheUpdate, StoreError.StoreError> => {
+    const bounds = [ranges.map(({ start }) => bytesOf(start)), ranges.map(({ end }) => bytesOf(end))]
+    const params = [String(since), keys.map(bytesOf), ...bounds, arrayText(ranges.map(signedLimit))]
+    return Effect.map(this.call<CellsRow>("read_cells($1, $2, $3, $4, $5, $6, $7)", params), ([first]) => {
+      const row = first!
+      const cells: Array<Cell | undefined> = keys.map(() => undefined)
+      const found = ranges.map((): Array<Entry> => [])
+      row.found_positions?.forEach((position, i) => {
+        const cell = cellOf(row.found_values[i]!, row.found_versions[i]!)!
+        if (position > 0) cells[position - 1] = cell
+        else found[-position - 1]!.push({ key: keyOf(row.found_keys[i]!), cell })
+      })
+      const { store_version: version } = row
+      this.see(version)
+      return { version, cells, ranges: found, recentKeys: recentKeysOf(row.missed_keys, row.missed_versions) }
+    })
+  }
+
+  /** Returns the next commits after `from`, if the log has them. */
+  readLog(from: Version): Effect.Effect<LogPage, StoreError.StoreError> {
+    return Effect.map(this.call<LogRow>("read_log($1, $2, $3)", [String(from)]), (rows) => {
+      const { log_start: trimmedTo, store_version: version } = rows[0]!
+      const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
+      this.seen = Math.max(this.seen, version)
+      return { version, logStart, records: rows.flatMap(recordsOf).filter((record) => record.version > from) }
+    })
+  }
+
+  /** Calls a function that reads. If the store is new or may have lost commits, an empty batch opens it first. */
+  private call<Row extends { readonly store_version: Version }>(
+    invocation: string,
+    params: ReadonlyArray<unknown>
+  ): Effect.Effect<ReadonlyArray<Row>, StoreError.StoreError> {
+    if (this.isClosed) return Effect.fail(StoreError.closedError())
+    const sql = `select * from ${this.schema}.${invocation}`
+    return Effect.matchEffect(this.options.server.query<Row>(sql, [this.namespace, String(this.seen), ...params]), {
+      onFailure: (failure) => Effect.fail(this.toError(failure)),
+      onSuccess: ({ rows }) =>
+        rows[0]!.store_version === null
+          ? Effect.flatMap(this.commit([]), () => this.call<Row>(invocation, params))
+          : Effect.succeed(rows)
+    })
+  }
+
+  private see(version: Version): void {
+    if (version <= this.seen) return
+    this.seen = version
+    this.onNewVersion()
+  }
+
+  private toError(failure: CallFailed): StoreError.StoreError {
+    return toStoreError(this.options.label, failure)
+  }
+}
+
+/** The limit of a range as `read_cells` takes it. */
+const signedLimit = ({ limit = Infinity, reverse }: Range): number =>
+  Math.min(limit, Number.MAX_SAFE_INTEGER) * (reverse === true ? -1 : 1)
+
+const recordsOf = (row: LogRow): ReadonlyArray<CommitRecord> => {
+  if (row.clients === null) return []
+  const first = row.last_version - row.clients.length + 1
+  const changes = row.clients.map((): Array<KeyChange> => [])
+  row.versions.forEach((version, i) => {
+    const before = cellOf(row.old_values[i]!, row.old_versions[i]!)
+    changes[version - first]!.push({ key: keyOf(row.keys[i]!), before, after: cellOf(row.new_values[i]!, version) })
+  })
+  return row.clients.map((client, i) => ({
+    _tag: "Commit",
+    version: first + i,
+    id: { session: keyOf(client), sequence: row.sequences[i]! },
+    atMillis: row.times[i]!,
+    changes: changes[i]!.sort((a, b) => (a.key < b.key ? -1 : 1))
+  }))
+}

@@ -1,0 +1,169 @@
+/**
+ * A small pool of connections to one database, which all its stores share. A call is one statement in a transaction of its
+ * own, so it works through a pooler. It is sent again until the server answers, which the ids of commits make safe.
+ *
+ * The pool is never the user's: their transactions could hold all its connections while they wait for a read.
+ */
+import type * as PgConnection from "@effect/sql-pg/PgConnection"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
+import type { SqlError } from "effect/sql/SqlError"
+import * as StoreError from "@weft/domain/StoreError"
+import { CallFailed, callFailed, isTransient, maxRowBytes } from "./postgresError.ts"
+
+export interface Options {
+  readonly config: PgConnection.Config
+  readonly maxConnections: number
+  readonly replyMillis: number
+  readonly patienceMillis: number
+}
+
+/** What a connection has found out about its server. */
+export interface Session {
+  /** Whether no pooler is in between. A pooler may lose prepared statements and notifications. */
+  readonly isDirect: boolean
+  readonly isReadCommitted: boolean
+  /** Whether the server writes its commits to the disk. */
+  readonly isDurable: boolean
+}
+
+export interface Response<Row> {
+  readonly rows: ReadonlyArray<Row>
+  /** Whether an earlier attempt may have been committed. */
+  readonly isResent: boolean
+}
+
+export interface Server {
+  /** Runs a statement, and retries it for `patienceMillis`. The caller vouches for the type of its rows. */
+  readonly query: <Row>(sql: string, params?: ReadonlyArray<unknown>) => Effect.Effect<Response<Row>, CallFailed>
+  /** Opens a connection outside the pool. */
+  readonly connect: (config: PgConnection.Config) => Effect.Effect<PgConnection.PgConnection, SqlError, Scope.Scope>
+  /** Of the newest connection. `undefined` before the first. */
+  readonly session: () => Session | undefined
+}
+
+/** A server does not wait for the clock of a test. */
+export const withRealClock = Effect.provideService(Clock.Clock, Clock.Clock.defaultValue())
+
+/** Backoff between attempts, in milliseconds. */
+const minRetryMillis = 20
+const maxRetryMillis = 500
+
+/** How long to try to reach the server for the first time, in milliseconds. A failover may be in progress. */
+const maxOpenMillis = 10_000
+
+const loadDriver = Effect.tryPromise({
+  // A bundler accepts a missing package only if its import has a `catch`.
+  try: async () => ({
+    pool: await import("@effect/sql-pg/PgPool").catch((cause: unknown) => Promise.reject(cause)),
+    connection: await import("@effect/sql-pg/PgConnection").catch((cause: unknown) => Promise.reject(cause))
+  }),
+  catch: (cause) => {
+    const message = `The store "postgres" needs a package that is not installed. Nothing was opened. Run: npm install @effect/sql-pg`
+    return StoreError.make(new StoreError.Unavailable({ message, cause }))
+  }
+})
+
+const sessionSql = `select pg_backend_pid() as pid, current_setting('transaction_isolation') as isolation,
+  current_setting('transaction_read_only') as read_only, current_setting('fsync') as fsync`
+
+const inspect = (connection: PgConnection.PgConnection): Effect.Effect<Session, CallFailed> =>
+  connection.query(sessionSql, [], false).pipe(
+    Effect.mapError((error) => callFailed(error, false)),
+    Effect.flatMap(({ rows: [row = {}] }) =>
+      row["read_only"] === "on"
+        ? Effect.fail(new CallFailed({ kind: "standby", message: "it is a standby, or read-only", mayHaveRun: false }))
+        : Effect.succeed({
+            // A pooler makes up the number that it gives its clients.
+            isDirect: row["pid"] === connection.processId,
+            isReadCommitted: row["isolation"] === "read committed",
+            isDurable: row["fsync"] === "on"
+          })
+    )
+  )
+
+/** A commit must see what was committed while it waited for the lock. A database can have a default that hides that. */
+const send = (connection: PgConnection.PgConnection, session: Session, sql: string, params: ReadonlyArray<unknown>) =>
+  Effect.mapError(
+    session.isReadCommitted
+      ? connection.query(sql, params, session.isDirect)
+      : Effect.map(
+          connection.batch([{ sql: "begin isolation level read committed" }, { sql, params }, { sql: "commit" }]),
+          (results) => results[1]!
+        ),
+    (error) => callFailed(error, true)
+  )
+
+type Attempt = (sql: string, params: ReadonlyArray<unknown>) => Effect.Effect<PgConnection.Result, CallFailed>
+
+/** Makes the pool. It connects at the first call. */
+export const make = Effect.fnUntraced(function* (options: Options) {
+  const { maxConnections, replyMillis } = options
+  const driver = yield* loadDriver
+  const own = { multiplex: false, types: undefined, maxMessageSize: maxRowBytes }
+  const configOf = (config: PgConnection.Config) => ({ keepAlive: "10 seconds" as const, ...config, ...own })
+  const pool = yield* Effect.orDie(withRealClock(driver.pool.make({ ...configOf(options.config), maxConnections })))
+  const sessions = new WeakMap<PgConnection.PgConnection, Session & { readonly sinceMillis: number }>()
+  let newest: Session | undefined
+  /** When a call last had no response in time. The connections from before may all lead to a server that is gone. */
+  let silentMillis = -Infinity
+  const timedOut = Effect.suspend(() => {
+    silentMillis = performance.now()
+    const message = `none within ${replyMillis} ms (replyMillis)`
+    return Effect.fail(new CallFailed({ kind: "lost", message, mayHaveRun: true }))
+  })
+  const sendOn = (connection: PgConnection.PgConnection, sql: string, params: ReadonlyArray<unknown>) => {
+    const known = sessions.get(connection)
+    if (known === undefined)
+      return Effect.flatMap(inspect(connection), (session) => {
+        sessions.set(connection, { ...(newest = session), sinceMillis: performance.now() })
+        return send(connection, session, sql, params)
+      })
+    if (known.sinceMillis >= silentMillis) return send(connection, known, sql, params)
+    return Effect.fail(new CallFailed({ kind: "unreachable", message: "it has stopped to answer", mayHaveRun: false }))
+  }
+  const attempt: Attempt = (sql, params) =>
+    pool
+      .use((connection) =>
+        sendOn(connection, sql, params).pipe(
+          Effect.timeoutOrElse({ duration: replyMillis, orElse: () => timedOut }),
+          // It may be within a failed transaction, or lead to a server that is no longer the primary.
+          Effect.tapError(() => pool.invalidate(connection))
+        )
+      )
+      .pipe(Effect.mapError((error) => (error._tag === "SqlError" ? callFailed(error, false) : error)))
+  const server: Server = {
+    query: <Row>(sql: string, params: ReadonlyArray<unknown> = []) =>
+      Effect.suspend(() => {
+        const isOpening = newest === undefined
+        const patienceMillis = Math.min(options.patienceMillis, isOpening ? maxOpenMillis : Infinity)
+        const mayPass = (failure: CallFailed) => isTransient(failure) && !(isOpening && failure.kind === "standby")
+        return withRealClock(retried<Row>(attempt(sql, params), patienceMillis, mayPass))
+      }),
+    connect: (config) => driver.connection.make(configOf(config)),
+    session: () => newest
+  }
+  return server
+})
+
+const retried = <Row>(
+  attempt: ReturnType<Attempt>,
+  patienceMillis: number,
+  mayPass: (failure: CallFailed) => boolean
+): Effect.Effect<Response<Row>, CallFailed> => {
+  const untilMillis = performance.now() + patienceMillis
+  const next = (backoffMillis: number, isResent: boolean): Effect.Effect<Response<Row>, CallFailed> =>
+    Effect.matchEffect(attempt, {
+      // The statement determines its columns.
+      onSuccess: ({ rows }) => Effect.succeed({ rows: rows as ReadonlyArray<Row>, isResent }),
+      onFailure: (failure) => {
+        const { cause, kind, message } = failure
+        const mayHaveRun = isResent || failure.mayHaveRun
+        if (!mayPass(failure) || performance.now() >= untilMillis)
+          return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
+        return Effect.delay(next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun), backoffMillis)
+      }
+    })
+  return next(minRetryMillis, false)
+}

@@ -1,0 +1,261 @@
+/**
+ * Encodes a batch of commit requests for the SQL function `commit_batch`, and decodes its replies. Pure.
+ *
+ * The *program* is a list of numbers: for each request its `requestFields`, then its reads, ranges and writes. Indexes
+ * count from 1, as in SQL, and 0 means none.
+ */
+import { tooOld } from "@weft/domain/core/commits/Apply"
+import type {
+  CommitRequest,
+  Conflict,
+  Entry,
+  RangeCheck,
+  Refused,
+  Reply,
+  Write
+} from "@weft/domain/core/commits/Commit"
+import * as Limits from "@weft/domain/core/commits/Limits"
+import { duplicateAppend } from "@weft/domain/core/commits/Plan"
+import * as Writes from "@weft/domain/core/commits/Writes"
+import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
+import { fromCounter, Value } from "@weft/domain/core/values/Value"
+import { existsAfter } from "../shared/existsAfter.ts"
+import { arrayText, bytesOf, keyOf, valueOf } from "./columns.ts"
+
+export const settingFields = [
+  "outcomesPerSession",
+  "sessions",
+  "recentCommits",
+  "recentBytes",
+  "deleteRangeKeys",
+  "keyBytes",
+  "restartEpochs"
+] as const
+
+/** A request that the process has refused has only the `length` 1. The last three are counts. */
+export const requestFields = [
+  "length",
+  "client",
+  "sequence",
+  "resolvedBelow",
+  "base",
+  "isSeal",
+  "reads",
+  "ranges",
+  "writes"
+] as const
+
+/** With `after`, the `version` is the result of `existsAfter`. */
+export const readFields = ["slot", "version", "after"] as const
+
+/** Then come so many `writers`: the requests up to `after` that may write in the range. */
+export const rangeFields = ["start", "end", "version", "after", "entries", "entryCount", "writers"] as const
+
+/** `writeOperands` says what they mean for each kind. */
+export const writeFields = ["kind", "key", "value", "amount", "end", "suffix"] as const
+
+export const writeKinds = { Set: 0, Delete: 1, Add: 2, Count: 3, Append: 4, DeleteRange: 5, Take: 6 } as const
+
+/**
+ * A reply is its kind and then:
+ * - `committed`, `repeated` (committed by an earlier copy), `tooOld`: the version
+ * - `conflict`: the version, the request that it depends on, a count, and for each failed check its index (negative for a
+ *   range), the expected version and the actual one
+ * - any other: the index of the refused write, and one or two numbers for the message
+ */
+export const replyKinds = {
+  committed: 0,
+  conflict: 1,
+  tooOld: 2,
+  noCounter: 3,
+  unsafeSum: 4,
+  tooManyKeys: 5,
+  duplicateAppend: 6,
+  longKey: 7,
+  repeated: 8
+} as const
+
+/** Returns the SQL for each field of a record that begins at `array[start]`. A comment in it names the field. */
+export const field = <Name extends string>(array: string, start: string, names: ReadonlyArray<Name>) =>
+  // `fromEntries` forgets the names.
+  Object.fromEntries(names.map((name, i) => [name, `${array}[${start} + ${i} /* ${name} */]`])) as Record<Name, string>
+
+/** A version that is no whole number matches none. It must not fail the other requests of its batch. */
+const whole = (version: number): number => (Number.isSafeInteger(version) ? version : -1)
+
+class BatchWriter {
+  readonly slots = new Map<Key, number>()
+  readonly blobs: Array<Uint8Array> = []
+  readonly program: Array<number> = []
+  private readonly texts = new Map<string, number>()
+  private readonly batch: ReadonlyArray<CommitRequest>
+
+  constructor(batch: ReadonlyArray<CommitRequest>) {
+    this.batch = batch
+  }
+
+  request({ base, id, ranges, reads, resolvedBelow, seal, writes }: CommitRequest): void {
+    const { program } = this
+    const start = program.length
+    program.push(0, id === undefined ? 0 : this.text(id.session), id?.sequence ?? 0)
+    program.push(whole(resolvedBelow), whole(base))
+    if (seal === true) program.push(1, 0, 0, 0)
+    else {
+      program.push(0, reads.length, ranges.length, writes.length)
+      for (const { after, key, version } of reads) {
+        if (after === undefined) program.push(this.slot(key), whole(version), 0)
+        else program.push(this.slot(key), existsAfter(this.batch[after]!, key), after + 1)
+      }
+      for (const range of ranges) this.range(range)
+      writes.forEach((write, i) => program.push(writeKinds[write._tag], ...this.writeOperands(write, writes, i)))
+    }
+    program[start] = program.length - start
+  }
+
+  private range({ after = -1, end, entries, start, version }: RangeCheck): void {
+    const writers: Array<number> = []
+    for (let i = 0; i <= after; i++) if (Writes.mayWriteIn(this.batch[i]!, start, end)) writers.push(i + 1)
+    this.program.push(this.text(start), this.text(end), whole(version), after + 1)
+    this.program.push(entries === undefined ? 0 : this.blobs.push(joinEntries(entries)), entries?.length ?? 0)
+    this.program.push(writers.length, ...writers)
+  }
+
+  private writeOperands(
+    write: Write,
+    writes: ReadonlyArray<Write>,
+    index: number
+  ): readonly [key: number, value: number, amount: number, end: number, suffix: number] {
+    switch (write._tag) {
+      case "Set":
+        return [this.slot(write.key), this.blobs.push(write.value.bytes), 0, 0, 0]
+      case "Delete":
+        return [this.slot(write.key), 0, 0, 0, 0]
+      case "Add":
+        return [this.slot(write.key), 0, write.delta, 0, 0]
+      case "Count": {
+        let counted = 0
+        Writes.totalOf(writes, index, () => ++counted > 0)
+        return [this.slot(write.key), counted, write.delta, 0, 0]
+      }
+      case "Append":
+        return [this.text(write.prefix), this.blobs.push(write.value.bytes), write.index, 0, this.text(write.suffix)]
+      case "DeleteRange":
+        return [this.text(write.start), 0, 0, this.text(write.end), 0]
+      case "Take": {
+        const to = write.to === undefined ? 0 : this.text(write.to)
+        return [this.text(write.from), to, write.limit, this.text(prefixEnd(write.from)), this.text(write.suffix)]
+      }
+    }
+  }
+
+  private slot(key: Key): number {
+    return this.slots.get(key) ?? this.slots.set(key, this.slots.size + 1).size
+  }
+
+  private text(text: string): number {
+    let index = this.texts.get(text)
+    if (index === undefined) this.texts.set(text, (index = this.blobs.push(bytesOf(text))))
+    return index
+  }
+}
+
+/** For each entry: the length of its key (u32), the key, and the version (float64). */
+const joinEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array => {
+  const bytes = Buffer.allocUnsafe(entries.reduce((sum, { key }) => sum + 12 + key.length, 0))
+  let at = 0
+  for (const { key, version } of entries) {
+    at = bytes.writeUInt32BE(key.length, at)
+    at = bytes.writeDoubleBE(version, at + bytes.write(key, at, "latin1"))
+  }
+  return bytes
+}
+
+/**
+ * Returns the arguments `keys`, `blobs`, `program` and `times`. `refused[i]` is the reason why a request is not sent.
+ */
+export const encodeBatch = (
+  batch: ReadonlyArray<CommitRequest>,
+  refused: ReadonlyArray<Refused | undefined>
+): ReadonlyArray<unknown> => {
+  const to = new BatchWriter(batch)
+  batch.forEach((request, i) => (refused[i] === undefined ? to.request(request) : to.program.push(1)))
+  const times = batch.map(({ atMillis }) => atMillis)
+  return [Array.from(to.slots.keys(), bytesOf), to.blobs, arrayText(to.program), arrayText(times)]
+}
+
+/** The part of the result of `commit_batch` that has the replies. The `taken` arrays have an element for each cell. */
+export interface RepliesRow {
+  readonly lowest_base: number
+  readonly replies: ReadonlyArray<number>
+  readonly taken_requests: ReadonlyArray<number> | null
+  readonly taken_writes: ReadonlyArray<number> | null
+  readonly taken_keys: ReadonlyArray<Uint8Array> | null
+  readonly taken_values: ReadonlyArray<Uint8Array> | null
+}
+
+/** Returns the reply to each request of `batch`. */
+export const decodeReplies = (
+  row: RepliesRow,
+  batch: ReadonlyArray<CommitRequest>,
+  refused: ReadonlyArray<Refused | undefined>,
+  limits: Limits.Limits
+): ReadonlyArray<Reply> => {
+  let at = 0
+  const next = (): number => row.replies[at++]!
+  return batch.map((request, i): Reply => {
+    if (refused[i] !== undefined) return refused[i]
+    const kind = next()
+    if (kind === replyKinds.repeated) return { _tag: "Committed", version: next() }
+    if (kind === replyKinds.committed) return readCommitted(row, request, i + 1, next())
+    if (kind === replyKinds.conflict) return readConflict(next, request)
+    if (kind === replyKinds.tooOld) return tooOld(row.lowest_base, next())
+    return readRefusal(kind, request.writes[next() - 1]!, next, row, limits)
+  })
+}
+
+const readCommitted = (row: RepliesRow, { writes }: CommitRequest, request: number, version: number): Reply => {
+  if (!writes.some(({ _tag }) => _tag === "Take")) return { _tag: "Committed", version }
+  const taken = new Map<number, Array<Entry>>()
+  writes.forEach(({ _tag }, i) => _tag === "Take" && taken.set(i + 1, []))
+  const requests = row.taken_requests ?? []
+  for (let i = requests.indexOf(request); requests[i] === request; i++) {
+    const entry = { key: keyOf(row.taken_keys![i]!), cell: { value: valueOf(row.taken_values![i]!), version } }
+    taken.get(row.taken_writes![i]!)!.push(entry)
+  }
+  return { _tag: "Committed", version, taken: [...taken.values()] }
+}
+
+const readConflict = (next: () => number, request: CommitRequest): Conflict => {
+  const [version, dependsOn] = [next(), next() - 1]
+  const keys: Array<Conflict["keys"][number]> = []
+  const ranges: Array<Conflict["ranges"][number]> = []
+  for (let left = next(); left > 0; left--) {
+    const [index, expected, actual] = [next(), next(), next()]
+    if (index > 0) keys.push({ key: request.reads[index - 1]!.key, expected, actual })
+    else {
+      const range = request.ranges[-index - 1]!
+      ranges.push({ start: range.start, end: range.end, expected: range.version })
+    }
+  }
+  const conflict: Conflict = { _tag: "Conflict", keys, ranges, version }
+  return dependsOn < 0 ? conflict : { ...conflict, dependsOn }
+}
+
+const noCounter = new Value(new Uint8Array(3))
+
+const readRefusal = (kind: number, write: Write, next: () => number, row: RepliesRow, limits: Limits.Limits): Reply => {
+  const amount = next()
+  switch (write._tag) {
+    case "DeleteRange":
+      return Limits.exceeded("deleteRangeKeys", limits, amount, write.start)
+    case "Append":
+      return duplicateAppend(write.prefix, write.index)
+    case "Take":
+      return Limits.exceeded("keyBytes", limits, amount, keyOf(row.taken_keys![next() - 1]!))
+    default: {
+      const [value, delta] = kind === replyKinds.noCounter ? [noCounter, 0] : [fromCounter(amount), next()]
+      // The server has found that this addition fails.
+      return Writes.add(value, delta, write.key) as Refused
+    }
+  }
+}

@@ -1,0 +1,107 @@
+/**
+ * Says what an error of PostgreSQL or its driver means for a call, and for the person who reads it.
+ *
+ * The driver's `isRetryable` is no help: it is true for a lost response to a commit, and false for a server that restarts.
+ */
+import * as Data from "effect/Data"
+import type { SqlError } from "effect/sql/SqlError"
+import { maxEpoch } from "@weft/domain/core/commits/Version"
+import * as StoreError from "@weft/domain/StoreError"
+import { sqlStates } from "./openSql.ts"
+
+/**
+ * - `unreachable`: no connection, so nothing was sent
+ * - `lost`: sent, without a response
+ * - `busy`: refused for the moment
+ */
+type Kind = "unreachable" | "lost" | "busy" | "standby" | "denied" | "missing" | "tooLarge" | "epochsUsedUp" | "other"
+
+/** One attempt of a call has failed. */
+export class CallFailed extends Data.TaggedError("CallFailed")<{
+  readonly kind: Kind
+  /** What the server or the driver has said. */
+  readonly message: string
+  readonly cause?: unknown
+  /** Whether this attempt or an earlier one may have been committed. */
+  readonly mayHaveRun: boolean
+}> {}
+
+/** Whether another attempt may succeed. An address can lead to a standby for a moment during a failover. */
+export const isTransient = ({ kind }: CallFailed): boolean =>
+  kind === "unreachable" || kind === "lost" || kind === "busy" || kind === "standby"
+
+const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
+  [/^(28|42501|3D000)/, "denied"],
+  [/^25006/, "standby"],
+  [/^(3F000|42883|42P01|42704)/, "missing"],
+  [/^54000/, "tooLarge"],
+  [new RegExp(`^${sqlStates.epochsUsedUp}`), "epochsUsedUp"],
+  // A deadlock, too many connections, a wait for a lock, a cancelled statement, or a prepared one that is gone.
+  [/^(40|53300|55P03|57014|26000)/, "busy"]
+]
+
+/** What a pooler or Node's TLS says if a user or a certificate is not accepted. They have no SQLSTATE of their own. */
+const refusal =
+  /authentication failed|no such (user|database)|certificate|does not support (SSL|TLS)|refused (SSL|TLS)/i
+
+/** Classifies an error of the driver. `isSent`: whether the statement had a connection. */
+export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
+  const { _tag, cause } = error.reason
+  const fields: { code?: unknown; severity?: unknown; severityUnlocalized?: unknown } = Object(cause)
+  const message = cause instanceof Error && cause.message !== "" ? cause.message : String(fields.code ?? error.message)
+  const state = String(fields.code)
+  const known = kindsByState.find(([pattern]) => pattern.test(state))?.[1]
+  const failed = (kind: Kind) => new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" })
+  if (!isSent) {
+    const isRefused = _tag === "AuthenticationError" || refusal.test(message)
+    return failed(isRefused ? "denied" : (known ?? "unreachable"))
+  }
+  // Only an ERROR of the server proves that nothing was written. A FATAL one can follow the commit, as can a pooler's.
+  const isRolledBack = (fields.severityUnlocalized ?? fields.severity) === "ERROR" && !state.startsWith("08")
+  if (!isRolledBack) return failed("lost")
+  return failed(known ?? (/invalid memory alloc|string buffer/.test(message) ? "tooLarge" : "other"))
+}
+
+/** The most that PostgreSQL holds in one array or row, in bytes. */
+export const maxRowBytes = 2 ** 30
+
+export const migrationAdvice = "Let the owner of the database run the SQL that `weft postgres-sql --role ROLE` prints."
+
+/** `subject` names the store or its server. */
+export const toStoreError = (subject: string, { cause, kind, message: said }: CallFailed): StoreError.StoreError => {
+  const text = (what: string, advice: string) => `${what} ${subject}: ${said}. Nothing was written. ${advice}`
+  switch (kind) {
+    case "denied": {
+      const advice = said.includes("permission denied")
+        ? migrationAdvice
+        : "Check the address, password and certificates."
+      return StoreError.make(new StoreError.Denied({ message: text("PostgreSQL denies access to", advice) }))
+    }
+    case "standby": {
+      const message = text("PostgreSQL takes no writes for", "Name the primary in the address.")
+      return StoreError.make(new StoreError.Denied({ message }))
+    }
+    case "tooLarge": {
+      const message = text("A call is too large for", "Read or change less data at once.")
+      const limit = { limit: "maxRowBytes", max: maxRowBytes, actual: maxRowBytes + 1 }
+      return StoreError.make(new StoreError.LimitExceeded({ message, ...limit }))
+    }
+    case "epochsUsedUp": {
+      const message = text("No new epoch can begin for", "Copy the collections to another namespace.")
+      const limit = { limit: "maxEpoch", max: maxEpoch, actual: maxEpoch + 1 }
+      return StoreError.make(new StoreError.LimitExceeded({ message, ...limit }))
+    }
+    default: {
+      const [what, advice] = unavailable[kind]
+      return StoreError.make(new StoreError.Unavailable({ message: text(what, advice), cause }))
+    }
+  }
+}
+
+const unavailable = {
+  unreachable: ["There is no connection to", "Check the address, and that the server runs."],
+  lost: ["No response came from", "Check the server and the network."],
+  busy: ["PostgreSQL is too busy for", "Look for waiting sessions in pg_stat_activity."],
+  missing: ["Tables or functions are missing for", "If the schema was dropped, restore it, or restart this process."],
+  other: ["PostgreSQL has failed a call to", "Look at the log of the server."]
+} as const

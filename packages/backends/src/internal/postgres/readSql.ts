@@ -1,0 +1,117 @@
+/**
+ * The SQL that reads cells and the log. The functions are `stable`, so all their statements see one snapshot. They take no
+ * lock. They return no version if the store has to be opened first (`openSql.ts`).
+ *
+ * Versions leave the server as float8, which holds each safe integer, and which the driver reads as a number.
+ */
+import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
+import { isIntact, planSettings } from "./openSql.ts"
+
+/** Most keys that a response brings for the read cache of its process. */
+const maxMissedKeys = 8192
+
+/** A page of the log ends with the row that reaches one of these limits. */
+const maxPage = { commits: 1024, bytes: 1024 * 1024 }
+
+/**
+ * Sets `missed_keys` and `missed_versions` to the changes after the version `cached`, for a read cache. They stay null if
+ * there are none, or if they are forgotten or too many.
+ */
+export const loadMissedKeys = (schema: string): string => `
+  if cached < head.version and cached >= greatest(head.log_start, head.version - ${maxRecentCommits}) then
+    select array_agg(m.key), array_agg(m.version) into missed_keys, missed_versions
+    from (
+      select unnest(l.keys) as key, unnest(l.versions) as version from ${schema}.log l
+      where l.store = head.id and l.version > cached order by l.version limit ${maxMissedKeys + 1}
+    ) m having count(*) <= ${maxMissedKeys};
+  end if;`
+
+const readCells = (schema: string): string => `
+-- Reads keys and ranges. A negative limit reads its range from the end. The "found" arrays have an element for each
+-- cell. Its position is that of its key, or minus that of its range.
+create or replace function ${schema}.read_cells(
+  namespace text, seen bigint, cached bigint, wanted bytea[], starts bytea[], ends bytea[], limits bigint[],
+  out store_version float8, out missed_keys bytea[], out missed_versions float8[],
+  out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
+) language plpgsql stable ${planSettings} as $$
+declare
+  head ${schema}.heads;
+begin
+  select * into head from ${schema}.heads where name = namespace;
+  if not ${isIntact} then
+    return;
+  end if;
+  store_version := head.version;
+  ${loadMissedKeys(schema)}
+  if cardinality(wanted) > 0 then
+    select array_agg(w.position), array_agg(null::bytea), array_agg(c.version), array_agg(c.value)
+    into found_positions, found_keys, found_versions, found_values
+    from unnest(wanted) with ordinality w(key, position),
+      lateral (select version, value from ${schema}.cells where store = head.id and key = w.key limit 1) c;
+  end if;
+  if cardinality(starts) > 0 then
+    select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
+      found_versions || array_agg(c.version::float8), found_values || array_agg(c.value)
+    into found_positions, found_keys, found_versions, found_values
+    from unnest(starts, ends, limits) with ordinality r(start_key, end_key, most, position), lateral (
+      (select * from ${schema}.cells where r.most > 0 and store = head.id and key >= r.start_key and key < r.end_key
+        order by key limit abs(r.most))
+      union all
+      (select * from ${schema}.cells where r.most < 0 and store = head.id and key >= r.start_key and key < r.end_key
+        order by key desc limit abs(r.most))
+    ) c;
+  end if;
+end $$;
+`
+
+const readLog = (schema: string): string => `
+-- Returns the rows of the log after a version, one page of them. Without any, it returns one row that has only the head.
+create or replace function ${schema}.read_log(namespace text, seen bigint, after_version bigint)
+returns table (
+  store_version float8, log_start float8, last_version float8, clients bytea[], sequences float8[], times float8[],
+  keys bytea[], versions float8[], old_versions float8[], old_values bytea[], new_values bytea[]
+) language plpgsql stable ${planSettings} as $$
+declare
+  head ${schema}.heads;
+  batch record;
+  max_total_bytes bigint;
+begin
+  select * into head from ${schema}.heads where name = namespace;
+  if ${isIntact} then
+    store_version := head.version;
+    log_start := head.log_start;
+  end if;
+  if (after_version >= log_start and after_version < store_version) is not true then
+    return next;
+    return;
+  end if;
+  for batch in select * from ${schema}.log l where l.store = head.id and l.version > after_version order by l.version loop
+    last_version := batch.version;
+    clients := batch.clients;
+    sequences := batch.sequences;
+    times := batch.times;
+    keys := batch.keys;
+    versions := batch.versions;
+    old_versions := batch.old_versions;
+    old_values := batch.old_values;
+    new_values := batch.new_values;
+    return next;
+    max_total_bytes := coalesce(max_total_bytes, batch.total_bytes + ${maxPage.bytes});
+    exit when batch.version >= after_version + ${maxPage.commits} or batch.total_bytes >= max_total_bytes;
+  end loop;
+end $$;
+`
+
+const readVersions = (schema: string): string => `
+-- The version of each store, in the order of the names. Null if the store has to be opened first.
+create or replace function ${schema}.read_versions(namespaces text[]) returns float8[]
+language plpgsql stable ${planSettings} as $$
+begin
+  return array(
+    select (select h.version from ${schema}.heads h where h.name = n.name and h.is_marked)
+    from unnest(namespaces) with ordinality n(name, position) order by n.position
+  );
+end $$;
+`
+
+export const readSql = (schema: string): string => readCells(schema) + readLog(schema) + readVersions(schema)

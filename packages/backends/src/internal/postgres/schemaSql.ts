@@ -1,0 +1,131 @@
+/**
+ * The tables of the PostgreSQL store, and the statement that creates or upgrades them together with their functions.
+ * One schema holds any number of stores. Nothing needs a superuser or an extension.
+ */
+import { commitSql } from "./commitSql.ts"
+import { openSql } from "./openSql.ts"
+import { readSql } from "./readSql.ts"
+
+/** The number of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded. */
+export const schemaFormat = 1
+
+/** Quotes a name for SQL. */
+export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
+
+/** Dead rows after which a table is vacuumed. The default, a share of the table, lets a queue fill up with them. */
+const vacuumOften = "autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 5000"
+
+/** Rows of arrays stay in their page while they fit, and are not compressed. */
+const uncompressed = (table: string, columns: ReadonlyArray<string>): string =>
+  `alter table ${table}\n  ${columns.map((column) => `alter ${column} set storage external`).join(",\n  ")};`
+
+const tablesSql = (schema: string): string => `
+create table ${schema}.format (version int not null);
+insert into ${schema}.format values (0);
+
+-- One row for each store. Few commits update it.
+create table ${schema}.stores (
+  id int generated always as identity primary key,
+  name text collate "C" not null unique,
+  epoch_start bigint not null,                 -- the version at which this epoch began
+  log_start bigint not null,                   -- the log has every commit after this version
+  version_watermark bigint not null default 0, -- the lowest base of a request whose client is unknown
+  client_count int not null default 0,
+  timeline text,                               -- where the store was when it got its mark
+  restarts_until timestamptz                   -- each epoch that a restart begins moves this on by a week
+);
+
+create table ${schema}.cells (
+  store int not null,
+  key bytea not null,
+  version bigint not null,
+  value bytea not null,
+  primary key (store, key)
+) with (fillfactor = 70, ${vacuumOften});
+
+-- One row for each batch that changed cells. The last row has the version of the store. Rows are never updated, because
+-- the updates of one row get slower and slower while any transaction on the server stays open.
+create table ${schema}.log (
+  store int not null,
+  version bigint not null,     -- of the last commit of the batch
+  total_bytes bigint not null, -- of this row and all earlier ones of the epoch
+  -- One element for each commit.
+  clients bytea[] not null,
+  sequences bigint[] not null,
+  times float8[] not null,
+  -- One element for each change of a key. A null value is an absent cell.
+  keys bytea[] not null,
+  versions bigint[] not null,
+  old_versions bigint[] not null,
+  old_values bytea[] not null,
+  new_values bytea[] not null,
+  primary key (store, version)
+) with (toast_tuple_target = 8160, ${vacuumOften});
+${uncompressed(`${schema}.log`, ["clients", "sequences", "times", "keys", "versions", "old_versions", "old_values", "new_values"])}
+
+-- The outcomes of each client's requests. A batch replaces the row by one of the next revision, for the same reason.
+create table ${schema}.clients (
+  store int not null,
+  name bytea not null,
+  revision bigint not null,
+  used_at timestamptz not null,
+  sequence_watermark bigint not null, -- lower sequences are forgotten and refused
+  first_sequence bigint not null,     -- lower ones may have had an outcome before the store forgot this client
+  version_watermark bigint not null,  -- above the base of each recorded request
+  sequences bigint[] not null,
+  outcomes bigint[] not null,         -- v + 1: committed at version v. -1: rejected
+  primary key (store, name, revision)
+) with (toast_tuple_target = 8160, ${vacuumOften});
+${uncompressed(`${schema}.clients`, ["sequences", "outcomes"])}
+
+-- Shows that a store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion or a physical
+-- restore. After a logical restore, "written_by" is no longer the transaction that wrote the row.
+create unlogged table ${schema}.marks (store int primary key, written_by xid);
+
+-- Each store with its version. "is_marked" is null if the mark is gone, and false if it was restored.
+create view ${schema}.heads as
+select s.*, coalesce(l.version, s.log_start) as version, coalesce(l.total_bytes, 0) as total_bytes,
+  (select m.written_by = m.xmin from ${schema}.marks m where m.store = s.id) as is_marked
+from ${schema}.stores s
+left join lateral (
+  select version, total_bytes from ${schema}.log where store = s.id order by version desc limit 1
+) l on true;
+`
+
+const grantsSql = (schema: string, role: string): string => `
+grant usage on schema ${schema} to ${role};
+grant select, insert, update, delete on all tables in schema ${schema} to ${role};
+grant execute on all functions in schema ${schema} to ${role};
+`
+
+/**
+ * Returns one statement that brings a schema to `schemaFormat`, and does nothing if it is there already. Many processes
+ * may run it at once. `name` must be a valid `SchemaName`.
+ */
+export const installSql = (name: string, role?: string): string => {
+  const schema = quoted(name)
+  return `-- The tables and functions of Weft, format ${schemaFormat}. It is safe to run this again.
+do $weft$
+declare
+  installed int := 0;
+begin
+perform pg_advisory_xact_lock(hashtext('weft'), hashtext('${name}'));
+-- "if not exists" would need the right to create schemas even if this one is there.
+if not exists (select from pg_namespace where nspname = '${name}') then
+  create schema ${schema};
+end if;
+if exists (select from pg_tables where schemaname = '${name}' and tablename = 'format') then
+  select version into installed from ${schema}.format;
+end if;
+
+if installed < 1 then
+${tablesSql(schema)}
+end if;
+
+if installed < ${schemaFormat} then
+${[openSql, readSql, commitSql].map((functionsSql) => functionsSql(schema)).join("")}
+update ${schema}.format set version = ${schemaFormat};
+end if;
+${role === undefined ? "" : grantsSql(schema, quoted(role))}end $weft$;
+`
+}

@@ -1,0 +1,192 @@
+/**
+ * The part of `commit_batch` (`commitSql.ts`) that applies the writes of one request to `cell_values`. It repeats
+ * `core/commits/Plan.ts`. It remembers what it has overwritten, for the log, and in case a later write is refused.
+ */
+import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
+import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
+import { field, replyKinds, requestFields, settingFields, writeFields, writeKinds } from "./commitCodec.ts"
+
+const request = field("program", "request_at", requestFields)
+const write = field("program", "cursor_at", writeFields)
+const setting = field("settings", "1", settingFields)
+
+export const writeVariables = `
+  -- The slots that the request has written, with their values before it. By slot: the last request that wrote it.
+  written_count int;
+  written_slots int[];
+  overwritten bytea[];
+  written_by int[];
+  appended_by int[];
+  refusal bigint[];
+  slot int;
+  new_key bytea;
+  new_value bytea;
+  delta bigint;
+  counter bigint;
+  -- A hash table of the first "hashed_count" keys: the first slot of each bucket, and by slot the next one.
+  hashed_count int := 0;
+  bucket int;
+  buckets int[];
+  next_in_bucket int[];
+  -- The first cells of a range.
+  max_cells bigint;
+  loaded_keys bytea[];
+  loaded_versions bigint[];
+  loaded_values bytea[];
+  range_slots int[];
+  source_slot int;
+  -- What the takes of the request have moved so far.
+  moved_count int;
+  moved_bytes bigint;`
+
+/** The slots `s` whose keys are from `start_key` to `end_key`. */
+export const slotsInRange =
+  "select s from generate_series(1, cardinality(keys)) s where keys[s] >= start_key and keys[s] < end_key"
+
+/** Writes a value, or null, to a slot. */
+const put = (slot: string, value: string): string => `
+            if written_by[${slot}] is distinct from request then
+              written_by[${slot}] := request;
+              written_count := written_count + 1;
+              written_slots[written_count] := ${slot};
+              overwritten[written_count] := cell_values[${slot}];
+            end if;
+            cell_values[${slot}] := ${value};`
+
+/** Refuses the request because of its write `i`. */
+const refuse = (kind: number, amount = "0"): string =>
+  `refusal := array[${kind}, i, ${amount}]::bigint[]; exit each_write;`
+
+/** Sets `slot` to that of a new cell. */
+const addSlot = (key: string, version: string, value: string): string => `
+              keys := array_append(keys, ${key});
+              slot := cardinality(keys);
+              cell_versions[slot] := ${version};
+              cell_values[slot] := ${value};`
+
+const bucketOf = (key: string): string => `hashtext(encode(${key}, 'hex')) & 1023`
+
+/** Sets `slot` to that of `new_key`, or to null. A search of all keys would make a request of many appends quadratic. */
+const findSlot = `
+            while hashed_count < cardinality(keys) loop
+              hashed_count := hashed_count + 1;
+              bucket := ${bucketOf("keys[hashed_count]")};
+              next_in_bucket[hashed_count] := buckets[bucket];
+              buckets[bucket] := hashed_count;
+            end loop;
+            slot := buckets[${bucketOf("new_key")}];
+            while keys[slot] <> new_key loop
+              slot := next_in_bucket[slot];
+            end loop;`
+
+/**
+ * Sets `range_slots` to the first `max_cells` present cells from `start_key` to `end_key`. It loads no more stored cells
+ * once their values exceed `maxBytes`.
+ */
+const loadRange = (schema: string, maxBytes?: number): string => `
+          select array_agg(c.key), array_agg(c.version), array_agg(c.value) into loaded_keys, loaded_versions, loaded_values
+          from (
+            select *, sum(length(value)) over (order by key rows unbounded preceding) - length(value) as bytes_before
+            from ${schema}.cells
+            where store = head.id and key >= start_key and key < end_key and key not in (select keys[s] from (${slotsInRange}) r)
+            order by key limit max_cells
+          ) c${maxBytes === undefined ? "" : ` where c.bytes_before <= ${maxBytes}`};
+          for n in 1 .. coalesce(cardinality(loaded_keys), 0) loop${addSlot("loaded_keys[n]", "loaded_versions[n]", "loaded_values[n]")}
+          end loop;
+          range_slots := array(${slotsInRange} and cell_values[s] is not null order by keys[s] limit max_cells);`
+
+const deleteRange = (schema: string): string => `
+          start_key := blobs[${write.key}];
+          end_key := blobs[${write.end}];
+          max_cells := ${setting.deleteRangeKeys} + 1;${loadRange(schema)}
+          if cardinality(range_slots) = max_cells then
+            ${refuse(replyKinds.tooManyKeys, "max_cells")}
+          end if;
+          foreach slot in array range_slots loop${put("slot", "null")}
+          end loop;`
+
+/** For a `Count`, adds the absent keys among the next writes to `delta`. The process has cut their number. */
+const countAbsent = `
+          for n in 1 .. ${write.value} loop
+            if cell_values[${field("program", `cursor_at + n * ${writeFields.length}`, writeFields).key}] is null then
+              delta := delta + 1;
+            end if;
+          end loop;`
+
+/** A counter is a header of three bytes and a float64, which holds a safe integer. */
+const add = `
+          slot := ${write.key};
+          delta := ${write.amount};${countAbsent}
+          if delta <> 0 or ${write.kind} = ${writeKinds.Add} then
+            if length(cell_values[slot]) <> 11 or get_byte(cell_values[slot], 0) <> 1 then
+              ${refuse(replyKinds.noCounter)}
+            end if;
+            -- SQL can't read a float from bytes. So this takes its sign, exponent and mantissa from the bits.
+            counter := ('x' || encode(substr(cell_values[slot], 4), 'hex'))::bit(64)::bigint;
+            counter := case when counter << 1 <> 0 then
+              (((counter & ${2 ** 52 - 1}) | ${2 ** 52}) >> (1075 - ((counter >> 52) & 2047))::int) * (case when counter < 0 then -1 else 1 end)
+              else 0 end;
+            if abs(counter + delta) > ${Number.MAX_SAFE_INTEGER} then
+              ${refuse(replyKinds.unsafeSum, "counter, delta")}
+            end if;${put("slot", "decode('010000', 'hex') || float8send(counter + delta)")}
+          end if;`
+
+/** An appended key is always new to the store, but the batch may have named it. */
+const append = `
+          new_key := blobs[${write.key}] || decode('${stampBytes(0, 0).charCodeAt(0).toString(16)}', 'hex')
+            || int8send(current_version + 1) || substr(int4send(${write.amount}::int), 3) || blobs[${write.suffix}];${findSlot}
+          if slot is null then${addSlot("new_key", "0", "null")}
+          elsif appended_by[slot] = request then
+            ${refuse(replyKinds.duplicateAppend)}
+          end if;
+          appended_by[slot] := request;${put("slot", `blobs[${write.value}]`)}`
+
+const take = (schema: string): string => `
+          start_key := blobs[${write.key}];
+          end_key := blobs[${write.end}];
+          max_cells := greatest(1, least(${write.amount}, ${maxTakenKeys} - moved_count));${loadRange(schema, maxTakenBytes)}
+          foreach source_slot in array range_slots loop
+            new_value := cell_values[source_slot];
+            new_key := case when ${write.value} = 0 then keys[source_slot]
+              else blobs[${write.value}] || substr(keys[source_slot], length(start_key) + 1) || blobs[${write.suffix}] end;
+            exit when source_slot <> range_slots[1] and moved_bytes + length(new_key) + length(new_value) > ${maxTakenBytes};
+            taken_requests := array_append(taken_requests, request);
+            taken_writes := array_append(taken_writes, i);
+            taken_values := array_append(taken_values, new_value);
+            if length(new_key) > ${setting.keyBytes} then
+              -- The reply needs the key that can't be moved.
+              taken_keys := array_append(taken_keys, keys[source_slot]);
+              ${refuse(replyKinds.longKey, "length(new_key), cardinality(taken_keys)")}
+            end if;
+            taken_keys := array_append(taken_keys, new_key);
+            moved_count := moved_count + 1;
+            moved_bytes := moved_bytes + length(new_key) + length(new_value);${put("source_slot", "null")}
+            continue when ${write.value} = 0;${findSlot}
+            if slot is null then
+              select array[c.version], array[c.value] into loaded_versions, loaded_values
+              from ${schema}.cells c where c.store = head.id and c.key = new_key;${addSlot("new_key", "coalesce(loaded_versions[1], 0)", "loaded_values[1]")}
+            end if;${put("slot", "new_value")}
+          end loop;`
+
+/** Applies the writes from `cursor_at` on. Sets `refusal` to the reply if one of them is refused. */
+export const applyWrites = (schema: string): string => `
+      written_count := 0;
+      moved_count := 0;
+      moved_bytes := 0;
+      refusal := null;
+      <<each_write>>
+      for i in 1 .. ${request.writes} loop
+        if ${write.kind} <= ${writeKinds.Delete} then
+          -- Set, or Delete, whose value is null.
+          slot := ${write.key};${put("slot", `blobs[${write.value}]`)}
+        elsif ${write.kind} <= ${writeKinds.Count} then
+          -- Add or Count.${add}
+        elsif ${write.kind} = ${writeKinds.Append} then
+          -- Append.${append}
+        elsif ${write.kind} = ${writeKinds.DeleteRange} then
+          -- DeleteRange.${deleteRange(schema)}
+        else
+          -- Take.${take(schema)}
+        end if;
+        cursor_at := cursor_at + ${writeFields.length};
+      end loop;`

@@ -1,0 +1,22 @@
+/** Prepares a read that depends on an earlier request, for stores whose server validates the batch. Pure. */
+import type { CommitRequest } from "@weft/domain/core/commits/Commit"
+import * as Writes from "@weft/domain/core/commits/Writes"
+import type { Key } from "@weft/domain/core/keys/Key"
+import { stampLength } from "@weft/domain/core/keys/KeyCodec"
+
+/**
+ * Whether a key exists after a request: 1, 0, or -v if it exists only if the request takes effect at version v (an
+ * append).
+ */
+export const existsAfter = (request: CommitRequest, key: Key): number => {
+  const others = request.writes.filter(({ _tag }) => _tag !== "Append")
+  if (Writes.leavesPresent({ ...request, writes: others }, 0, key)) return 1
+  for (const write of request.writes) {
+    if (write._tag !== "Append") continue
+    const at = write.prefix.length
+    if (key.length !== at + stampLength + write.suffix.length || !key.startsWith(write.prefix)) continue
+    const version = [1, 2, 3, 4, 5, 6, 7, 8].reduce((sum, i) => sum * 256 + key.charCodeAt(at + i), 0)
+    if (Number.isSafeInteger(version) && Writes.leavesPresent(request, version, key)) return -version
+  }
+  return 0
+}

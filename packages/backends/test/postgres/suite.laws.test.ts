@@ -1,0 +1,34 @@
+/**
+ * The PostgreSQL store against the contract: directly, and behind PgBouncer with small limits, so that it forgets.
+ * `WEFT_SCALE=full`: both with both limits.
+ */
+import { Effect, Layer } from "effect"
+import { BackendSuite } from "@weft/domain/testing"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { onPgBouncer, onPostgres, type OnPostgres } from "../services/onPostgres.ts"
+
+const isFull = process.env["WEFT_SCALE"] === "full"
+
+let namespaces = 0
+
+const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBackend.Options["limits"]): void =>
+  BackendSuite.suite(name, {
+    methods: ["effect"],
+    layer: () => {
+      const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollMillis: 10 }
+      const layer = () => Layer.fresh(PostgresBackend.layer(options))
+      // As a crash does.
+      const loseMarks = Effect.promise(() => server().ask("delete from weft.marks"))
+      return { layer: layer(), reopen: layer(), newEpoch: Layer.unwrap(Effect.as(loseMarks, layer())) }
+    }
+  })
+
+onPostgres("the contract on PostgreSQL", (on) => {
+  suite("postgres", on)
+  if (isFull) suite("postgres, small limits", on, BackendSuite.smallLimits)
+})
+
+onPgBouncer("the contract behind PgBouncer", (on) => {
+  suite("pgbouncer, small limits", on, BackendSuite.smallLimits)
+  if (isFull) suite("pgbouncer", on)
+})
