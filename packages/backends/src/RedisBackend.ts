@@ -5,9 +5,12 @@
  * the next batch. The settings of the server determine what an acknowledged commit survives.
  * `capabilities.durability` is "disk" only if every reply follows a sync of the append-only file.
  *
+ * All stores of a process that have the same address, user and `replyMillis` share their connections.
+ *
  * Needs the package `redis` (`npm install redis`) and Redis 7.0 or later. docs/internals/REDIS.md has the settings.
  */
 import { setTimeout as sleep } from "node:timers/promises"
+import type * as Cause from "effect/Cause"
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -21,17 +24,19 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as StoreError from "@weft/domain/StoreError"
 import { batchLength, endBytes, readReplies, stampType, writeBatch } from "./internal/redis/commitCodec.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
-import { connect, scriptOf } from "./internal/redis/Connection.ts"
+import { SharedResources } from "./internal/shared/SharedResources.ts"
+import { connect, type Connection, scriptOf } from "./internal/redis/Connection.ts"
 import { ChangeReader } from "./internal/redis/ChangeReader.ts"
-import { Health } from "./internal/redis/Health.ts"
 import { type Location, locate, withAddress } from "./internal/redis/location.ts"
 import { commitScriptText } from "./internal/redis/luaCommit.ts"
+import type { Topology } from "./internal/redis/Primary.ts"
 import { readScriptText } from "./internal/redis/luaRead.ts"
 import type { Writer } from "./internal/shared/msgpack.ts"
 import { readRecentKeys, readReply, writeRead } from "./internal/redis/readCodec.ts"
 import { toStoreError, failureOf, isTransient } from "./internal/redis/redisError.ts"
 import { CallFailed, Server } from "./internal/redis/Server.ts"
 import { signalsOf } from "./internal/redis/signals.ts"
+import { discover } from "./internal/redis/topology.ts"
 
 export interface Options extends Location {
   /** Longest wait for one response before the call is sent again, in milliseconds. 3,000 by default. */
@@ -84,16 +89,8 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
   const options = yield* withAddress(asGiven)
   const given = MachineLimits.make({ ...limitsDefault, ...options.limits })
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
-  const { storeLabel, target } = yield* locate(options)
-  const opening = retryWhileUnreachable(storeLabel, () =>
-    connect({ ...target, replyMillis: options.replyMillis ?? 3000 })
-  )
-  const connection = yield* Effect.acquireRelease(opening, (connection) => Effect.sync(() => connection.close()))
-  const health = yield* Effect.acquireRelease(
-    Effect.sync(() => new Health(connection)),
-    (health) => Effect.sync(() => health.close())
-  )
-  const settings = yield* checkSettings(health, storeLabel)
+  const { connection, failoverMillis, storeLabel } = yield* openConnection(options)
+  const settings = yield* checkSettings(connection, storeLabel)
   const recentBytes =
     options.recentBytes ?? Math.min(recentBytesDefault, Math.floor((settings.maxMemoryBytes ?? Infinity) / 8))
   const encodeBatch = batchEncoder(limits, recentBytes)
@@ -105,15 +102,13 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     {
       storeLabel,
       cache,
-      failoverMillis:
-        options.failoverMillis ?? connection.failoverMillis ?? settings.nodeTimeoutMillis ?? failoverMillisDefault,
+      failoverMillis: options.failoverMillis ?? failoverMillis ?? settings.nodeTimeoutMillis ?? failoverMillisDefault,
       patienceMillis: options.patienceMillis ?? 30_000
     },
     [commitScript, emptyBatch],
     [readScript, emptyRead]
   )
   yield* Effect.tryPromise({ try: (signal) => server.call(commitScript, emptyBatch, signal), catch: asStoreError })
-  server.onServerReplaced = () => health.startOver()
   const changeReader = yield* Effect.acquireRelease(
     Effect.sync(() => new ChangeReader(connection, () => server.call(readScript, emptyRead))),
     (changeReader) => Effect.sync(() => changeReader.close())
@@ -125,7 +120,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     capabilities: {
       name: "redis",
       get durability() {
-        return health.isDurable ? ("disk" as const) : ("memory" as const)
+        return connection.health.isDurable ? ("disk" as const) : ("memory" as const)
       },
       reach: "network",
       history: false,
@@ -145,6 +140,28 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     readCache: cache
   })
 })
+
+/** The connections of this process, by their settings. */
+const topologies = new SharedResources<Topology, Cause.UnknownError>()
+
+const openConnection = Effect.fnUntraced(function* (options: Options) {
+  const { keys, storeLabel, target } = yield* locate(options)
+  const settings = { ...target, replyMillis: options.replyMillis ?? 3000 }
+  const discovered = Effect.acquireRelease(
+    retryWhileUnreachable(() => discover(settings)),
+    (topology) => Effect.sync(topology.close)
+  )
+  const topology = yield* Effect.mapError(topologies.use([settings], discovered), openingError(storeLabel))
+  const connected = retryWhileUnreachable(() => connect(topology, keys, settings.replyMillis))
+  const connection = yield* Effect.mapError(connected, openingError(storeLabel))
+  yield* Effect.addFinalizer(() => Effect.sync(() => connection.close()))
+  const runSync = Effect.runSyncWith(yield* Effect.context<never>())
+  connection.onPolling = () => runSync(warnOnce(pollingWarning, `${storeLabel}: `))
+  return { connection, storeLabel, failoverMillis: topology.failoverMillis?.() }
+})
+
+const pollingWarning =
+  "Many stores wait for changes, and their Redis user may not use channels. Some notice a commit up to a second late. Give the user the right to publish and subscribe."
 
 const batchEncoder =
   (limits: Limits, recentBytes: number): CommitContext["encodeBatch"] =>
@@ -172,8 +189,9 @@ const warnOnce = (warning: string, subject = ""): Effect.Effect<void> => {
 }
 
 /** Rejects a server that is too old or may evict keys, and warns of settings that can lose data. */
-const checkSettings = Effect.fnUntraced(function* (health: Health, storeLabel: string) {
-  const settings = yield* retryWhileUnreachable(storeLabel, () => health.start())
+const checkSettings = Effect.fnUntraced(function* (connection: Connection, storeLabel: string) {
+  const read = retryWhileUnreachable(() => connection.health.start())
+  const settings = yield* Effect.mapError(read, openingError(storeLabel))
   // Before 7.0, an error in a script has no code. So the store could not tell whether to send a commit again.
   if (Number.parseInt(settings.version ?? "7") < 7) {
     const message = `The server of ${storeLabel} is Redis ${settings.version}. Nothing was opened. Use Redis 7.0 or later, or Valkey.`
@@ -194,27 +212,26 @@ export const recentBytesDefault = 64 * 1024 * 1024
 /** How long to try to reach the server when the store is opened, in milliseconds. A failover may be in progress. */
 const maxOpenMillis = 10_000
 
-const retryWhileUnreachable = <A>(
-  storeLabel: string,
-  work: () => Promise<A>
-): Effect.Effect<A, StoreError.StoreError> =>
-  Effect.tryPromise({
-    try: async (signal) => {
-      let until: number | undefined
-      for (;;) {
-        try {
-          return await work()
-        } catch (error) {
-          // On a busy machine, the first attempt can use up the time by loading the client.
-          until ??= performance.now() + maxOpenMillis
-          const isOver = signal.aborted || performance.now() > until
-          if (isOver || !isTransient(failureOf(error))) throw error
-          await sleep(200)
-        }
+const retryWhileUnreachable = <A>(work: () => Promise<A>): Effect.Effect<A, Cause.UnknownError> =>
+  Effect.tryPromise(async (signal) => {
+    let until: number | undefined
+    for (;;) {
+      try {
+        return await work()
+      } catch (error) {
+        // On a busy machine, the first attempt can use up the time by loading the client.
+        until ??= performance.now() + maxOpenMillis
+        const isOver = signal.aborted || performance.now() > until
+        if (isOver || !isTransient(failureOf(error))) throw error
+        await sleep(200)
       }
-    },
-    catch: (error) => toStoreError(storeLabel, failureOf(error), error)
+    }
   })
+
+const openingError =
+  (storeLabel: string) =>
+  ({ cause }: Cause.UnknownError): StoreError.StoreError =>
+    toStoreError(storeLabel, failureOf(cause), cause)
 
 const asStoreError = (error: unknown): StoreError.StoreError =>
   error instanceof CallFailed

@@ -90,12 +90,12 @@ onRedis("surprises of the client", ({ fresh, server: shared }) => {
   it.live("a server turns away clients when it has too many: a store waits for its turn to connect", () =>
     Effect.scoped(
       Effect.gen(function* () {
-        // A store has two connections.
-        const one = yield* serverOf({ maxclients: 3 })
+        const one = yield* serverOf({ maxclients: 1 })
         const second = yield* Effect.scoped(
           Effect.gen(function* () {
             yield* open({ url: one.url })
-            const second = yield* Effect.forkDetach(Effect.scoped(open({ url: one.url })))
+            // With other settings, it needs a connection of its own.
+            const second = yield* Effect.forkDetach(Effect.scoped(open({ url: one.url, replyMillis: 4000 })))
             yield* Effect.sleep(500)
             return second
           })

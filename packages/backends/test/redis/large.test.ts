@@ -9,6 +9,7 @@ import { connect, scriptOf } from "../../src/internal/redis/Connection.ts"
 import { keysOf } from "../../src/internal/redis/keys.ts"
 import { commitScriptText } from "../../src/internal/redis/luaCommit.ts"
 import { maxEntryBytes } from "../../src/internal/redis/redisError.ts"
+import { discover } from "../../src/internal/redis/topology.ts"
 import { Writer } from "../../src/internal/shared/msgpack.ts"
 import { onRedis } from "../services/onRedis.ts"
 import { open } from "./support.ts"
@@ -23,12 +24,11 @@ onRedis("a commit that is too large", ({ fresh }) => {
         const client = yield* open(options)
         for (const key of ["a", "b", "c"]) yield* client.set(key, "x".repeat(400))
         const version = yield* client.version
-        const connection = yield* Effect.acquireRelease(
-          Effect.promise(() =>
-            connect({ urls: [options.url], tls: undefined, keys: keysOf(options.namespace!), replyMillis: 3000 })
-          ),
-          (connection) => Effect.sync(() => connection.close())
+        const topology = yield* Effect.acquireRelease(
+          Effect.promise(() => discover({ urls: [options.url], replyMillis: 3000 })),
+          ({ close }) => Effect.sync(close)
         )
+        const connection = yield* Effect.promise(() => connect(topology, keysOf(options.namespace!), 3000))
         const requests = [client.request(version, [{ _tag: "DeleteRange", start: "a", end: "d" }])]
         const message = new Writer().array(7).number(0).text("").text("").number(version).text("new")
         message

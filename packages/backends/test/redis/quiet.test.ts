@@ -1,22 +1,11 @@
 /** What the client does for years while nothing changes in the store. No server is needed. */
 import { assert, it } from "vitest"
 import { Reader } from "../../src/internal/shared/msgpack.ts"
-import type { Connection } from "../../src/internal/redis/Connection.ts"
-import { ChangeReader } from "../../src/internal/redis/ChangeReader.ts"
+import { ChangeReader, type ChangeSource } from "../../src/internal/redis/ChangeReader.ts"
 import { Health } from "../../src/internal/redis/Health.ts"
 
 const never = () => new Promise<never>(() => {})
-const silent: Connection = {
-  run: never,
-  load: never,
-  readStream: never,
-  awaitEntries: never,
-  listen: never,
-  askPrimary: never,
-  stopListening: () => {},
-  reconnect: () => {},
-  close: () => {}
-}
+const silent: ChangeSource = { readStream: never, awaitEntries: never, listen: never, stopListening: () => {} }
 
 it("a stream that is interrupted while the store is quiet ends at once", async () => {
   const status = { history: "a", version: 5, kept: 0, isResent: false, rest: new Reader(Buffer.alloc(0)) }
@@ -42,7 +31,7 @@ it("a server that cannot rewrite its file is not asked to do it again and again"
       }
       return info
     }
-    const health = new Health({ ...silent, askPrimary })
+    const health = new Health(askPrimary)
     void health.start()
   })
   assert.strictEqual(rewrites, 1)

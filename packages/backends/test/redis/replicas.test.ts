@@ -1,9 +1,7 @@
 /** What a copy of a server has, what its acknowledgements are worth, and what the store says of it. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Fiber } from "effect"
-import { connect } from "../../src/internal/redis/Connection.ts"
-import { Health } from "../../src/internal/redis/Health.ts"
-import { keysOf } from "../../src/internal/redis/keys.ts"
+import { discover } from "../../src/internal/redis/topology.ts"
 import { until } from "../services/kit.ts"
 import { onRedis } from "../services/onRedis.ts"
 import { addressOf, ask, type Client, follow, nextChange, open, refusal, serverOf } from "./support.ts"
@@ -120,11 +118,9 @@ onRedis("copies of a Redis server", ({ server: shared }) => {
       Effect.gen(function* () {
         const warnings = (url: string) =>
           Effect.promise(async () => {
-            const connection = await connect({ urls: [url], tls: undefined, keys: keysOf("a"), replyMillis: 3000 })
-            const health = new Health(connection)
-            const { warnings } = await health.start()
-            health.close()
-            connection.close()
+            const topology = await discover({ urls: [url], replyMillis: 3000 })
+            const { warnings } = await (await topology.routeTo("a")).primary().health.start()
+            topology.close()
             return warnings.join(" ")
           })
         const good = yield* serverOf({ ...durable, maxmemory: "100mb", "maxmemory-clients": "10%" })

@@ -11,7 +11,9 @@ const scenario = Effect.fnUntraced(function* (channels: "allchannels" | "resetch
   const server = yield* serverOf()
   yield* ask(server, "ACL", "SETUSER", "default", channels)
   const url = `redis://127.0.0.1:${server.port}`
-  const open = Effect.suspend(() => Layer.build(Store.layer(RedisBackend.layer({ url }))))
+  // With settings of its own, each store has connections of its own, like a process.
+  let replyMillis = 3000
+  const open = Effect.suspend(() => Layer.build(Store.layer(RedisBackend.layer({ url, replyMillis: replyMillis++ }))))
   const done = yield* Queue.unbounded<number>()
   const untilCancelled = (n: number) =>
     Effect.onInterrupt(Effect.andThen(Queue.offer(done, n), Effect.never), () => Queue.offer(done, n))

@@ -43,8 +43,11 @@ interface Batch {
   readonly records: ReadonlyArray<CommitRecord>
 }
 
+/** What a change reader needs of its connection. */
+export type ChangeSource = Pick<Connection, "readStream" | "awaitEntries" | "listen" | "stopListening">
+
 export class ChangeReader {
-  private readonly connection: Connection
+  private readonly connection: ChangeSource
   private readonly readStatus: () => Promise<ScriptResponse>
   private history = ""
   version: Version.Version = -1
@@ -67,7 +70,7 @@ export class ChangeReader {
   /** Number of batches to read in the next call. The first call reads one, because its size is unknown. */
   private batchesPerRead = 1
 
-  constructor(connection: Connection, readStatus: () => Promise<ScriptResponse>) {
+  constructor(connection: ChangeSource, readStatus: () => Promise<ScriptResponse>) {
     this.connection = connection
     this.readStatus = readStatus
   }

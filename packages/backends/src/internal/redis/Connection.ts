@@ -1,9 +1,11 @@
-/** The few commands that a store sends to its primary in Redis. */
+/** The few commands that a store sends to its primary in Redis, on connections that it shares with other stores. */
 import { createHash } from "node:crypto"
-import { mayUseChannels } from "./commands.ts"
+import { setTimeout as sleep } from "node:timers/promises"
+import { checkCommands, mayUseChannels } from "./commands.ts"
+import type { Health } from "./Health.ts"
 import type { Args, Client, Subscribe } from "./Link.ts"
-import { ClosedError, textOf } from "./redisError.ts"
-import { discover, type Options } from "./topology.ts"
+import type { Primary, Route, Topology } from "./Primary.ts"
+import { ClosedError, NotSent, textOf } from "./redisError.ts"
 
 /** A Lua script, and the hash by which the server knows it. */
 export interface Script {
@@ -19,98 +21,172 @@ export interface StreamEntry {
   readonly value: Buffer
 }
 
-export interface Connection {
-  /** Shortest time in which a silent primary is replaced, in milliseconds, if Sentinels say so. */
-  readonly failoverMillis?: number | undefined
-  /** Runs a script that the server already has, with the keys of the store. */
-  readonly run: (script: Script, argument: Buffer) => Promise<Buffer>
-  /** Sends the text of a script and runs it. The server keeps it from then on. */
-  readonly load: (script: Script, argument: Buffer) => Promise<Buffer>
-  /** Returns the entries of the stream of changes after an id. */
-  readonly readStream: (after: string, count: number) => Promise<ReadonlyArray<StreamEntry>>
-  /**
-   * Like `readStream`, but waits for an entry, up to `maxBlockMillis`. Uses a connection of its own, because a blocked
-   * connection delays all its calls.
-   */
-  readonly awaitEntries: (after: string, count: number) => Promise<ReadonlyArray<StreamEntry>>
-  /**
-   * Lets the server push each new entry of the stream. `listener` gets an empty buffer if it must read the stream
-   * instead, because the entry is large. `onLost` is called when the pushes end with their connection. Returns `false`
-   * in a cluster, which would send each push to all nodes, and for a user without the channel. From `true` until
-   * `onLost`, `awaitEntries` can't be used.
-   */
-  readonly listen: (listener: (value: Buffer) => void, onLost: () => void) => Promise<boolean>
-  /** Ends the pushes. */
-  readonly stopListening: () => void
-  /** Subscribes to a channel of signals. Absent in a cluster, and for a user without these channels. */
-  readonly subscribeToSignals?: Subscribe | undefined
-  /** Sends a command to the primary that has the keys of the store. */
-  readonly askPrimary: (command: ReadonlyArray<string>) => Promise<string>
-  /** Connects again. The address may lead to another server now. */
-  readonly reconnect: () => void
-  readonly close: () => void
-}
-
 /** Longest time that one call of a change reader waits for a commit, in milliseconds. */
 const maxBlockMillis = 1000
 
-/** Opens the connections. Fails when no server answers within `replyMillis`. */
-export const connect = async (options: Options): Promise<Connection> => {
-  const { failoverMillis, open } = await discover(options)
-  const main = await open()
-  const changeReader = await open().catch((error: unknown) => {
-    main.destroy()
-    throw error
-  })
-  let isClosed = false
-  const send: Client["send"] = (args, raw) => (isClosed ? Promise.reject(new ClosedError()) : main.send(args, raw))
-  const { keys } = options
-  const changes = keys[1]!
-  const blockMillis = String(Math.min(maxBlockMillis, Math.ceil(options.replyMillis / 2)))
-  const keyArguments: Args = [String(keys.length), ...keys]
-  const channel: Args = changeReader.subscribe === undefined ? [] : [changes]
-  const subscribeToSignals: Subscribe = (name, ...listeners) =>
-    changeReader.subscribe!(`${changes}:${name}`, ...listeners)
-  const hasSignals = changeReader.subscribe !== undefined && (await mayUseChannels(main, [changes, `${changes}:0`]))
-  let unsubscribe: (() => void) | undefined
-  return {
-    failoverMillis,
-    subscribeToSignals: hasSignals ? subscribeToSignals : undefined,
-    run: async ({ sha }, argument) =>
-      (await send(["EVALSHA", sha, ...keyArguments, argument, ...channel], true)) as Buffer,
-    load: async ({ text }, argument) =>
-      (await send(["EVAL", text, ...keyArguments, argument, ...channel], true)) as Buffer,
-    readStream: async (after, count) =>
-      entries(await send(["XRANGE", changes, `(${after}`, "+", "COUNT", String(count)], true)),
-    awaitEntries: async (after, count) => {
-      const block = ["XREAD", "COUNT", String(count), "BLOCK", blockMillis, "STREAMS", changes, after]
-      const found = (await changeReader.send(block, true)) as ReadonlyArray<readonly [Buffer, unknown]> | null
-      return found === null ? [] : entries(found[0]![1])
-    },
-    listen: async (listener, onLost) => {
-      if (changeReader.subscribe === undefined) return false
-      try {
-        // If this user may not publish, the other processes probably may not either.
-        await send(["PUBLISH", changes, ""], false)
-        unsubscribe = await changeReader.subscribe(changes, listener, onLost)
-        return true
-      } catch (error) {
-        if (/^(NOPERM|ERR)\b/.test(textOf(error))) return false
-        throw error
+/** Rejects if the user lacks a command on the keys of the store. */
+export const connect = async (
+  topology: Topology,
+  keys: ReadonlyArray<string>,
+  replyMillis: number
+): Promise<Connection> => {
+  const route = await topology.routeTo(keys[0]!)
+  const { ask } = route.primary()
+  const [, hasSignals] = await Promise.all([
+    checkCommands(ask, keys, topology.isCluster),
+    mayUseChannels(ask, [keys[1]!, `${keys[1]}:0`], topology.isCluster)
+  ])
+  return new Connection({ topology, route, keys, hasSignals, replyMillis })
+}
+
+interface Options {
+  readonly topology: Topology
+  readonly route: Route
+  readonly keys: ReadonlyArray<string>
+  /** Whether the user may use the channels of signals. */
+  readonly hasSignals: boolean
+  readonly replyMillis: number
+}
+
+interface Subscription {
+  readonly primary: Primary
+  readonly lose: () => void
+}
+
+export class Connection {
+  private readonly options: Options
+  /** The name of the stream of changes, and of its channel. */
+  private readonly changes: string
+  /** In a cluster, PUBLISH would send each message to all nodes. */
+  private readonly publish: string
+  private readonly subscriptions = new Set<Subscription>()
+  private unsubscribeFromChanges: (() => void) | undefined
+  private isClosed = false
+  /** Subscribes to a channel of signals. Absent for a user without these channels. */
+  readonly subscribeToSignals: Subscribe | undefined
+  /** Called when the store must poll, because too many others wait in blocking reads. */
+  onPolling: () => void = () => {}
+
+  constructor(options: Options) {
+    this.options = options
+    this.changes = options.keys[1]!
+    this.publish = options.topology.isCluster ? "SPUBLISH" : "PUBLISH"
+    if (options.hasSignals)
+      this.subscribeToSignals = async (name, ...listeners) => {
+        // Any command with a key finds the primary of a slot that has moved.
+        if (options.topology.isCluster) await this.send(["EXISTS", this.changes], false)
+        return this.subscribe(`${this.changes}:${name}`, ...listeners)
       }
-    },
-    // A user without signals may lack the right to unsubscribe.
-    stopListening: () => (hasSignals ? unsubscribe?.() : changeReader.reconnect()),
-    askPrimary: async (command) => String(await main.ask(command)),
-    reconnect: () => {
-      main.reconnect()
-      changeReader.reconnect()
-    },
-    close: () => {
-      isClosed = true
-      main.destroy()
-      changeReader.destroy()
+  }
+
+  /** The health check of the primary that has the store now. */
+  get health(): Health {
+    return this.options.route.primary().health
+  }
+
+  /** Runs a script that the server already has, with the keys of the store. */
+  run({ sha }: Script, argument: Buffer): Promise<Buffer> {
+    return this.evaluate("EVALSHA", sha, argument)
+  }
+
+  /** Sends the text of a script and runs it. The server keeps it from then on. */
+  load({ text }: Script, argument: Buffer): Promise<Buffer> {
+    return this.evaluate("EVAL", text, argument)
+  }
+
+  /** Returns the entries of the stream of changes after an id. */
+  async readStream(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
+    return entries(await this.send(["XRANGE", this.changes, `(${after}`, "+", "COUNT", String(count)], true))
+  }
+
+  /**
+   * Like `readStream`, but waits for an entry, up to `maxBlockMillis`. It needs a connection for itself, because a
+   * blocked connection delays all its calls. Without one, it returns nothing after that time.
+   */
+  async awaitEntries(after: string, count: number): Promise<ReadonlyArray<StreamEntry>> {
+    const blockMillis = Math.min(maxBlockMillis, Math.ceil(this.options.replyMillis / 2))
+    const command = ["XREAD", "COUNT", String(count), "BLOCK", String(blockMillis), "STREAMS", this.changes, after]
+    try {
+      const blocked = this.options.route.primary().block(command)
+      if (blocked === undefined) this.onPolling()
+      else {
+        // The reply of XREAD for one stream.
+        const found = (await blocked) as ReadonlyArray<readonly [Buffer, unknown]> | null
+        return found === null ? [] : entries(found[0]![1])
+      }
+    } catch (error) {
+      // Only the client of the cluster follows a slot that moves, and learns of a new primary.
+      if (!this.options.topology.isCluster || textOf(error).startsWith("NOPERM")) throw error
     }
+    const found = await this.readStream(after, count)
+    if (found.length === 0) await sleep(blockMillis, undefined, { ref: false })
+    return found
+  }
+
+  /**
+   * Lets the server push each new entry of the stream. `listener` gets an empty buffer if it must read the stream
+   * instead, because the entry is large. `onLost` is called when the pushes end. Returns `false` for a user without the
+   * channel.
+   */
+  async listen(listener: (value: Buffer) => void, onLost: () => void): Promise<boolean> {
+    try {
+      // If this user may not publish, the other processes probably may not either.
+      await this.send([this.publish, this.changes, ""], false)
+      this.unsubscribeFromChanges = await this.subscribe(this.changes, listener, onLost)
+      return true
+    } catch (error) {
+      if (/^(NOPERM|ERR)\b/.test(textOf(error))) return false
+      throw error
+    }
+  }
+
+  /** Ends the pushes. */
+  stopListening(): void {
+    this.unsubscribeFromChanges?.()
+  }
+
+  /** Connects again. The address may lead to another server now. */
+  reconnect(): void {
+    this.options.topology.reconnect()
+  }
+
+  /** Ends the subscriptions, and refuses further calls. The shared connections stay. */
+  close(): void {
+    this.isClosed = true
+    for (const { lose } of this.subscriptions) lose()
+  }
+
+  private send(...[args, raw]: Parameters<Client["send"]>): Promise<unknown> {
+    return this.isClosed ? Promise.reject(new ClosedError()) : this.options.route.send(args, raw)
+  }
+
+  private evaluate(command: string, script: string, argument: Buffer): Promise<Buffer> {
+    const { keys, route } = this.options
+    // A former primary may keep a subscription, and push nothing. A store that waits runs a script every few seconds.
+    for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
+    const args: Args = [command, script, String(keys.length), ...keys, argument, this.changes, this.publish]
+    // Both scripts return a string.
+    return this.send(args, true) as Promise<Buffer>
+  }
+
+  private async subscribe(...[channel, listener, onLost]: Parameters<Subscribe>): Promise<() => void> {
+    const primary = this.options.route.primary()
+    let isLost = false
+    let onEnd = (): void => void (isLost = true)
+    const unsubscribe = await primary.subscribe(channel, listener, () => onEnd())
+    const end = () => {
+      this.subscriptions.delete(subscription)
+      unsubscribe()
+    }
+    onEnd = () => {
+      end()
+      onLost()
+    }
+    const subscription = { primary, lose: onEnd }
+    this.subscriptions.add(subscription)
+    if (!isLost && !this.isClosed) return end
+    end()
+    throw new NotSent("the connection was lost")
   }
 }
 

@@ -6,9 +6,11 @@
  * - A server that started with a corrupted end of its file loses what it appends there at the next start.
  *
  * A rewrite of the file ends both. So a store counts as durable once the server has rewritten the file since its start.
- * If it has not, this module requests a rewrite.
+ * If it has not, this module requests a rewrite. All stores of a server share one check.
  */
-import type { Connection } from "./Connection.ts"
+
+/** Sends a command to the server. */
+type Ask = (command: ReadonlyArray<string>) => Promise<string>
 
 /** Time between two checks, in milliseconds. */
 const checkMillis = 5000
@@ -35,13 +37,16 @@ const infoField = (info: string, name: string): string | undefined =>
   new RegExp(`^${name}:(.*?)\r?$`, "m").exec(info)?.[1]
 
 /** Reads a setting with CONFIG. Returns `undefined` if this user may not. */
-const readSetting = async (connection: Connection, name: string): Promise<string | undefined> => {
-  const response = await connection.askPrimary(["CONFIG", "GET", name]).catch(() => "")
+const readSetting = async (ask: Ask, name: string): Promise<string | undefined> => {
+  const response = await ask(["CONFIG", "GET", name]).catch(() => "")
   return response.slice(name.length + 1) || undefined
 }
 
 export class Health {
-  private readonly connection: Connection
+  private readonly ask: Ask
+  private reading: Promise<Settings> | undefined
+  /** `master_replid` of the server that was checked last. */
+  private serverId: string | undefined
   private timer: NodeJS.Timeout | undefined
   private isClosed = false
   /** When a rewrite may be requested again, in the time of `performance.now()`. */
@@ -50,8 +55,8 @@ export class Health {
   /** Whether the server's settings keep acknowledged commits, once it has rewritten its file. */
   private hasSafeSettings = false
 
-  constructor(connection: Connection) {
-    this.connection = connection
+  constructor(ask: Ask) {
+    this.ask = ask
   }
 
   close(): void {
@@ -59,20 +64,27 @@ export class Health {
     clearTimeout(this.timer)
   }
 
-  /** Checks now, and then repeatedly. */
-  async start(): Promise<Settings> {
-    const { connection } = this
-    await this.checkServer()
-    const server = await connection.askPrimary(["INFO", "server"])
-    const memory = await connection.askPrimary(["INFO", "memory"])
-    const timeout = await readSetting(connection, "cluster-node-timeout")
+  /** Checks now, and then repeatedly. Stores that open at the same time share one check. */
+  start(): Promise<Settings> {
+    return (this.reading ??= this.readSettings().finally(() => (this.reading = undefined)))
+  }
+
+  private async readSettings(): Promise<Settings> {
+    const { ask } = this
+    const [server, memory, timeout, clientsLimit] = await Promise.all([
+      ask(["INFO", "server"]),
+      ask(["INFO", "memory"]),
+      readSetting(ask, "cluster-node-timeout"),
+      readSetting(ask, "maxmemory-clients"),
+      this.checkServer()
+    ])
     const warnings: Array<string> = []
     if (!this.hasSafeSettings)
       warnings.push(
         "A crash or a failover of the server can lose acknowledged commits. Set appendonly yes, appendfsync always and no-appendfsync-on-rewrite no to keep them."
       )
     const maxMemoryBytes = Number(infoField(memory, "maxmemory")) || undefined
-    if (maxMemoryBytes !== undefined && (await readSetting(connection, "maxmemory-clients")) === "0")
+    if (maxMemoryBytes !== undefined && clientsLimit === "0")
       warnings.push("Slow readers can use up the server's memory and stop all commits. Set maxmemory-clients to 10%.")
     return {
       version: infoField(server, "redis_version"),
@@ -83,8 +95,10 @@ export class Health {
     }
   }
 
-  /** Forgets everything, because another server answers now. */
-  startOver(): void {
+  /** Called when a store has met this server. If it is another one than before, the check starts over. */
+  notice(serverId: string): void {
+    if (serverId === this.serverId) return
+    this.serverId = serverId
     this.isDurable = false
     this.nextRewriteMillis = 0
     clearTimeout(this.timer)
@@ -96,11 +110,13 @@ export class Health {
     try {
       // Sent together, as one message.
       const [fsync, skipsSyncs, info, replication] = await Promise.all([
-        readSetting(this.connection, "appendfsync"),
-        readSetting(this.connection, "no-appendfsync-on-rewrite"),
-        this.connection.askPrimary(["INFO", "persistence"]),
-        this.connection.askPrimary(["INFO", "replication"])
+        readSetting(this.ask, "appendfsync"),
+        readSetting(this.ask, "no-appendfsync-on-rewrite"),
+        this.ask(["INFO", "persistence"]),
+        this.ask(["INFO", "replication"])
       ])
+      const serverId = infoField(replication, "master_replid")
+      if (serverId !== this.serverId) [this.serverId, this.nextRewriteMillis] = [serverId, 0]
       // With the second setting, nothing is synced while the server saves a snapshot.
       const isSynced = fsync === "always" && skipsSyncs === "no"
       const replicas = infoField(replication, "connected_slaves")
@@ -116,7 +132,7 @@ export class Health {
       if (isWritten && (isRewriting || !hasRewritten)) {
         if (this.hasSafeSettings) again = checkWhileRewritingMillis
         if (!isRewriting && performance.now() >= this.nextRewriteMillis) {
-          await this.connection.askPrimary(["BGREWRITEAOF"])
+          await this.ask(["BGREWRITEAOF"])
           this.nextRewriteMillis = performance.now() + rewriteMillis
         }
       }

@@ -1,34 +1,28 @@
 /** One connection to one Redis server or Sentinel. The next call replaces a connection that was lost. */
 import { ClosedError, failureOf, NotSent } from "./redisError.ts"
+import { type Subscriber, Subscriptions } from "./Subscriptions.ts"
 
 export type Args = ReadonlyArray<string | Buffer>
 
 /** What a store needs of a client of the package `redis`. */
-export interface NodeClient {
-  readonly isOpen: boolean
-  readonly isReady: boolean
+export interface NodeClient extends Subscriber {
   connect(): Promise<unknown>
   sendCommand(args: Array<string>, options?: object): Promise<unknown>
-  subscribe(channels: string | Array<string>, listener: (value: Buffer) => void, isRaw: true): Promise<void>
-  unsubscribe(channel: string, listener: (value: Buffer) => void, isRaw: true): Promise<void>
-  once(event: "terminated" | "end", listener: () => void): unknown
-  destroy(): void
 }
 
 /**
  * Subscribes to a channel, and returns the function that unsubscribes. `onLost` is called when the subscription ends with
- * its connection.
+ * its connection, or because its slot has moved. `listener` gets an empty buffer after a message on which it has thrown.
  */
 export type Subscribe = (channel: string, listener: (value: Buffer) => void, onLost: () => void) => Promise<() => void>
 
-/** Sends commands to the primary that has the keys of a store. */
+/** Sends commands to one primary. */
 export interface Client {
   /** With `raw`, byte strings in the reply come as buffers. */
   readonly send: (args: Args, raw: boolean) => Promise<unknown>
   /** Sends a command that names no key. */
   readonly ask: (args: Args) => Promise<unknown>
-  /** Absent in a cluster. */
-  readonly subscribe?: Subscribe
+  readonly subscribe: Subscribe
   readonly reconnect: () => void
   readonly destroy: () => void
 }
@@ -56,29 +50,20 @@ const destroy = (client: NodeClient | undefined): void => {
   if (client?.isOpen === true) client.destroy()
 }
 
-const subscribers = new WeakMap<NodeClient, Set<() => void>>()
-
-/** What to call when the connection of a client ends. */
-const subscribersOf = (client: NodeClient): Set<() => void> => {
-  const known = subscribers.get(client)
-  if (known !== undefined) return known
-  const all = new Set<() => void>()
-  subscribers.set(client, all)
-  for (const event of ["terminated", "end"] as const) client.once(event, () => all.forEach((onLost) => onLost()))
-  return all
-}
-
 const lost = () => new NotSent("the connection was lost")
 
 export class Link implements Client {
   private readonly create: () => NodeClient
   private readonly replyMillis: number
+  private readonly isClusterNode: boolean
+  private readonly subscriptions = new WeakMap<NodeClient, Subscriptions>()
   private client: NodeClient | undefined
   private connecting: Promise<NodeClient> | undefined
   private isClosed = false
 
   /** `create` returns a client that does not connect again by itself. */
-  constructor(create: () => NodeClient, replyMillis: number) {
+  constructor(create: () => NodeClient, replyMillis: number, isClusterNode = false) {
+    this.isClusterNode = isClusterNode
     this.create = create
     this.replyMillis = replyMillis
   }
@@ -98,16 +83,13 @@ export class Link implements Client {
   async subscribe(channel: string, listener: (value: Buffer) => void, onLost: () => void): Promise<() => void> {
     const client = this.client?.isReady === true ? this.client : await this.connect()
     if (!client.isReady) throw lost()
-    const all = subscribersOf(client).add(onLost)
-    const unsubscribe = () => {
-      all.delete(onLost)
-      if (client.isReady) client.unsubscribe(channel, listener, true).catch(ignore)
-    }
-    await withTimeLimit(client.subscribe(channel, listener, true), this.replyMillis).catch((error: unknown) => {
-      unsubscribe()
+    if (!this.subscriptions.has(client)) this.subscriptions.set(client, new Subscriptions(client, this.isClusterNode))
+    const { confirmed, remove } = this.subscriptions.get(client)!.add(channel, { onMessage: listener, onLost })
+    await withTimeLimit(confirmed, this.replyMillis).catch((error: unknown) => {
+      remove()
       throw error
     })
-    return unsubscribe
+    return remove
   }
 
   /** Ends the connection after the calls that were sent on it. */
@@ -131,8 +113,8 @@ export class Link implements Client {
     this.drop()
   }
 
-  private connect(): Promise<NodeClient> {
-    if (this.isClosed) return Promise.reject(new ClosedError())
+  private async connect(): Promise<NodeClient> {
+    if (this.isClosed) throw new ClosedError()
     if (this.connecting !== undefined) return this.connecting
     const client = this.create()
     const connecting: Promise<NodeClient> = withTimeLimit(client.connect(), this.replyMillis).then(

@@ -82,8 +82,6 @@ export class Server {
   highestVersion: Version = 0
   private callCount = 0
   private readonly clientName = randomBytes(9).toString("base64url")
-  /** Called when another server answers than before. */
-  onServerReplaced: () => void = () => {}
 
   constructor(
     connection: Connection,
@@ -200,7 +198,7 @@ export class Server {
     const id = reply.text()
     if (id !== this.id) {
       this.id = id
-      this.onServerReplaced()
+      this.connection.health.notice(id)
     }
     return [code, reply]
   }

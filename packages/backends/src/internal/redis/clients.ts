@@ -6,7 +6,7 @@
  */
 import { isIP } from "node:net"
 import type * as Redis from "redis"
-import { bytesAsBuffers, type Client, ignore, type NodeClient, withTimeLimit } from "./Link.ts"
+import { type Args, ignore, type NodeClient } from "./Link.ts"
 import type { Certificates, OwnClient } from "./settings.ts"
 
 export interface Options {
@@ -53,12 +53,9 @@ const nodeSettings = (url: string, options: Options) => ({
  */
 const templates: { 2?: OwnClient; 3?: OwnClient } = {}
 
-type Emitter = NodeClient & {
-  on(event: "error" | "ready", listener: () => void): unknown
-}
-
-const copyOf = (template: OwnClient, settings: object): Emitter => {
-  const copy = template.duplicate(settings) as Emitter
+const copyOf = (template: OwnClient, settings: object): NodeClient => {
+  // `OwnClient` leaves the type of a copy open.
+  const copy = template.duplicate(settings) as NodeClient
   copy.on("error", ignore)
   return copy
 }
@@ -81,13 +78,19 @@ export const sentinelClient = (
   return client
 }
 
+interface ClusterNode {
+  readonly address: string
+  readonly client?: OwnClient | undefined
+}
+
 /** What a store needs of a cluster client of the package `redis`. */
-interface Cluster {
-  readonly slots: ReadonlyArray<{ readonly master: unknown }>
+export interface Cluster {
+  readonly slots: ReadonlyArray<{ readonly master: ClusterNode } | undefined>
+  readonly masters: ReadonlyArray<ClusterNode>
   on(event: "error", listener: () => void): unknown
   connect(): Promise<unknown>
-  sendCommand(key: string, isReadonly: boolean, args: Array<string>, options?: object): Promise<unknown>
-  nodeClient(node: unknown): Promise<Pick<NodeClient, "sendCommand">>
+  sendCommand(key: string, isReadonly: boolean, args: Args, options?: object): Promise<unknown>
+  nodeClient(node: unknown): Promise<{ sendCommand(args: Args): Promise<unknown> }>
   destroy(): void
 }
 
@@ -114,30 +117,6 @@ export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, opti
       ...(password === "" ? {} : { password: decodeURIComponent(password) })
     }
   })
-}
-
-/** Connects to a cluster, for the node that has `key`. */
-export const connectCluster = async (cluster: Cluster, key: string, { replyMillis }: Options): Promise<Client> => {
-  cluster.on("error", ignore)
-  const connected = cluster.connect().then(() => cluster.sendCommand(key, false, ["CLUSTER", "KEYSLOT", key]))
-  const slot = await withTimeLimit(connected, replyMillis).then(Number, (error: unknown) => {
-    cluster.destroy()
-    throw error
-  })
-  return {
-    send: (args, raw) =>
-      withTimeLimit(
-        cluster.sendCommand(key, false, args as Array<string>, raw ? bytesAsBuffers : undefined),
-        replyMillis
-      ),
-    // The nodes of a cluster say which one is the primary.
-    reconnect: () => {},
-    ask: async (args) => {
-      const client = await cluster.nodeClient(cluster.slots[slot]!.master)
-      return withTimeLimit(client.sendCommand(args as Array<string>), replyMillis)
-    },
-    destroy: () => cluster.destroy()
-  }
 }
 
 interface OwnSettings {

@@ -38,14 +38,18 @@ export const aclName = (call: string): string =>
     .join("|")
     .toLowerCase()
 
-/** ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make. */
+/**
+ * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make. A
+ * pattern gives the right to read or to write a key, so GET and SET are enough for all keys but the first.
+ */
 const checkScript = `
 local denied, keys = {}, cjson.decode(ARGV[2])
 if not redis.acl_check_cmd then return denied end
 for i, call in ipairs(cjson.decode(ARGV[1])) do
-  for _, key in ipairs(keys) do
+  local count = not string.find(call, ' KEY%f[%W]') and 1 or string.find(call, '^[GS]ET ') and #keys or math.min(#keys, 1)
+  for j = 1, count do
     local words = {}
-    for word in string.gmatch(call, '%S+') do words[#words + 1] = word == 'KEY' and key or word end
+    for word in string.gmatch(call, '%S+') do words[#words + 1] = word == 'KEY' and keys[j] or word end
     if not redis.acl_check_cmd(unpack(words)) then
       denied[#denied + 1] = i - 1
       break
@@ -55,26 +59,36 @@ end
 return denied`
 
 /** Rejects with a `Refusal` that names all commands that the user may not run on `keys`. */
-export const checkCommands = async (client: Client, keys: ReadonlyArray<string>, isCluster: boolean): Promise<void> => {
+export const checkCommands = async (
+  ask: Client["ask"],
+  keys: ReadonlyArray<string>,
+  isCluster: boolean
+): Promise<void> => {
   const calls = isCluster ? [...neededCommands, ...clusterCommands] : neededCommands
   const check = ["EVAL", checkScript, "0", JSON.stringify(calls), JSON.stringify(keys)]
-  const denied = ((await client.ask(check)) as ReadonlyArray<number>).map((i) => `+${aclName(calls[i]!)}`)
+  const denied = ((await ask(check)) as ReadonlyArray<number>).map((i) => `+${aclName(calls[i]!)}`)
   if (denied.length === 0) return
-  const pattern = `${keys[0]!.slice(0, keys[0]!.lastIndexOf("}") + 1)}*`
-  throw new Refusal("denied", `NOPERM: the user needs ${denied.join(" ")} on the keys ~${pattern}`)
+  const pattern = keys[0] === undefined ? "" : ` on the keys ~${keys[0].slice(0, keys[0].lastIndexOf("}") + 1)}*`
+  throw new Refusal("denied", `NOPERM: the user needs ${denied.join(" ")}${pattern}`)
 }
 
+/** ARGV[1] is 'S' for the shard channels of a cluster, and empty otherwise. */
 const channelScript = `
-for _, channel in ipairs(ARGV) do
-  for _, call in ipairs({ { 'PUBLISH', channel, '' }, { 'SUBSCRIBE', channel }, { 'UNSUBSCRIBE', channel } }) do
+local s = ARGV[1]
+for i = 2, #ARGV do
+  for _, call in ipairs({ { s .. 'PUBLISH', ARGV[i], '' }, { s .. 'SUBSCRIBE', ARGV[i] }, { s .. 'UNSUBSCRIBE', ARGV[i] } }) do
     if not redis.acl_check_cmd(unpack(call)) then return 0 end
   end
 end
 return 1`
 
 /** Whether the user may publish on channels, and subscribe to them. `false` if the server does not tell. */
-export const mayUseChannels = (client: Client, channels: ReadonlyArray<string>): Promise<boolean> =>
-  client.ask(["EVAL", channelScript, "0", ...channels]).then(
+export const mayUseChannels = (
+  ask: Client["ask"],
+  channels: ReadonlyArray<string>,
+  isCluster: boolean
+): Promise<boolean> =>
+  ask(["EVAL", channelScript, "0", isCluster ? "S" : "", ...channels]).then(
     (allowed) => allowed === 1,
     () => false
   )

@@ -15,8 +15,8 @@ export interface Location {
    */
   readonly url?: string | undefined
   /**
-   * What `createClient` or `createCluster` of the package `redis` returned, connected or not. The store opens two copies
-   * with its address, credentials and `keyPrefix`. It neither uses nor closes the client itself.
+   * What `createClient` or `createCluster` of the package `redis` returned, connected or not. The stores of this client
+   * share copies with its address, credentials and `keyPrefix`. They neither use nor close the client itself.
    */
   readonly client?: OwnClient | undefined
   /**
@@ -26,7 +26,7 @@ export interface Location {
   readonly tls?: Certificates | undefined
   /** The name that TLS sends, and for which certificates must be valid. Default: the host of each server. */
   readonly serverName?: string | undefined
-  /** Stores with different names on the same server are independent. Default: "default". */
+  /** Stores with different names on the same server are independent, but share connections. Default: "default". */
   readonly namespace?: string | undefined
   /** Text before each Redis key of the store, without braces, such as "shop:". Another prefix is another store. */
   readonly keyPrefix?: string | undefined
@@ -90,12 +90,23 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
 /** Returns where to connect, and how messages name the store. Fails with `InvalidInput`. */
 export const locate = Effect.fnUntraced(function* (location: Location) {
   const { client, namespace = "default", sentinel, url } = location
+  const { sentinelPassword, sentinelTls, sentinelUsername, serverName, tls } = location
   const keyPrefix = location.keyPrefix ?? String((client && settingsOfOwn(client).keyPrefix) ?? "")
   const problem = problemOf(location, keyPrefix)
   if (problem !== undefined) return yield* Effect.fail(invalid(problem))
   const place = url === undefined ? "the given client" : withoutPassword(url)
   return {
     storeLabel: `namespace "${namespace}" on ${place}${sentinel === undefined ? "" : `?sentinel=${sentinel}`}`,
-    target: { ...location, urls: nodeUrls(url ?? "") ?? [], keys: keysOf(namespace, keyPrefix) }
+    keys: keysOf(namespace, keyPrefix),
+    target: {
+      urls: nodeUrls(url ?? "") ?? [],
+      client,
+      tls,
+      serverName,
+      sentinel,
+      sentinelUsername,
+      sentinelPassword,
+      sentinelTls
+    }
   }
 })

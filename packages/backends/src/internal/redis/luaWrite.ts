@@ -81,9 +81,10 @@ if version > versionBefore then
     call('XTRIM', TOUCHED, 'MINID', '~', oldest)
   end
 end
--- ARGV[2] is the channel of change readers. If this user may not publish, they find the commit in the stream.
+-- ARGV[2] is the channel of change readers, and ARGV[3] the command that publishes. If this user may not publish, they
+-- find the commit in the stream.
 if ARGV[2] and (isNewHistory or version > versionBefore) then
-  redis.pcall('PUBLISH', ARGV[2], #entry <= ${maxPushedBytes} and entry or '')
+  redis.pcall(ARGV[3], ARGV[2], #entry <= ${maxPushedBytes} and entry or '')
   -- Each channel of signals gets the version of a commit and its keys on that channel.
   for _, touched in ipairs(commits) do
     local byChannel
@@ -97,7 +98,7 @@ if ARGV[2] and (isNewHistory or version > versionBefore) then
       end
     end
     if byChannel then
-      for channel, message in pairs(byChannel) do redis.pcall('PUBLISH', ARGV[2] .. ':' .. channel, mpack(message)) end
+      for channel, message in pairs(byChannel) do redis.pcall(ARGV[3], ARGV[2] .. ':' .. channel, mpack(message)) end
     end
   end
 end

@@ -38,7 +38,7 @@ export const signalsOf = (
       const onLost = () => Queue.failCauseUnsafe(queue, Cause.fail(toError(new NotSent("the connection was lost"))))
       const subscribed = Effect.acquireRelease(
         Effect.tryPromise({
-          try: () => subscribe(channel, (value) => onPush(readSignal(value)), onLost),
+          try: () => subscribe(channel, (value) => (value.length === 0 ? onLost() : onPush(readSignal(value))), onLost),
           catch: toError
         }),
         (unsubscribe) => Effect.sync(unsubscribe)

@@ -1,8 +1,13 @@
-/** Finds out what an address leads to (one server, a cluster, Sentinels), and opens clients for its primary. */
+/**
+ * Finds out what an address leads to (one server, a cluster, Sentinels), and connects to it. All stores of this process
+ * with the same `Options` share the result.
+ */
 import type * as Redis from "redis"
 import * as Clients from "./clients.ts"
+import { ofCluster } from "./cluster.ts"
 import { checkCommands } from "./commands.ts"
 import { type Client, ignore, Link, type NodeClient } from "./Link.ts"
+import { Primary, type Route, type Topology } from "./Primary.ts"
 import { failureOf, isTransient, Refusal } from "./redisError.ts"
 import { Sentinels } from "./Sentinels.ts"
 import type { OwnClient } from "./settings.ts"
@@ -15,19 +20,11 @@ export interface Options extends Clients.Options {
   readonly sentinelUsername?: string | undefined
   readonly sentinelPassword?: string | undefined
   readonly sentinelTls?: boolean | undefined
-  readonly keys: ReadonlyArray<string>
-}
-
-export interface Topology {
-  /** Opens one more client. */
-  readonly open: () => Promise<Client>
-  /** Shortest time in which a silent primary is replaced, in milliseconds, if Sentinels say so. */
-  readonly failoverMillis?: number
 }
 
 const sentinelPort = "26379"
 
-/** Rejects if no server answers, or if its user lacks a command. */
+/** Rejects if no server answers, or if its user lacks a command that a cluster needs. */
 export const discover = async (options: Options): Promise<Topology> => {
   if (options.client !== undefined) return ofOwnClient(options.client, options)
   const redis = await import("redis")
@@ -36,10 +33,9 @@ export const discover = async (options: Options): Promise<Topology> => {
   for (const url of options.urls) {
     const create = () => Clients.nodeClient(redis, url, options)
     try {
-      if (!(await isClusterNode(create, options))) return ofServer(create, options)
-      return {
-        open: () => Clients.connectCluster(Clients.clusterOf(redis, options.urls, options), options.keys[0]!, options)
-      }
+      return (
+        (await ofServer(create, options)) ?? (await ofCluster(Clients.clusterOf(redis, options.urls, options), options))
+      )
     } catch (error) {
       if (error instanceof Refusal) throw error
       // A Sentinel knows neither the users nor the databases of its primary.
@@ -50,35 +46,40 @@ export const discover = async (options: Options): Promise<Topology> => {
   throw last
 }
 
-const ofServer = (create: () => NodeClient, { replyMillis }: Options): Topology => ({
-  open: async () => {
-    const link = new Link(create, replyMillis)
-    await orDestroy(link, () => link.ask(["PING"]))
-    return link
-  }
-})
-
-const orDestroy = async (client: Client, work: () => Promise<unknown>): Promise<void> => {
-  try {
-    await work()
-  } catch (error) {
-    client.destroy()
-    throw error
+/** `open` returns one more client of the primary. */
+const ofPrimary = (main: Client, open: () => Client): Topology => {
+  const primary = new Primary((args) => main.ask(args), open)
+  const route: Route = { send: (args, raw) => main.send(args, raw), primary: () => primary }
+  return {
+    isCluster: false,
+    routeTo: () => Promise.resolve(route),
+    reconnect: () => {
+      main.reconnect()
+      primary.reconnect()
+    },
+    close: () => {
+      primary.close()
+      main.destroy()
+    }
   }
 }
 
-/** Also checks that the server is no Sentinel, and that the user has all commands. */
-const isClusterNode = async (create: () => NodeClient, { keys, replyMillis }: Options): Promise<boolean> => {
-  const link = new Link(create, replyMillis)
+/** Returns `undefined` if the server is a node of a cluster. Rejects if it is a Sentinel. */
+const ofServer = async (create: () => NodeClient, { replyMillis }: Options): Promise<Topology | undefined> => {
+  const open = () => new Link(create, replyMillis)
+  const link = open()
   try {
     const info = String(await link.ask(["INFO"]))
     refuseSentinel(info)
-    const isCluster = info.includes("cluster_enabled:1")
-    await checkCommands(link, keys, isCluster)
-    return isCluster
-  } finally {
+    if (!info.includes("cluster_enabled:1")) return ofPrimary(link, open)
+    // Otherwise the client of the cluster would only say that no node answers.
+    await checkCommands((args) => link.ask(args), [], true)
+  } catch (error) {
     link.destroy()
+    throw error
   }
+  link.destroy()
+  return undefined
 }
 
 const refuseSentinel = (info: string): void => {
@@ -99,15 +100,10 @@ const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Optio
 }
 
 const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> => {
-  if (Clients.kindOfOwn(own) === "server") {
-    const create = () => Clients.copyOfClient(own, options)
-    if (!(await isClusterNode(create, options))) return ofServer(create, options)
-    throw new Refusal("misaddressed", "The server is a node of a cluster. Give a client of createCluster.")
-  }
-  const open = () => Clients.connectCluster(Clients.copyOfCluster(own, options), options.keys[0]!, options)
-  const client = await open()
-  await checkCommands(client, options.keys, true).finally(client.destroy)
-  return { open }
+  if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(own, options), options)
+  const topology = await ofServer(() => Clients.copyOfClient(own, options), options)
+  if (topology !== undefined) return topology
+  throw new Refusal("misaddressed", "The server is a node of a cluster. Give a client of createCluster.")
 }
 
 const ofSentinels = async (redis: typeof Redis, name: string, options: Options): Promise<Topology> => {
@@ -120,10 +116,7 @@ const ofSentinels = async (redis: typeof Redis, name: string, options: Options):
     primaryClient: (host) => Clients.nodeClient(redis, Object.assign(new URL(options.urls[0]!), { host }).href, options)
   })
   await sentinels.start()
-  const first = sentinels.client()
-  await orDestroy(first, () => checkCommands(first, options.keys, false))
-  first.reconnect()
-  return { open: () => Promise.resolve(sentinels.client()), failoverMillis: sentinels.failoverMillis }
+  return { ...ofPrimary(sentinels.client(), () => sentinels.client()), failoverMillis: () => sentinels.failoverMillis }
 }
 
 const sentinelUrl = (url: string, { sentinelPassword = "", sentinelTls, sentinelUsername = "" }: Options): string => {

@@ -1,0 +1,66 @@
+/**
+ * What all stores of this process share on one primary: its health check, one connection for pushes, and a few for
+ * blocking reads. Each connection opens when it is first needed.
+ */
+import { Health } from "./Health.ts"
+import type { Args, Client, Subscribe } from "./Link.ts"
+
+/** The way to the keys of one store. */
+export interface Route {
+  /** Sends a command to the primary that has the keys, on the connection that all its stores share. */
+  readonly send: Client["send"]
+  /** That primary, as far as this process knows. In a cluster, each `send` corrects it. */
+  readonly primary: () => Primary
+}
+
+export interface Topology {
+  readonly isCluster: boolean
+  /** Shortest time in which a silent primary is replaced, in milliseconds, if Sentinels say so. */
+  readonly failoverMillis?: () => number
+  readonly routeTo: (key: string) => Promise<Route>
+  /** Connects again. The address may lead to another server now. */
+  readonly reconnect: () => void
+  readonly close: () => void
+}
+
+/** Most connections for blocking reads. Only stores whose user may not use channels need one. */
+const maxBlockingReads = 6
+
+export class Primary {
+  /** Sends a command that names no key. */
+  readonly ask: Client["ask"]
+  readonly health: Health
+  private readonly open: () => Client
+  private readonly subscriber: Client
+  private readonly readers: Array<Client> = []
+  private readonly freeReaders: Array<Client> = []
+
+  /** `open` returns one more client of this primary. */
+  constructor(ask: Client["ask"], open: () => Client) {
+    this.ask = ask
+    this.open = open
+    this.health = new Health(async (command) => String(await ask(command)))
+    this.subscriber = open()
+  }
+
+  readonly subscribe: Subscribe = (...given) => this.subscriber.subscribe(...given)
+
+  /** Sends a command that blocks its connection. Returns `undefined` if all such connections are in use. */
+  block(command: Args): Promise<unknown> | undefined {
+    if (this.freeReaders.length === 0 && this.readers.length < maxBlockingReads) {
+      this.readers.push(this.open())
+      this.freeReaders.push(this.readers.at(-1)!)
+    }
+    const reader = this.freeReaders.pop()
+    return reader?.send(command, true).finally(() => this.freeReaders.push(reader))
+  }
+
+  reconnect(): void {
+    for (const client of [this.subscriber, ...this.readers]) client.reconnect()
+  }
+
+  close(): void {
+    this.health.close()
+    for (const client of [this.subscriber, ...this.readers]) client.destroy()
+  }
+}
