@@ -95,7 +95,7 @@ const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
   layer("domain", ["transaction/**"], {
-    regex: "^(\\.\\./)+(sessions|collections|locks|coordination|backup|effect)/",
+    regex: "^(\\.\\./)+(sessions|collections|locks|coordination|backup|partitions|effect)/",
     message: "transaction/ must not import what is built on it."
   }),
   // These three allow only each other, so the client can't load the server through a third module either.

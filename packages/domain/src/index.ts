@@ -54,6 +54,7 @@ export {
   UnsupportedEffect
 } from "./backend/StoreError.ts"
 export * as Namespaces from "./transaction/Namespaces.ts"
+export * as Partitions from "./partitions/Partitions.ts"
 export { Transaction } from "./transaction/Transaction.ts"
 export * as Tx from "./transaction/Tx.ts"
 export type { Fn, NamespaceMismatch, Needs, RetryError, StoreOf, TimeoutError } from "./transaction/Tx.ts"

@@ -77,6 +77,22 @@ export class SimFailure extends Error {
   }
 }
 
+/** The backends of the present node, or of the check, by name. */
+const Backends = Context.Reference<(name: string) => Layer.Layer<Backend>>("@weft/SimCluster/Backends", {
+  defaultValue: () => () => Layer.effect(Backend, Effect.die("SimCluster.backend works only in a node or in the check"))
+})
+
+/**
+ * A further store that all nodes share, with the same faults as the first. Give it as the `backend` of `Partitions` or
+ * `Namespaces`.
+ */
+export const backend = (name: string | number): Layer.Layer<Backend> =>
+  Layer.unwrap(Effect.map(Backends, (layerOf) => layerOf(`store ${name}`)))
+
+/** Provides the default store, and the further ones. */
+const withStores = <A, E>(self: Effect.Effect<A, E, Store>, layerOf: (name: string) => Layer.Layer<Backend>) =>
+  Effect.provideService(Effect.provide(self, Store.layer(layerOf("default"))), Backends, layerOf)
+
 /** Kills and cuts begin within this time, in milliseconds. */
 const maxFaultStartMillis = 20_000
 /** Longest time that a node is partitioned, in milliseconds. Longer than a lease, so that others take its work over. */
@@ -115,8 +131,12 @@ const runCluster = Effect.fnUntraced(function* (options: Options & { readonly se
   const { cuts = 2, kills = 3, maxMillis = 3_600_000, network = badNetwork, nodes = 3, seed } = options
   const prng = new Prng(seed)
   const faults = new Faults({ seed, rates: network })
-  const backend = Context.get(yield* Layer.build(MemoryBackend.layer()), Backend)
-  const clusterNodes = Array.from({ length: nodes }, (_, i) => new Node(`node${i + 1}`, options.node, backend, faults))
+  const backends = new Map<string, BackendService>()
+  const backendOf = (name: string) => backends.get(name) ?? backends.set(name, MemoryBackend.make()).get(name)!
+  const clusterNodes = Array.from(
+    { length: nodes },
+    (_, i) => new Node(`node${i + 1}`, options.node, backendOf, faults)
+  )
   const disturbAtRandomTimes = (count: number, act: (node: Node) => Effect.Effect<void>) =>
     Array.from({ length: count }, () =>
       Effect.suspend(() => act(prng.pick(clusterNodes))).pipe(Effect.delay(prng.between(1, maxFaultStartMillis)))
@@ -144,7 +164,7 @@ const runCluster = Effect.fnUntraced(function* (options: Options & { readonly se
   )
   yield* Fiber.interrupt(disturbances)
   faults.heal()
-  yield* Effect.provide(options.check, Store.layer(Layer.succeed(Backend, backend)))
+  yield* withStores(options.check, (name) => Layer.succeed(Backend, backendOf(name)))
   const total = (count: (node: Node) => number) => clusterNodes.reduce((sum, node) => sum + count(node), 0)
   const report: Report = {
     seed,
@@ -165,14 +185,14 @@ class Node {
   /** Why the program ended before it was started again. `undefined` if it never failed, or was killed the last time. */
   lastFailure: string | undefined
   readonly #program: Effect.Effect<unknown, unknown, Store>
-  readonly #backend: BackendService
+  readonly #backendOf: (name: string) => BackendService
   readonly #faults: Faults
   #connection = new Connection()
   #running: Fiber.Fiber<unknown, unknown> | undefined
 
-  constructor(name: string, program: Options["node"], backend: BackendService, faults: Faults) {
+  constructor(name: string, program: Options["node"], backendOf: (name: string) => BackendService, faults: Faults) {
     this.#program = Effect.suspend(() => program(name))
-    this.#backend = backend
+    this.#backendOf = backendOf
     this.#faults = faults
   }
 
@@ -181,9 +201,10 @@ class Node {
     return Effect.gen({ self: this }, function* () {
       for (;;) {
         const connection = (this.#connection = new Connection())
-        const store = Store.layer(this.#faults.layer(Layer.succeed(Backend, connection.wrap(this.#backend))))
+        const layerOf = (name: string) =>
+          this.#faults.layer(Layer.succeed(Backend, connection.wrap(this.#backendOf(name))))
         // A killed program can't release anything, so nobody waits for its finalizers.
-        const running = (this.#running = yield* Effect.forkDetach(Effect.provide(this.#program, store)))
+        const running = (this.#running = yield* Effect.forkDetach(withStores(this.#program, layerOf)))
         const exit = yield* Effect.raceFirst(Fiber.await(running), connection.death)
         if (exit !== undefined && Exit.isSuccess(exit)) return
         if (exit !== undefined && Cause.hasDies(exit.cause)) return yield* Effect.die(Cause.squash(exit.cause))

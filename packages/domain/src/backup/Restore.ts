@@ -66,6 +66,14 @@ const dataRanges = allKeysExcept([
   ...auditPrefixes
 ])
 
+const firstCells = dataRanges.map((range) => ({ ...range, limit: 1 }))
+
+/** Whether a store is not empty. Only an administrator may read all of these ranges. */
+export const hasData = (tx: TxView): boolean => {
+  tx.prefetch([restoreMarker], firstCells)
+  return firstCells.some((range) => tx.range(range).length > 0)
+}
+
 export class Restore {
   readonly #store: StoreKey<any>
   readonly #engine: Engine
@@ -85,11 +93,9 @@ export class Restore {
   /** Returns whether an earlier restore has not ended. Its data need no protection. */
   #check(tx: TxView, replace: boolean): boolean {
     if (this.#engine.backend.raiseEpoch === undefined) throw withoutEpochs()
-    const firstCells = dataRanges.map((range) => ({ ...range, limit: 1 }))
-    // Only an administrator may read all of these ranges.
-    tx.prefetch([restoreMarker], firstCells)
+    const isUsed = hasData(tx)
     const isUnfinished = tx.get(restoreMarker) !== undefined
-    if (!replace && !isUnfinished && firstCells.some((range) => tx.range(range).length > 0)) throw notEmpty()
+    if (!replace && !isUnfinished && isUsed) throw notEmpty()
     return isUnfinished
   }
 

@@ -27,5 +27,8 @@ export const shared = {
 /** This cell is there while a store is being restored. Every user may read it, and only an administrator write it. */
 export const restoreMarker: Key = prefix("restore")
 
+/** This cell says which partition a store is. Every user may read it, and only an administrator write it. */
+export const partitionMarker: Key = prefix("partition")
+
 /** The name of the topic in which a server records who has changed what. */
 export const auditLog = "weft.audit"

@@ -98,6 +98,7 @@ export class Access {
       ...tickets.readable,
       ...this.#latches,
       only(SystemKeys.restoreMarker),
+      only(SystemKeys.partitionMarker),
       only(originKey)
     ]
   }

@@ -23,6 +23,7 @@ import { versionedOf } from "../../transaction/run/withVersion.ts"
 import type { Collection } from "../Collection.ts"
 import type { LeasedHandlers, Unreadable } from "../leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../leases/leasedRuns.ts"
+import type { SharedSlots } from "./control/SharedSlots.ts"
 import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
 import { keysAfter, maxTakenJobs, runSuffix } from "./JobCells.ts"
 import type { JobLimits } from "./JobLimits.ts"
@@ -37,6 +38,8 @@ export interface Dispatched<A, B> {
   readonly cells: JobStates
   readonly limits: JobLimits
   readonly handlers: LeasedHandlers<ActiveJob<A>>
+  /** Set if the worker shares its concurrency with those of other stores. */
+  readonly slots: SharedSlots | undefined
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
   readonly open: (
@@ -121,13 +124,20 @@ export class Dispatcher<A, B> {
 
   /** Runs one round, or waits until there is something to do. The worker repeats this. */
   readonly next: Effect.Effect<void, StoreError, any> = Effect.suspend(() => {
-    const free = this.#state === "idle" ? 0 : Math.min(maxTakenJobs, this.#concurrency - this.#running.size)
+    const { slots } = this.#queue
+    const wanted = this.#state === "idle" ? 0 : Math.min(maxTakenJobs, this.#concurrency - this.#running.size)
+    const free = slots?.reserve(this.#notify, wanted) ?? wanted
+    // Without a slot it passes its wake-up on, because another process may have one.
+    if (wanted > 0 && free === 0 && this.#state === "woken") this.#state = "busy"
     const mustLeave = this.#state === "busy" && this.#idleKey !== undefined
     if (free === 0 && this.#succeeded.length === 0 && !mustLeave) {
+      if (wanted > 0) slots?.wait(this.#notify)
+      else slots?.leave(this.#notify)
       this.#changed.closeUnsafe()
       return this.#changed.await
     }
-    return Effect.flatMap(Sessions.current(this.#queue.base.store), (session) =>
+    slots?.leave(this.#notify)
+    const round = Effect.flatMap(Sessions.current(this.#queue.base.store), (session) =>
       this.#runRound({
         session,
         succeeded: this.#succeeded.splice(0, maxTakenJobs),
@@ -139,6 +149,7 @@ export class Dispatcher<A, B> {
         isHandedOver: false
       })
     )
+    return slots?.during(free, round) ?? round
   })
 
   #runRound(round: Round<A, B>): Effect.Effect<void, StoreError, any> {

@@ -41,8 +41,7 @@ import {
   JobLost,
   type JobRef,
   type Run,
-  type State,
-  type WorkerOptions
+  type State
 } from "./JobTypes.ts"
 import type { JobRecord } from "./JobValue.ts"
 import { decodeProgress, encodeProgress, type ResultCodec } from "./reportCodec.ts"
@@ -59,7 +58,7 @@ import { failureOf, reasonOf } from "./failures/failureOf.ts"
 import { countsOf, oldestAge } from "./observe/backlog.ts"
 import { events } from "./observe/events.ts"
 import { type ObservedRun, RunObserver } from "./observe/observeRun.ts"
-import { isTemporary, runWorker } from "./runWorker.ts"
+import { isTemporary, runWorker, type SharingOptions } from "./runWorker.ts"
 import { Maintenance } from "./Maintenance.ts"
 
 /** Default length of a list. */
@@ -383,7 +382,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
 
   readonly worker = <E, R2>(
     handler: (value: A, run: Run<B, any>) => Effect.Effect<B, E, R2>,
-    options?: WorkerOptions
+    options?: SharingOptions
   ) => {
     return runWorker({
       label: this.#label,
@@ -392,9 +391,11 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       scheduler: () => this.#maintenance.scheduler(),
       start: (concurrency, running, context) => {
         const handlers = this.#handlers
-        const handle = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
+        const slots = options?.slots
+        const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
+        const handle = slots === undefined ? run : (job: ActiveJob<A>) => slots.run(Effect.suspend(() => run(job)))
         // A limit must be read before a take, so these workers take as `process` does.
-        if (this.#limits.hasOptions) {
+        if (this.#limits.hasOptions && slots === undefined) {
           const loops = Array.from({ length: concurrency }, () => handlers.handleNext(handle, this.#endRun, running))
           return { loops, stop: Effect.void }
         }
@@ -404,6 +405,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
             cells: this.#cells,
             limits: this.#limits,
             handlers,
+            slots,
             handler: handle,
             open: (tx, entries, session) => this.#open(tx, entries, session),
             complete: (tx, job, result) => this.#completeIn(tx, job, result),

@@ -9,6 +9,7 @@ import * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
+import type { SharedSlots } from "./control/SharedSlots.ts"
 import type { WorkerOptions } from "./JobTypes.ts"
 
 /** Backoff after the store did not answer, or was busy. */
@@ -27,6 +28,11 @@ export const isTemporary = ({ reason }: StoreError): boolean =>
 /** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
 export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
   isGraceOver = false
+}
+
+/** The options of a worker that shares its `concurrency` with those of other stores. */
+export interface SharingOptions extends WorkerOptions {
+  readonly slots?: SharedSlots | undefined
 }
 
 /** A part of a worker. */

@@ -51,6 +51,8 @@ export class StoreClient {
   readonly scope: Scope.Scope
   /** Scope of the engine's own fibers. It closes last, because sessions need them to end. */
   private readonly background: Scope.Closeable = Scope.makeUnsafe()
+  /** How messages name the store, if it is a partition. */
+  partitionLabel: string | undefined = undefined
   /** Whether the store was closed. From then on, every operation fails with `closedError`. */
   isClosed = false
   readonly context: Context.Context<never>

@@ -28,7 +28,8 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
       return openThenRun(this, opening, engine)
     const attempt = attemptOf(fiber)
     if (attempt === undefined) return runAlone(this, engine, fiber)
-    if (attempt.engine !== engine) return Exit.die(new NamespaceMismatch(labelOf(this), this.store.key))
+    if (attempt.engine !== engine)
+      return Exit.die(new NamespaceMismatch(labelOf(this), this.store.key, engine, attempt.engine))
     return attempt.perform(this.run, fiber)
   }
 })

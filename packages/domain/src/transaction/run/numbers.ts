@@ -8,9 +8,9 @@ export const wholeNumber = (what: string, value: number, least = 0, most: number
 }
 
 /** Returns an option that a collection, lock or space is made with. Throws `RangeError` unless it is a whole number. */
-export const wholeOption = (what: string, value: number, least = 0): number => {
-  if (Number.isSafeInteger(value) && value >= least) return value
-  throw new RangeError(refusal(what, value, least, Number.MAX_SAFE_INTEGER))
+export const wholeOption = (what: string, value: number, least = 0, most: number = Number.MAX_SAFE_INTEGER): number => {
+  if (Number.isSafeInteger(value) && value >= least && value <= most) return value
+  throw new RangeError(refusal(what, value, least, most))
 }
 
 const refusal = (what: string, value: unknown, least: number, most: number): string => {

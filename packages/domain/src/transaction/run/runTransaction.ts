@@ -125,7 +125,8 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       const traced = Effect.withFiber((inner: AnyFiber) => start(self, engine, inner, options))
       return Effect.withSpan(traced, label, { attributes: { "weft.store": store.key } })
     }
-    if (attempt.engine !== engine) return Exit.die(new NamespaceMismatch(options.label ?? "transaction", store.key))
+    if (attempt.engine !== engine)
+      return Exit.die(new NamespaceMismatch(options.label ?? "transaction", store.key, engine, attempt.engine))
     return branch(self, attempt, fiber)
   })
 

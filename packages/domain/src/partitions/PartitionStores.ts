@@ -1,0 +1,112 @@
+/** Opens the stores of all partitions. One that does not answer at the start is opened when it is needed. */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Layer from "effect/Layer"
+import * as Result from "effect/Result"
+import * as Scope from "effect/Scope"
+import { StoreError } from "../backend/StoreError.ts"
+import { isTemporary } from "../collections/jobs/runWorker.ts"
+import type { StoreShape } from "../transaction/engine/StoreKey.ts"
+import { Store } from "../transaction/Store.ts"
+import * as Markers from "./marker.ts"
+
+/** The stores of a set of partitions in this process. */
+export interface PartitionStores<out E> {
+  readonly count: number
+  /** Returns the store of a partition, after it has checked its marker in the present epoch. */
+  readonly at: (index: number) => Effect.Effect<StoreShape, E | StoreError>
+  /** Returns `undefined` for a store that is none of these. */
+  readonly indexOf: (store: StoreShape) => number | undefined
+  /** Runs an effect with the services of the Layer, until that closes. */
+  readonly fork: <A, X>(self: Effect.Effect<A, X>) => Effect.Effect<Fiber.Fiber<A, X>>
+}
+
+/** Whether a store did not answer, or was busy. */
+export const isOutage = (error: unknown): error is StoreError => error instanceof StoreError && isTemporary(error)
+
+interface Slot<E> {
+  partition?: Markers.Partition
+  /** `StoreClient.opened` when the marker was read. A new epoch replaces it. */
+  verifiedIn?: object
+  opening?: Fiber.Fiber<StoreShape, E | StoreError> | undefined
+}
+
+/** Fails if a store is not the partition that it should be, or if none answers. The first start needs all. */
+export const make = Effect.fnUntraced(function* <E, R>(
+  name: string,
+  count: number,
+  layerOf: (index: number) => Layer.Layer<Store, E, R>
+) {
+  // Closes all stores at the same time, because each may wait for its server.
+  const stores = yield* Scope.fork(yield* Effect.scope, "parallel")
+  const background = yield* Scope.fork(yield* Effect.scope)
+  const context = yield* Effect.context<R>()
+  const slots = Array.from({ length: count }, (): Slot<E> => ({}))
+  const indexes = new Map<StoreShape, number>()
+  const fork: PartitionStores<E>["fork"] = (self) => Effect.setContext(Effect.forkIn(self, background), context)
+
+  const open = Effect.fnUntraced(function* (index: number) {
+    const scope = yield* Scope.fork(stores)
+    const built = Effect.onError(Layer.buildWithScope(layerOf(index), scope), () => Scope.close(scope, Exit.void))
+    const store = Context.get(yield* Effect.provideContext(built, context), Store)
+    const label = (store.engine.partitionLabel = `partition ${index} of "${name}"`)
+    indexes.set(store, index)
+    return (slots[index]!.partition = { store, count, index, label })
+  })
+
+  const set = yield* start(slots, open)
+
+  const verify = Effect.fnUntraced(function* (index: number) {
+    const slot = slots[index]!
+    const partition = slot.partition ?? (yield* open(index))
+    const { opened } = partition.store.engine
+    yield* Markers.verify(partition, set)
+    slot.verifiedIn = opened
+    return partition.store
+  })
+  const at = (index: number) =>
+    Effect.suspend(() => {
+      const slot = slots[index]!
+      const store = slot.partition?.store
+      if (store !== undefined && slot.verifiedIn === store.engine.opened) return Effect.succeed(store)
+      if (slot.opening !== undefined && slot.opening.pollUnsafe() === undefined) return Fiber.join(slot.opening)
+      // In a fiber of its own: callers share it, and may be inside a transaction.
+      return Fiber.join((slot.opening = Effect.runSync(fork(verify(index)))))
+    })
+  const all: PartitionStores<E> = { count, at, fork, indexOf: (store) => indexes.get(store) }
+  return all
+})
+
+/** Opens the partitions that answer, and returns the name of their set. */
+const start = Effect.fnUntraced(function* <E>(
+  slots: ReadonlyArray<Slot<E>>,
+  open: (index: number) => Effect.Effect<Markers.Partition, E>
+) {
+  const look = (index: number) =>
+    Effect.flatMap(open(index), (partition) => Effect.map(Markers.read(partition), (marker) => ({ partition, marker })))
+  const results = yield* Effect.forEach(
+    slots,
+    (_, index) =>
+      Effect.catchIf(Effect.map(look(index), Result.succeed), isOutage, (error) => Effect.succeed(Result.fail(error))),
+    { concurrency: "unbounded" }
+  )
+  const found = results.flatMap((result) => (Result.isSuccess(result) ? [result.success] : []))
+  const [outage] = results.flatMap((result) => (Result.isFailure(result) ? [result.failure] : []))
+  if (outage === undefined) {
+    const set = yield* Markers.establish(
+      found.map(({ partition }) => partition),
+      found.map(({ marker }) => marker)
+    )
+    for (const slot of slots) slot.verifiedIn = slot.partition!.store.engine.opened
+    return set
+  }
+  if (found.length === 0 || found.some(({ marker }) => marker === undefined)) return yield* Effect.fail(outage)
+  const { set } = found[0]!.marker!
+  yield* Effect.forEach(found, ({ partition }) => Markers.verify(partition, set), { concurrency: "unbounded" })
+  yield* Effect.logWarning(
+    `${slots.length - found.length} of ${slots.length} partitions do not answer. Their calls fail until they do, and the others work. ${outage.message}`
+  )
+  return set
+})

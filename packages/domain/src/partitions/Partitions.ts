@@ -1,0 +1,175 @@
+/**
+ * Spreads keys or tenants over a fixed number of stores, which commit independently. Each partition has the same
+ * collections, with the entries of its keys.
+ *
+ * ```ts
+ * class Shards extends Partitions.Service<Shards>()("Shards", {
+ *   count: 16,
+ *   backend: (index) => RedisBackend.layer({ url, namespace: `shop-${index}` })
+ * }) {}
+ * placeOrder(order).pipe(Effect.provide(Shards.get(order.customer)), Effect.provide(Shards.layer))
+ * ```
+ *
+ * `Namespaces` gives each name a store of its own. Here many keys share one, so all stores are known, and workers and
+ * reads can cover them. A transaction stays in one partition (`NamespaceMismatch`). `send` is the way into another.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Schedule from "effect/Schedule"
+import * as Stream from "effect/Stream"
+import type { Backend } from "../backend/Backend.ts"
+import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import type { DJobs, Run, WorkerOptions } from "../collections/DJobs.ts"
+import { SharedSlots } from "../collections/jobs/control/SharedSlots.ts"
+import { type SharingOptions, storeBackoff } from "../collections/jobs/runWorker.ts"
+import { murmur3 } from "../core/keys/murmur3.ts"
+import { wholeNumber, wholeOption } from "../transaction/run/numbers.ts"
+import { Store, type StoreOptions } from "../transaction/Store.ts"
+import * as PartitionStores from "./PartitionStores.ts"
+import { outboxOf, Relay } from "./Relay.ts"
+
+/** What chooses a partition, such as the id of a customer. A number counts as its decimal digits. */
+export type PartitionKey = string | number | bigint
+
+/** Options of `Service`. */
+export interface Options<E, R> {
+  /** The number of partitions, from 1 to 1,024. It is stored in each of them, and can't change. */
+  readonly count: number
+  /** Returns the backend of a partition, from 0 to `count - 1`. At the first start, all must be empty. */
+  readonly backend: (index: number) => Layer.Layer<Backend, E, R>
+  /** Limits of each partition's store. */
+  readonly store?: StoreOptions | undefined
+}
+
+/** The open partitions. Its members are internal. */
+export interface Partitions<out E> {
+  readonly stores: PartitionStores.PartitionStores<E>
+  readonly relay: Relay<E>
+}
+
+/** The class that `Service` makes. `E` and `R` are those of the backends. */
+export interface PartitionsClass<in out Self, Id extends string, in out E, in out R> extends Context.ServiceClass<
+  Self,
+  Id,
+  Partitions<E>
+> {
+  readonly count: number
+  /**
+   * Opens all partitions. Fails with `InvalidInput` if a store has another count or index, belongs to another set, or is
+   * empty though the others are in use. After the first start, it succeeds while some partitions don't answer.
+   */
+  readonly layer: Layer.Layer<Self, E | StoreError, R>
+  /** The store of the partition that has a key. Fails with `InvalidInput` for anything that is no `PartitionKey`. */
+  readonly get: (key: PartitionKey) => Layer.Layer<Store, E | StoreError, Self>
+  /** The store of the partition with this index, for a backup or a migration. */
+  readonly at: (index: number) => Layer.Layer<Store, E | StoreError, Self>
+  /**
+   * Runs an effect in every partition at the same time, and returns the results by index. This is no snapshot: each
+   * partition is read at a moment of its own. If one fails, the others are interrupted, and what they have committed stays.
+   */
+  readonly all: <A, X, R2>(
+    self: Effect.Effect<A, X, R2>
+  ) => Effect.Effect<ReadonlyArray<A>, X | E | StoreError, Self | Exclude<R2, Store>>
+  /** Runs a stream in every partition, and merges them. Only the elements of one partition keep their order. */
+  readonly merge: <A, X, R2>(
+    self: Stream.Stream<A, X, R2>
+  ) => Stream.Stream<A, X | E | StoreError, Self | Exclude<R2, Store>>
+  /**
+   * Adds a job in the partition of `key`, exactly once, if the present transaction commits. The job arrives a few round
+   * trips later, in no particular order. If this process dies first, a `worker` brings it there within 5 seconds. Reads
+   * nothing. Fails with `InvalidInput` unless the present store is one of the partitions.
+   */
+  readonly send: <A, B, R2>(
+    jobs: DJobs<A, B, R2>,
+    key: PartitionKey,
+    value: NoInfer<A>
+  ) => Effect.Effect<void, StoreError, Self | Store | R2>
+  /**
+   * Runs the jobs of a queue in all partitions, as `DJobs.worker` does in one. `concurrency` is one limit for all, and busy
+   * partitions take turns. A handler has the store of its job's partition. The queue's own limits hold in each partition.
+   */
+  readonly worker: <A, B, R2, X, R3>(
+    jobs: DJobs<A, B, R2>,
+    handler: (value: A, run: Run<B, R2>) => Effect.Effect<NoInfer<B>, X, R3>,
+    options?: WorkerOptions
+  ) => Effect.Effect<never, E | StoreError, Self | Exclude<R2 | R3, Store>>
+}
+
+const maxCount = 1024
+
+const utf8 = new TextEncoder()
+
+/**
+ * Returns the partition of a key: MurmurHash3 (x86, 32 bits, seed 0, unsigned) of its text in UTF-8, modulo `count`. This
+ * will never change. Throws `StoreError` (`InvalidInput`) for a key of another type, and for a number that is no safe integer.
+ */
+export const indexOf = (key: PartitionKey, count: number): number => {
+  if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key))
+    return murmur3(utf8.encode(String(key))) % count
+  const message = `The key of a partition must be a string, a whole number or a bigint, but is ${typeof key === "number" ? key : typeof key}. Nothing was read or written`
+  throw storeError(new InvalidInput({ message }))
+}
+
+/** For functions that throw nothing but `StoreError`. */
+const checked = <A>(f: () => A) => Effect.try({ try: f, catch: (error) => error as StoreError })
+
+const indexesOf = (count: number) => Array.from({ length: count }, (_, index) => index)
+
+const runWorkers = Effect.fnUntraced(function* <A, B, E>(
+  { relay, stores }: Partitions<E>,
+  jobs: DJobs<A, B, any>,
+  handler: (value: A, run: Run<B, any>) => Effect.Effect<B, unknown, any>,
+  given: WorkerOptions | undefined
+) {
+  const outbox = yield* outboxOf(jobs)
+  const concurrency = yield* checked(() => wholeNumber("The concurrency of a worker", given?.concurrency ?? 1, 1))
+  const options: SharingOptions = { ...given, slots: new SharedSlots(concurrency) }
+  const serve = (index: number) =>
+    Effect.flatMap(
+      Effect.retry(stores.at(index), { while: PartitionStores.isOutage, schedule: Schedule.spaced(storeBackoff) }),
+      (store) =>
+        Effect.provideService(
+          Effect.raceFirst(jobs.worker(handler, options), relay.sweep(jobs.name, outbox, index)),
+          Store,
+          store
+        )
+    )
+  return yield* Effect.raceAllFirst(indexesOf(stores.count).map(serve))
+})
+
+/** Makes the base class of a service with `count` stores. Throws a `RangeError` for an invalid `count`. */
+export const Service =
+  <Self>() =>
+  <const Id extends string, E, R>(id: Id, options: Options<E, R>): PartitionsClass<Self, Id, E, R> => {
+    const { backend, count } = options
+    wholeOption(`The count of the partitions "${id}"`, count, 1, maxCount)
+    const tag = Context.Service<Self, Partitions<E>>()(id)
+    const storeAt = (index: number) => Effect.flatMap(tag, ({ stores }) => stores.at(index))
+    const layerAt = (index: () => number) => Layer.effect(Store, Effect.flatMap(checked(index), storeAt))
+    const opened = PartitionStores.make(id, count, (index) => Store.layer(backend(index), options.store))
+    const statics: Omit<PartitionsClass<Self, Id, E, R>, keyof typeof tag> = {
+      count,
+      layer: Layer.effect(
+        tag,
+        Effect.map(opened, (stores) => ({ stores, relay: new Relay(stores) }))
+      ),
+      get: (key) => layerAt(() => indexOf(key, count)),
+      at: (index) => layerAt(() => wholeNumber("The index of a partition", index, 0, count - 1)),
+      all: (self) =>
+        Effect.forEach(indexesOf(count), (index) => Effect.provideServiceEffect(self, Store, storeAt(index)), {
+          concurrency: "unbounded"
+        }),
+      merge: (self) =>
+        Stream.mergeAll(
+          indexesOf(count).map((index) => Stream.provideServiceEffect(self, Store, storeAt(index))),
+          { concurrency: "unbounded" }
+        ),
+      send: (jobs, key, value) =>
+        Effect.flatMap(Effect.all([tag, checked(() => indexOf(key, count))]), ([{ relay }, target]) =>
+          relay.send(jobs, target, value)
+        ),
+      worker: (jobs, handler, given) => Effect.flatMap(tag, (all) => runWorkers(all, jobs, handler, given))
+    }
+    return Object.assign(tag, statics)
+  }

@@ -1,0 +1,99 @@
+/**
+ * Decides when this process relays the jobs that were sent to other partitions (`Outbox.ts`). A sender does so at once
+ * after its commit. Workers look every few seconds for what a sender has left behind.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import * as Description from "../collections/Description.ts"
+import type { DJobs } from "../collections/DJobs.ts"
+import { outsideLocks } from "../transaction/run/eventually.ts"
+import { Store } from "../transaction/Store.ts"
+import * as Tx from "../transaction/Tx.ts"
+import { Outbox } from "./Outbox.ts"
+import type { PartitionStores } from "./PartitionStores.ts"
+
+/** Time between two looks of a worker into an outbox, and between two attempts to reach a partition. */
+const interval = "5 seconds"
+
+const invalid = (message: string) => Effect.fail(storeError(new InvalidInput({ message })))
+
+const outboxes = new WeakMap<object, Outbox<any>>()
+
+/** Fails with `InvalidInput` for the handle of a queue that is used over RPC. */
+export const outboxOf = <A>(jobs: DJobs<A, any, any>): Effect.Effect<Outbox<A>, StoreError> => {
+  const base = Description.of(jobs)?.base
+  if (base?.store !== Store)
+    return invalid(
+      `The job queue ${JSON.stringify(jobs.name)} is not one of the default store in this process, so it has no partitions. Nothing was done. Make it with DJobs.make, without the option store`
+    )
+  if (!outboxes.has(jobs)) outboxes.set(jobs, new Outbox(jobs, base))
+  return Effect.succeed(outboxes.get(jobs)!)
+}
+
+export class Relay<E> {
+  readonly #stores: PartitionStores<E>
+  /** The relays that run, by source, target and queue, and whether each must look once more. */
+  readonly #running = new Map<string, { isNeeded: boolean }>()
+
+  constructor(stores: PartitionStores<E>) {
+    this.#stores = stores
+  }
+
+  /** Adds a job in partition `target`, if the transaction in the present partition commits. */
+  send<A>(jobs: DJobs<A, any, any>, target: number, value: A): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const outbox = yield* outboxOf(jobs)
+      const store = yield* Store
+      const source = this.#stores.indexOf(store)
+      if (source === undefined)
+        return yield* invalid(
+          `A job of ${JSON.stringify(jobs.name)} was sent from a store that is none of the partitions. Nothing was written. Provide the sender's partition, or add the job directly in its own`
+        )
+      if (source === target) return yield* Effect.asVoid(jobs.add(value))
+      const relayed = Tx.onCommit(this.#start(jobs.name, outbox, source, target))
+      return yield* Tx.transact(Effect.andThen(outbox.put(target, value, store), relayed))
+    })
+  }
+
+  /** Relays what is left in the outbox of the present store, again and again. */
+  sweep<A>(name: string, outbox: Outbox<A>, source: number): Effect.Effect<never, never, any> {
+    const once = Effect.flatMap(
+      outbox.targets(),
+      Effect.forEach((target: number) => this.#start(name, outbox, source, target), { discard: true })
+    )
+    const warned = Effect.catch(once, (error) =>
+      Effect.logWarning(
+        `Job queue ${JSON.stringify(name)} cannot read its outbox in partition ${source}. ${error.message}`
+      )
+    )
+    return Effect.forever(Effect.andThen(warned, Effect.sleep(interval)))
+  }
+
+  /** Starts a relay in the background, with the caller's services, which the Schema of the jobs may need. */
+  #start<A>(name: string, outbox: Outbox<A>, source: number, target: number): Effect.Effect<void, never, any> {
+    return Effect.contextWith((context: Context.Context<any>) => {
+      const key = `${source} ${target} ${name}`
+      const known = this.#running.get(key)
+      if (known !== undefined) return Effect.sync(() => void (known.isNeeded = true))
+      const state = { isNeeded: true }
+      this.#running.set(key, state)
+      const end = (index: number) => Effect.map(this.#stores.at(index), (store) => ({ index, store }))
+      const relay = Effect.flatMap(Effect.all([end(source), end(target)]), (ends) => outbox.relay(...ends))
+      const attempt = Effect.catchCause(relay, (cause) => {
+        state.isNeeded = true
+        const message = `Jobs of ${JSON.stringify(name)} wait in partition ${source}, because they cannot be added in partition ${target} now. None is lost. This process tries again.`
+        return Effect.andThen(Effect.logWarning(message, cause), Effect.sleep(interval))
+      })
+      const next: Effect.Effect<void, never, any> = Effect.suspend(() => {
+        if (!state.isNeeded) {
+          this.#running.delete(key)
+          return Effect.void
+        }
+        state.isNeeded = false
+        return Effect.andThen(attempt, next)
+      })
+      return Effect.asVoid(this.#stores.fork(Effect.provideContext(outsideLocks(next), context)))
+    }).pipe(Effect.uninterruptible)
+  }
+}

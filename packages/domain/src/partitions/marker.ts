@@ -1,0 +1,120 @@
+/**
+ * Each partition has a cell that says which one it is. A process with another count, another order or a wrong address
+ * would look for keys where they are not, so it is refused.
+ *
+ * The first process marks partition 0, then the others, and then records in partition 0 that all are marked. From then
+ * on, a store without a marker is a mistake. Processes may do this at the same time, and may die at any step.
+ */
+import * as Effect from "effect/Effect"
+import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { hasData } from "../backup/Restore.ts"
+import { refuseDuringRestore } from "../backup/restoreMarker.ts"
+import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
+import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
+import type { StoreShape } from "../transaction/engine/StoreKey.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { Store } from "../transaction/Store.ts"
+
+export interface Marker {
+  /** A random name that all partitions of one set have. */
+  readonly set: string
+  readonly count: number
+  readonly index: number
+  /** Only in partition 0, until all others are marked. */
+  readonly isNew?: true
+}
+
+/** A store, and the partition that this process takes it for. */
+export interface Partition {
+  readonly store: StoreShape
+  readonly count: number
+  readonly index: number
+  /** Its name in messages, such as `partition 3 of "Shards"`. */
+  readonly label: string
+}
+
+const refusal = ({ label }: Partition, problem: string, advice: string): StoreError =>
+  storeError(new InvalidInput({ message: `The store for ${label} ${problem}. Its data was not used. ${advice}` }))
+
+const markerIn = (tx: TxView): Marker | undefined => {
+  tx.prefetch([restoreMarker, partitionMarker], [])
+  refuseDuringRestore(tx)
+  const value = tx.get(partitionMarker)
+  // Only this module writes the cell.
+  return value && (jsonOf(value) as Marker)
+}
+
+const run = <A>({ store }: Partition, step: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
+  Effect.provideService(Operation.make(Store, "partition", step), Store, store)
+
+/** Throws `StoreError` (`InvalidInput`) unless the marker is that of the partition. */
+const check = (partition: Partition, marker: Marker | undefined, set: string | undefined): Marker => {
+  const { count, index } = partition
+  if (marker === undefined)
+    throw refusal(partition, "is no partition, but others are in use", "Check its address, or restore its backup")
+  if (marker.count !== count)
+    throw refusal(
+      partition,
+      `is one of ${marker.count} partitions, but this process has ${count}`,
+      `Set count to ${marker.count}. To grow, move partitions to more servers`
+    )
+  if (marker.index !== index)
+    throw refusal(partition, `is partition ${marker.index}`, "Check the order of the addresses")
+  if (set !== undefined && marker.set !== set)
+    throw refusal(partition, "belongs to another set of partitions than the others", "Check the addresses")
+  return marker
+}
+
+/** Fails with `InvalidInput` unless the store is this partition of `set`. */
+export const verify = (partition: Partition, set: string | undefined): Effect.Effect<Marker, StoreError> =>
+  run(partition, (tx) => check(partition, markerIn(tx), set))
+
+/** Like `verify`, but accepts a store without a marker. */
+export const read = (partition: Partition): Effect.Effect<Marker | undefined, StoreError> =>
+  run(partition, (tx) => {
+    const marker = markerIn(tx)
+    return marker && check(partition, marker, undefined)
+  })
+
+const refuseData = (partition: Partition, tx: TxView): void => {
+  if (hasData(tx))
+    throw refusal(
+      partition,
+      "has data, but is no partition",
+      "Begin with empty stores, and copy each key to its partition"
+    )
+}
+
+/** Marks a store, unless it has a marker. Without `set`, it begins a new one. */
+const mark = (partition: Partition, set: string | undefined): Effect.Effect<Marker, StoreError> =>
+  run(partition, (tx) => {
+    const found = markerIn(tx)
+    if (found !== undefined) return check(partition, found, set)
+    refuseData(partition, tx)
+    const { count, index, store } = partition
+    const marker: Marker =
+      set === undefined ? { set: store.engine.clientId, count, index, isNew: true } : { set, count, index }
+    tx.set(partitionMarker, jsonValue(marker))
+    return marker
+  })
+
+const unbounded = { concurrency: "unbounded", discard: true } as const
+
+/** Marks all partitions of a new set, and verifies those of any other. `found` is what `read` has returned for each. */
+export const establish = Effect.fnUntraced(function* (
+  all: ReadonlyArray<Partition>,
+  found: ReadonlyArray<Marker | undefined>
+) {
+  const first = all[0]!
+  const isUnmarked = found.every((marker) => marker === undefined)
+  // Before anything is written, so that the count is not fixed by an attempt that fails.
+  if (isUnmarked)
+    yield* Effect.forEach(all, (each) => run(each, (tx) => markerIn(tx) ?? refuseData(each, tx)), unbounded)
+  // Read again, because another process may have marked it after this one looked.
+  const { isNew, ...marker } = yield* isUnmarked ? mark(first, undefined) : verify(first, undefined)
+  const unsure = all.filter(({ index }) => index > 0 && found[index]?.set !== marker.set)
+  yield* Effect.forEach(unsure, (each) => (isNew ? mark : verify)(each, marker.set), unbounded)
+  if (isNew) yield* run(first, (tx) => tx.set(partitionMarker, jsonValue(marker)))
+  return marker.set
+})

@@ -1,0 +1,85 @@
+/** Partitions in memory that several simulated processes share. Each store is 1 ms away, and can be cut off. */
+import { Effect, Layer, References, type Scope, Semaphore } from "effect"
+import { Backend, Partitions, type StoreError, Unavailable } from "../../src/index.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { make as storeError } from "../../src/backend/StoreError.ts"
+import type { CommitRequest } from "../../src/core/commits/Commit.ts"
+import { Sim } from "../../testing/Sim.ts"
+
+export class Servers {
+  /** The stores that fail at once, and those that never answer. */
+  readonly down = new Set<string>()
+  readonly silent = new Set<string>()
+  /** The commits that all stores have accepted. */
+  commits = 0
+  readonly #stores = new Map<string, Backend["Service"]>()
+  readonly #commitMillis: number
+
+  /** A store does one commit after the other, each in `commitMillis`. */
+  constructor(commitMillis = 0) {
+    this.#commitMillis = commitMillis
+  }
+
+  layer(name: string): Layer.Layer<Backend, StoreError> {
+    return Layer.effect(
+      Backend,
+      Effect.suspend(() =>
+        this.down.has(name)
+          ? Effect.fail(isDown(name))
+          : Effect.succeed(this.#stores.get(name) ?? this.#stores.set(name, this.#make(name)).get(name)!)
+      )
+    )
+  }
+
+  /** The service for `count` partitions. By default, partition 3 is the store "3". */
+  partitions(count: number, nameOf: (index: number) => string = String) {
+    const backend = (index: number) => this.layer(nameOf(index))
+    class Shards extends Partitions.Service<Shards>()("Shards", { count, backend }) {}
+    return Shards
+  }
+
+  #make(name: string): Backend["Service"] {
+    const store = MemoryBackend.make()
+    const turn = Semaphore.makeUnsafe(1)
+    const reachable: Effect.Effect<void, StoreError> = Effect.suspend(() => {
+      if (this.silent.has(name)) return Effect.delay(reachable, 1000)
+      return this.down.has(name) ? Effect.fail(isDown(name)) : Effect.sleep(1)
+    })
+    const far = <A>(call: () => Effect.Effect<A, StoreError>) =>
+      Effect.tap(Effect.flatMap(reachable, call), Effect.sleep(1))
+    const commit = (request: CommitRequest) =>
+      Effect.map(
+        this.#commitMillis > 0 ? Effect.delay(store.commit([request]), this.#commitMillis) : store.commit([request]),
+        ([reply]) => {
+          if (reply!._tag === "Committed") this.commits++
+          return reply!
+        }
+      )
+    return {
+      capabilities: { ...store.capabilities, reach: "network", history: false },
+      read: (request) => far(() => store.read(request)),
+      commit: (requests) => far(() => turn.withPermit(Effect.forEach(requests, commit))),
+      outcome: (id) => far(() => store.outcome(id)),
+      changes: store.changes,
+      raiseEpoch: store.raiseEpoch
+    }
+  }
+}
+
+const isDown = (name: string) => storeError(new Unavailable({ message: `The store ${name} is down.` }))
+
+/** Runs a test in simulated time, without logs. */
+export const simulate = <E>(test: Effect.Effect<unknown, E, Scope.Scope>): Promise<unknown> =>
+  new Sim().run(Effect.provideService(Effect.scoped(test), References.MinimumLogLevel, "None"))
+
+/** Returns a key of each partition. */
+export const keysOf = (count: number): ReadonlyArray<number> =>
+  Array.from({ length: count }, (_, index) => {
+    let key = 0
+    while (Partitions.indexOf(key, count) !== index) key++
+    return key
+  })
+
+/** Waits until a condition holds, for at most ten simulated minutes. */
+export const until = <E, R>(condition: Effect.Effect<boolean, E, R>) =>
+  Effect.timeout(Effect.repeat(Effect.delay(condition, 100), { until: (holds) => holds }), "10 minutes")

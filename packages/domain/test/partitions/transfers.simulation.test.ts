@@ -1,0 +1,59 @@
+/** Money moves between partitions by jobs, while nodes are killed and cut off, and messages are lost. */
+import { assert, it } from "vitest"
+import { Effect, Option, Schema } from "effect"
+import { DCounter, DJobs, DMap, DSet, Partitions, Tx } from "../../src/index.ts"
+import * as SimCluster from "../../testing/SimCluster.ts"
+
+class Shards extends Partitions.Service<Shards>()("Shards", { count: 3, backend: SimCluster.backend }) {}
+
+const transfers = 24
+const sent = DSet.make("sent", { value: Schema.Int })
+/** How often each transfer has arrived. */
+const arrived = DMap.make("arrived", { key: Schema.Int, value: Schema.Int })
+const money = DCounter.make("money")
+const credits = DJobs.make("credits", { value: Schema.Int })
+
+const sum = (numbers: ReadonlyArray<number>) => numbers.reduce((a, b) => a + b, 0)
+
+/** Every node tries each transfer. The first one to commit sends it. */
+const transfer = (id: number) =>
+  Effect.gen(function* () {
+    if (yield* sent.has(id)) return
+    yield* sent.add(id)
+    yield* money.add(-id)
+    yield* Shards.send(credits, `to ${id}`, id)
+  }).pipe(Tx.transact, Effect.provide(Shards.get(`from ${id}`)))
+
+const credit = (id: number, run: DJobs.Run) =>
+  Tx.transact(
+    Effect.all([
+      arrived.modifyAt(id, (n) => Option.some(Option.getOrElse(n, () => 0) + 1)),
+      money.add(id),
+      run.complete()
+    ])
+  )
+
+const node = Effect.gen(function* () {
+  yield* Effect.forkScoped(Shards.worker(credits, credit, { concurrency: 3 }))
+  for (let id = 0; id < transfers; id++) yield* Effect.delay(Effect.eventually(transfer(id)), 600)
+  const count = Effect.delay(Effect.map(Shards.all(Effect.eventually(arrived.size)), sum), 1000)
+  yield* Effect.repeat(count, { until: (n) => n === transfers })
+  // Time for a second copy to arrive.
+  yield* Effect.sleep("6 seconds")
+}).pipe(Effect.scoped, Effect.provide(Shards.layer))
+
+const check = Effect.gen(function* () {
+  const times = (yield* Shards.all(arrived.values())).flat()
+  assert.deepStrictEqual(
+    times,
+    Array.from({ length: transfers }, () => 1)
+  )
+  assert.strictEqual(sum(yield* Shards.all(money.get)), 0)
+  assert.strictEqual(sum((yield* Shards.all(credits.counts)).flatMap((counts) => Object.values(counts))), 0)
+}).pipe(Effect.provide(Shards.layer))
+
+it("each job that a transaction sends arrives exactly once", { timeout: 3_600_000 }, async () => {
+  const runs = process.env["WEFT_SCALE"] === "full" ? 100 : 3
+  const reports = await SimCluster.search({ node: () => node, check, kills: 12, runs, maxMillis: 300_000 })
+  assert.isAbove(sum(reports.map(({ kills }) => kills)), runs * 3)
+})

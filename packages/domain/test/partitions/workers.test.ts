@@ -1,0 +1,107 @@
+/** Workers that serve all partitions, and jobs that go from one partition to another. In simulated time. */
+import { assert, describe, it } from "vitest"
+import { Clock, Effect, Fiber, Layer, Schema } from "effect"
+import { DJobs, Store, Tx } from "../../src/index.ts"
+import { keysOf, Servers, simulate, until } from "./support.ts"
+
+const jobs = DJobs.make("jobs", { value: Schema.Int })
+
+const sum = (numbers: ReadonlyArray<number>) => numbers.reduce((a, b) => a + b, 0)
+
+const many = (count: number, value: number) => Array.from({ length: count }, () => ({ value }))
+
+describe.each([
+  ["a queue", jobs],
+  ["a queue with maxActive", DJobs.make("limited", { value: Schema.Int, maxActive: 100 })]
+])("%s", (_, queue) => {
+  it("has one limit of concurrency for all partitions, which take turns, and takes no job that it can't start", () => {
+    const Shards = new Servers().partitions(8)
+    const test = Effect.gen(function* () {
+      for (let index = 0; index < 8; index++) yield* Effect.provide(queue.addAll(many(15, index)), Shards.at(index))
+      const begin = yield* Clock.currentTimeMillis
+      const started: Array<number> = []
+      let [running, most] = [0, 0]
+      const handler = Effect.fnUntraced(function* (index: number) {
+        started.push(index)
+        most = Math.max(most, ++running)
+        yield* Effect.sleep(1000)
+        running--
+      })
+      yield* Effect.forkScoped(Shards.worker(queue, handler, { concurrency: 5 }))
+      yield* Effect.sleep(500)
+      assert.strictEqual(sum((yield* Shards.all(queue.counts)).map(({ active }) => active)), 5)
+      yield* until(Effect.sync(() => started.length === 120))
+      assert.strictEqual(most, 5)
+      assert.strictEqual(new Set(started.slice(0, 45)).size, 8)
+      assert.isBelow(yield* Clock.currentTimeMillis, begin + 26_000)
+    })
+    return simulate(Effect.provide(Effect.scoped(test), Shards.layer))
+  })
+})
+
+it("a process whose slots are full leaves a job to another process at once", () =>
+  simulate(
+    Effect.gen(function* () {
+      const Shards = new Servers().partitions(4)
+      let started = 0
+      const handler = () =>
+        Effect.andThen(
+          Effect.sync(() => started++),
+          Effect.never
+        )
+      for (let i = 0; i < 3; i++) {
+        yield* Effect.forkScoped(Effect.provide(Shards.worker(jobs, handler, { grace: 0 }), Shards.layer))
+        yield* Effect.sleep(500)
+      }
+      const producer = yield* Layer.build(Shards.layer)
+      for (let index = 0; index < 3; index++) {
+        yield* Effect.provideContext(Effect.provide(jobs.add(0), Shards.at(index)), producer)
+        yield* Effect.sleep(50)
+        assert.strictEqual(started, index + 1)
+      }
+    })
+  ))
+
+it("a partition that is silent holds up neither the workers nor the jobs for others, and gets its own later", () => {
+  const servers = new Servers()
+  const Shards = servers.partitions(3)
+  const keys = keysOf(3)
+  const test = Effect.gen(function* () {
+    const ran: Array<number> = []
+    servers.silent.add("0")
+    const worker = yield* Effect.forkChild(Shards.worker(jobs, (n) => Effect.sync(() => void ran.push(n))))
+    const sendToAll = Effect.forEach(keys, (key, index) => Shards.send(jobs, key, index))
+    yield* Effect.provide(Tx.transact(sendToAll), Shards.at(1))
+    yield* Effect.flip(Effect.provide(Tx.transact(Effect.andThen(sendToAll, Effect.fail("no"))), Shards.at(1)))
+    yield* Effect.sleep(1000)
+    assert.sameMembers(ran, [1, 2])
+    servers.silent.clear()
+    yield* Effect.sleep("1 minute")
+    assert.sameMembers(ran, [0, 1, 2])
+    yield* Fiber.interrupt(worker)
+    const outside = yield* Effect.flip(Effect.provide(Shards.send(jobs, 1, 1), Store.layerMemory))
+    assert.include(outside.message, "none of the partitions")
+  })
+  return simulate(Effect.provide(test, Shards.layer))
+})
+
+it("a worker brings over the jobs that a sender has left behind, also more than one batch", () =>
+  simulate(
+    Effect.gen(function* () {
+      const servers = new Servers()
+      const Shards = servers.partitions(2)
+      const target = keysOf(2)[1]!
+      const sender = Effect.gen(function* () {
+        servers.down.add("1")
+        const sends = Effect.forEach(many(600, 0), (_, n) => Shards.send(jobs, target, n))
+        yield* Effect.provide(Tx.transact(sends), Shards.at(0))
+      })
+      yield* Effect.provide(sender, Shards.layer)
+      servers.down.clear()
+      const ran: Array<number> = []
+      const worker = Shards.worker(jobs, (n) => Effect.sync(() => void ran.push(n)), { concurrency: 100 })
+      for (let i = 0; i < 3; i++) yield* Effect.forkScoped(Effect.provide(worker, Shards.layer))
+      yield* Effect.sleep("20 seconds")
+      assert.deepStrictEqual([ran.length, new Set(ran).size], [600, 600])
+    })
+  ))
