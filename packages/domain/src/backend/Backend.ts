@@ -125,6 +125,12 @@ export interface ReadCache {
   readonly confirmations?: (() => number) | undefined
 }
 
+/** Of a store in a database in which users also run transactions of their own. */
+export interface ExternalTransactions {
+  /** Returns an error if a fiber with this context is inside such a transaction, whose rollback a write would survive. */
+  readonly refuseWrite: (context: Context.Context<never>) => StoreError | undefined
+}
+
 /** An element of `Backend.signals`. */
 export interface Signal {
   readonly version: Version
@@ -172,6 +178,7 @@ export class Backend extends Context.Service<
     readonly raiseEpoch?: ((above: Version) => Effect.Effect<void, StoreError>) | undefined
     readonly sync?: SyncLane | undefined
     readonly readCache?: ReadCache | undefined
+    readonly external?: ExternalTransactions | undefined
     /**
      * Returns the keys of each commit after `from`, up to `to`, from the memory of this process. Returns none unless it has
      * all of them. Optional. A server sends them to its clients, which otherwise drop their read caches at each commit.

@@ -7,6 +7,11 @@ import { encode } from "./keys/KeyCodec.ts"
 
 const prefix = (name: string): Key => encode([null, name])
 
+const systemPrefix = encode([null])
+
+/** Whether a key belongs to Weft itself. */
+export const isSystemKey = (key: Key): boolean => key.startsWith(systemPrefix)
+
 /** The next part of these keys is the name of a collection. A user has the same right to them as to that collection. */
 export const perCollection = {
   schemas: prefix("schema")

@@ -21,6 +21,7 @@ import * as RunnerStorage from "effect/cluster/RunnerStorage"
 import * as Snowflake from "effect/cluster/Snowflake"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import { independently } from "../transaction/external/strayWrites.ts"
 import { Store } from "../transaction/Store.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import * as Tx from "../transaction/Tx.ts"
@@ -71,6 +72,7 @@ const withTransaction =
         return Effect.map(Effect.provideService(Effect.scoped(self), AfterCommit, later), (value) => ({ value, later }))
       })
       const committed = Tx.transact(attempt).pipe(
+        independently,
         Effect.provideService(Store, store),
         Effect.catchIf((error) => error instanceof StoreError, Effect.die)
       )

@@ -22,6 +22,7 @@ import * as PersistedQueue from "effect/persistence/PersistedQueue"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { independently } from "../transaction/external/strayWrites.ts"
 import { Store } from "../transaction/Store.ts"
 import * as DJobs from "../collections/DJobs.ts"
 import * as DSet from "../collections/DSet.ts"
@@ -89,7 +90,7 @@ export const layerStore = ({ name: prefix = "effect/queue" }: Options = {}): Lay
       return PersistedQueue.PersistedQueueStore.of({
         offer: (options) =>
           run(Tx.transact(Effect.andThen(names.add(options.name), offer(queueOf(options.name), options)))),
-        take: (options) => run(take(queueOf(options.name), options)),
+        take: (options) => run(independently(take(queueOf(options.name), options))),
         cleanup: ({ failedTimeToLive, timeToLive }) =>
           run(
             Effect.gen(function* () {

@@ -13,6 +13,7 @@ import * as Option from "effect/Option"
 import * as Persistence from "effect/persistence/Persistence"
 import * as Schema from "effect/Schema"
 import * as JsonCodec from "../collections/json/JsonCodec.ts"
+import { independently } from "../transaction/external/strayWrites.ts"
 import { Store } from "../transaction/Store.ts"
 import * as DMap from "../collections/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -46,7 +47,7 @@ export const layerBacking = ({ name = "effect/results" }: Options = {}): Layer.L
     Effect.map(Store, (store) => {
       const run = <A>(self: Effect.Effect<A, StoreError, Store>) =>
         Effect.mapError(
-          Effect.provideService(self, Store, store),
+          independently(Effect.provideService(self, Store, store)),
           (cause) => new Persistence.PersistenceError({ message: cause.message, cause })
         )
       const make = (storeId: string): Persistence.BackingPersistenceStore => {

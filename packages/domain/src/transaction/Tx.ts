@@ -249,7 +249,8 @@ export const orElse: {
 export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Effect<void, never, R | Transaction> =>
   Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
     const attempt = current(fiber)
-    const context = Context.omit(Transaction)(fiber.context as Context.Context<any>) as Context.Context<R>
+    const after = attempt.transaction.options.external?.contextAfterCommit(fiber.context) ?? fiber.context
+    const context = Context.omit(Transaction)(after as Context.Context<any>) as Context.Context<R>
     attempt.onCommit({ effect: Effect.provideContext(effect, context) as Effect.Effect<unknown> })
     return Effect.void
   })

@@ -11,9 +11,10 @@ export class RetriesExhausted extends Data.TaggedError("RetriesExhausted")<{
   override get message(): string {
     const { conflict } = this
     const keys = conflict.keys.map(({ key }) => format(key)).join(", ")
+    const where = keys === "" ? `${conflict.ranges.length} ranges` : keys
     return (
       `${nameOf(this.label)} gave up after ${conflict.attempt} conflicts in ${conflict.elapsedMillis} ms. ` +
-      `The last was on ${keys === "" ? `${conflict.ranges.length} ranges` : keys}. ` +
+      `The last was ${conflict.cause === undefined ? `on ${where}` : `in SQL: ${conflict.cause.message}`}. ` +
       "Nothing was written. Run it again later, or allow more retries"
     )
   }

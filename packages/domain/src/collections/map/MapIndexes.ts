@@ -4,7 +4,6 @@
  * Every writer reads the list of generations (`IndexRecords.ts`). It updates those that it uses. For all others it only
  * notes which entry it changed, and their next reader catches up.
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Semaphore from "effect/Semaphore"
@@ -16,9 +15,9 @@ import type { Value } from "../../core/values/Value.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { Attempt } from "../../transaction/run/Attempt.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { Transaction } from "../../transaction/Transaction.ts"
 import { type ChangedBy, type Collection, isExpiredNow, presenceMarker, outdatedIndex } from "../Collection.ts"
 import type { KeyOf } from "../schema/Key.ts"
 import { inSmallSteps, isTooLarge } from "../scan.ts"
@@ -35,9 +34,6 @@ const entriesPerReport = 50_000
 
 /** Runs the whole transaction again, at a newer version. The view of a transaction is always an `Attempt`. */
 const restart = (tx: TxView): never => (tx as Attempt).root.abandon({ keys: [], ranges: [], local: true })
-
-export const outsideTransaction = <A, E>(self: Effect.Effect<A, E, any>): Effect.Effect<A, E, any> =>
-  Effect.updateContext(self, (context: Context.Context<any>) => Context.omit(Transaction)(context))
 
 export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "Denied"
 
@@ -83,7 +79,7 @@ export class MapIndexes<K, V> {
     }
     base.opening = { name: base.name, open: Effect.andThen(registration.open, this.#open), openedIn: undefined }
     base.catchUpIndexes = Effect.withFiber((fiber) => {
-      const complete = outsideTransaction(this.complete)
+      const complete = outsideTransactions(this.complete)
       return attemptOf(fiber) === undefined ? complete : Effect.andThen(complete, this.operation(restart))
     })
   }

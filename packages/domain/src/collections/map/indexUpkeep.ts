@@ -6,7 +6,8 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { inSmallSteps } from "../scan.ts"
 import type { IndexCells } from "./IndexCells.ts"
 import { checkFlaws, flawsOfChanged, maxBuildItems } from "./indexEntries.ts"
-import { type MapIndexes, outsideTransaction } from "./MapIndexes.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 
 /** Cells that one transaction removes of an index. */
@@ -43,7 +44,7 @@ export class IndexUpkeep {
 
   /** Lists the indexes that the store has. Only reads. */
   get list(): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
-    return outsideTransaction(this.#indexes.operation((tx) => this.#list(tx)))
+    return outsideTransactions(this.#indexes.operation((tx) => this.#list(tx)))
   }
 
   /** Drops the indexes that this process does not use, or one of them. Returns them. */
@@ -71,7 +72,7 @@ export class IndexUpkeep {
         while (!(yield* step)) yield* Effect.yieldNow
       }
       return unused
-    }).pipe(outsideTransaction)
+    }).pipe(outsideTransactions)
   }
 
   /** Lists the first flaws of an index. With `prune`, it also removes the records of all that were mended. */
@@ -119,7 +120,7 @@ export class IndexUpkeep {
         else if (index !== undefined) for (const flaw of yield* this.#flaws(index)) add("flawed", flaw)
       }
       return problems
-    }).pipe(outsideTransaction)
+    }).pipe(outsideTransactions)
   }
 
   /** Builds the declared indexes, and indexes what other processes have changed. */
@@ -132,6 +133,6 @@ export class IndexUpkeep {
         if (index.mismatch !== undefined) return yield* index.mismatch
         yield* this.#flaws(index, true)
       }
-    }).pipe(outsideTransaction)
+    }).pipe(outsideTransactions)
   }
 }

@@ -246,6 +246,7 @@ export class Journal {
 
   take(take: Take): void {
     ;(this.takes ??= []).push(take)
+    this.changeCount++
     this.undo?.push(undoTake, undefined, 0, undefined, 0)
   }
 

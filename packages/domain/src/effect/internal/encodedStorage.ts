@@ -8,6 +8,7 @@ import * as Option from "effect/Option"
 import { Store } from "../../transaction/Store.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import { envelopeOf, Messages } from "./Messages.ts"
+import { independently } from "../../transaction/external/strayWrites.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
 import { shortKey } from "./shortKey.ts"
@@ -21,7 +22,10 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
   const { claims, mailbox } = messages
   const { by } = mailbox.requests
   const run = <A, E>(self: Effect.Effect<A, E, Store>) =>
-    Effect.mapError(Effect.provideService(self, Store, store), (cause) => new ClusterError.PersistenceError({ cause }))
+    Effect.mapError(
+      independently(Effect.provideService(self, Store, store)),
+      (cause) => new ClusterError.PersistenceError({ cause })
+    )
 
   return {
     saveEnvelope: (options) =>

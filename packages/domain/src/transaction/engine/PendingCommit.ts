@@ -27,6 +27,8 @@ export interface Stale {
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
   /** Whether a transaction of this engine caused the conflict, as far as it knows. */
   readonly local: boolean
+  /** The error of an external transaction, if that had the conflict. */
+  readonly cause?: Error
 }
 
 /** An unbroken series of commits, all by this process. Its transactions can read each other's unacknowledged writes. */

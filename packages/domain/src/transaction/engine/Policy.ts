@@ -3,6 +3,7 @@ import * as Context from "effect/Context"
 import type * as Schedule from "effect/Schedule"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
+import { hideSqlTransaction } from "../external/CurrentSqlTransaction.ts"
 
 /** A conflict, as a policy sees it. It does not fail the transaction by itself. */
 export interface Conflict {
@@ -19,6 +20,8 @@ export interface Conflict {
   readonly elapsedMillis: number
   /** Whether the other transaction ran in this process. */
   readonly local: boolean
+  /** The `SqlError`, if the conflict was a deadlock or a serialization failure of the SQL in `PostgresTx.transact`. */
+  readonly cause?: Error
 }
 
 /**
@@ -37,9 +40,12 @@ export const ProgramPolicy = Context.Reference<Policy | "default" | undefined>("
   defaultValue: () => undefined
 })
 
-/** For the background work of a store. A heartbeat or a cleanup must neither pause nor give up as a program may. */
+/**
+ * For the background work of a store. A heartbeat or a cleanup must neither pause nor give up as a program may. It is no
+ * part of a transaction in which it was started.
+ */
 export const withDefaultPolicy = <R>(context: Context.Context<R>): Context.Context<R> =>
-  Context.add(context, ProgramPolicy, "default")
+  Context.add(hideSqlTransaction(context), ProgramPolicy, "default")
 
 /**
  * Whether the caller neither queues for keys, nor takes priority, nor indexes tuples. So a server keeps readers from

@@ -27,6 +27,7 @@ import { closedError, StoreError } from "../../backend/StoreError.ts"
 import type { TransactionHandle } from "../Transaction.ts"
 import { AttemptState, type CommitHook } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
+import { writesData } from "../external/strayWrites.ts"
 import { TransactionEnded } from "./defects.ts"
 import type { ExpiringCollection, EvictionCause } from "../engine/Evictor.ts"
 import { maxAppendIndex } from "../../core/commits/Limits.ts"
@@ -52,6 +53,11 @@ const branchReader = (parent: Attempt): Reader => ({
   prefetch: (_, keys, ranges) => parent.prefetch(keys, ranges)
 })
 
+interface Savepoint {
+  readonly branch: Attempt
+  readonly isInside: (fiber: Fiber.Fiber<any, any>) => boolean
+}
+
 /** Members without a comment are described in `TxView`. */
 export class Attempt extends AttemptState implements TxView, TransactionHandle {
   // With `declare`, the constructor sets each field once, not first to `undefined`. This makes transactions in memory 8 %
@@ -71,6 +77,12 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   private nextFreeIndex = 0
   /** What `nowMillis` returns, or -1 before its first call. */
   private clockMillis = -1
+  /** Whether its external commit took effect, or may have. Then the body never runs again. */
+  declare isDecided: true | undefined
+  /** The branch of an open savepoint in an external transaction, and which fibers are inside it. */
+  declare savepoint: Savepoint | undefined
+  /** Of a branch: called once, when it has merged or is discarded. */
+  declare onEnd: ((isMerged: boolean) => void) | undefined
 
   constructor(engine: Engine, transaction: RunningTransaction, parent?: Attempt) {
     super()
@@ -130,7 +142,10 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   perform<A>(operation: (tx: TxView) => A, fiber: Fiber.Fiber<any, any>): Effect.Effect<A, StoreError> {
     try {
       this.begin()
-      return Exit.succeed(operation(this))
+      const { changeCount } = this.journal
+      const value = operation(this)
+      if (this.engine.backend.external !== undefined && this.journal.changeCount !== changeCount) this.checkWrite(fiber)
+      return Exit.succeed(value)
     } catch (thrown) {
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
@@ -141,6 +156,12 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       }
       return thrown instanceof StoreError ? Exit.fail(thrown) : Exit.die(thrown)
     }
+  }
+
+  private checkWrite({ context }: Fiber.Fiber<any, any>): void {
+    if (this.transaction.options.external !== undefined) return
+    const error = this.engine.backend.external?.refuseWrite(context)
+    if (error !== undefined && writesData(this.journal)) throw error
   }
 
   /** Begins an operation, which `rollback` can undo. */
@@ -200,6 +221,19 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
       }
     }
     for (const hook of this.hooks ?? []) parent.onCommit(hook)
+    this.reportEnd(true)
+  }
+
+  /** Says that a branch will not merge, unless it has. */
+  discard(): void {
+    this.reportEnd(false)
+  }
+
+  private reportEnd(isMerged: boolean): void {
+    const { onEnd } = this
+    if (onEnd === undefined) return
+    this.onEnd = undefined
+    onEnd(isMerged)
   }
 
   /** Reads a cell from the snapshot and adds it to the read set. Returns its entry. */

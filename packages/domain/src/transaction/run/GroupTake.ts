@@ -215,6 +215,7 @@ export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, sto
   if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined
   if (Context.getOrUndefined(context, Transaction) !== undefined || fencesOf(context, engine).length > 0)
     return undefined
+  if (engine.backend.external?.refuseWrite(context) !== undefined) return undefined
   return Context.get(context, Clock.Clock) === engine.clock ? shape : undefined
 }
 

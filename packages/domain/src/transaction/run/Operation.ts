@@ -5,16 +5,15 @@
  * It is an object on Effect's own prototype instead of a generator, so it costs one object and one step of the run
  * loop.
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Effectable from "effect/Effectable"
 import * as Exit from "effect/Exit"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { Transaction } from "../Transaction.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { NamespaceMismatch } from "./defects.ts"
 import { labelOf, type Opening, type OperationEffect, type OperationSpec } from "./OperationSpec.ts"
+import { outsideTransactions } from "./outsideTransactions.ts"
 import { runAlone, attemptOf, engineOf } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { TxView } from "./TxView.ts"
@@ -37,14 +36,11 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
 /** Opens a collection outside of any transaction, so that this holds even if the current transaction fails. */
 const openThenRun = <A>(self: Effect.Effect<A, StoreError, any>, opening: Opening<any>, engine: Engine) => {
   const { opened } = engine
-  return Effect.flatMap(
-    Effect.updateContext(opening.open, (context: Context.Context<any>) => Context.omit(Transaction)(context)),
-    () => {
-      // If the store has begun an epoch meanwhile, the operation opens the collection again.
-      if (engine.opened === opened) engine.markOpened(opening)
-      return self
-    }
-  )
+  return Effect.flatMap(outsideTransactions(opening.open), () => {
+    // If the store has begun an epoch meanwhile, the operation opens the collection again.
+    if (engine.opened === opened) engine.markOpened(opening)
+    return self
+  })
 }
 
 function OperationImpl(

@@ -32,6 +32,15 @@ export interface TransactOptions {
   readonly store?: StoreKey<any> | undefined
   /** Makes all other writers of the store wait from the first attempt on (`Store.runLocked`). */
   readonly locked?: true | undefined
+  /** Only for `transactExternally`. */
+  readonly external?: ExternalOptions | undefined
+}
+
+/** How the owner of an external transaction changes the contexts that the engine makes inside it. */
+export interface ExternalOptions {
+  readonly contextOfBranch: (context: Context.Context<never>) => Context.Context<never>
+  /** For effects that run after the commit, when the external transaction has ended. */
+  readonly contextAfterCommit: (context: Context.Context<never>) => Context.Context<never>
 }
 
 const noOptions: TransactOptions = {}

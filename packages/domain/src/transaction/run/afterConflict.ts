@@ -89,6 +89,8 @@ const prepareNextAttempt = (
 ): Effect.Effect<void, StoreError> => {
   const { engine, options } = transaction
   if (Context.get(transaction.context, IsYielding)) return Effect.void
+  // The body of an external transaction may be slow, so others wait for it only if the caller asks for that.
+  if (options.external !== undefined && options.escalate !== true) return Effect.void
   const footprint = transaction.addToFootprint(attempt.journal)
   const hasManyKeys = conflicts.keys.size > maxQueuedKeys
   const needsSharedPriority =
@@ -173,12 +175,12 @@ const applyPolicy = (
   transaction: RunningTransaction,
   policy: Policy,
   conflicts: Conflicts,
-  { keys, local, ranges }: Stale
+  stale: Stale
 ): Effect.Effect<boolean, any> => {
   const attempt = transaction.number
   return Effect.gen(function* () {
     const now = yield* Clock.currentTimeMillis
-    const conflict: Conflict = { keys, ranges, attempt, elapsedMillis: now - conflicts.startMillis, local }
+    const conflict: Conflict = { ...stale, attempt, elapsedMillis: now - conflicts.startMillis }
     conflicts.policyStep ??= yield* Schedule.toStep(toSchedule(policy))
     const next = yield* Effect.result(conflicts.policyStep(now, conflict))
     if (next._tag === "Failure") {
@@ -191,7 +193,7 @@ const applyPolicy = (
     // Nobody waits for a transaction that sleeps, and afterwards it waits in no queue.
     transaction.releaseAll()
     transaction.hasQueued = true
-    for (const { key } of keys) conflicts.keys.add(key)
+    for (const { key } of stale.keys) conflicts.keys.add(key)
     yield* Effect.sleep(delay)
     return true
   })

@@ -25,11 +25,16 @@ export const branch = (
   orElse?: () => AnyEffect
 ): AnyEffect => {
   const { context } = fiber
+  const inner = parent.transaction.options.external?.contextOfBranch(context) ?? context
   let attempt = parent
+  const discard = (): void => {
+    if (attempt !== parent) attempt.discard()
+  }
   const begin = (): AnyEffect => {
+    discard()
     parent.check()
     attempt = new Attempt(parent.engine, parent.transaction, parent)
-    fiber.setContext(Context.add(context, Transaction, attempt))
+    fiber.setContext(Context.add(inner, Transaction, attempt))
     return Effect.matchCauseEffect(self, {
       onSuccess: (value) => end(Exit.succeed(value)),
       onFailure: (cause) => end(Exit.failCause(cause))
@@ -45,6 +50,7 @@ export const branch = (
     // A sibling has changed something it read. If the whole transaction is given up, `begin` fails too.
     if (attempt.stale !== undefined) return begin()
     if (isBlocked) {
+      discard()
       if (orElse !== undefined) return branch(Effect.suspend(orElse), parent, fiber)
       parent.addWaitingFiber(fiber)
       return retryExit
@@ -63,5 +69,8 @@ export const branch = (
       throw thrown
     }
   }
-  return Effect.onExitPrimitive(Effect.suspend(begin), endBranch)
+  return Effect.onExitPrimitive(Effect.suspend(begin), (): undefined => {
+    endBranch()
+    discard()
+  })
 }

@@ -38,9 +38,12 @@ type AnyFiber = Fiber.Fiber<any, any>
 type AnyEffect = Effect.Effect<any, any, any>
 
 /** Returns the attempt in which a fiber runs, if any. */
-export const attemptOf = (fiber: AnyFiber): Attempt | undefined =>
+export const attemptOf = (fiber: AnyFiber): Attempt | undefined => {
   // Only `startAttempt` provides this service, and it provides an `Attempt`.
-  Context.getOrUndefined(fiber.context, Transaction) as Attempt | undefined
+  let attempt = Context.getOrUndefined(fiber.context, Transaction) as Attempt | undefined
+  while (attempt?.savepoint?.isInside(fiber) === true) attempt = attempt.savepoint.branch
+  return attempt
+}
 
 /** Returns the engine of a store that is in the fiber's context. */
 export const engineOf = (fiber: AnyFiber, store: StoreKey<any>): Engine =>
@@ -171,6 +174,8 @@ const transactOn = (
   const body = fences.length === 0 ? self : withLockCheck(self, fences)
   const transaction = new RunningTransaction(engine, fiber, named, options)
   transaction.progress = progress
+  // It would wait for a key with its external transaction open.
+  if (options.external !== undefined) transaction.hasQueued = true
   // Starts within the frame that ends it. Otherwise a fiber interrupted in between would leave an open attempt.
   const begin = () => startAttempt(transaction, body)
   const first =
@@ -246,6 +251,7 @@ const handleBodyEnd = (
 ): AnyEffect => {
   const { engine, fiber } = transaction
   fiber.setContext(transaction.context)
+  if (attempt.isDecided === true) return finish(transaction, attempt, exit)
   if (attempt.stale !== undefined) return startAgain(transaction, attempt, self)
   attempt.hasBodyEnded = true
   if (attempt.isBlocked(exit)) {

@@ -1,0 +1,188 @@
+/**
+ * Commits an attempt as part of an external transaction: one of the user's, in the database that also holds the store.
+ * The engine makes the request, and the owner of the external transaction sends it. It takes effect with that transaction,
+ * or not at all.
+ *
+ * The request has an id like any other. So after a lost response the store tells the outcome of both transactions, and
+ * rejects a request that is still on its way.
+ */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { CommitId, CommitRequest, Outcome, Reply } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { refusedError } from "../engine/commitSync.ts"
+import type { Engine } from "../engine/Engine.ts"
+import { checksOf, PendingCommit, type Stale, unknownCommit } from "../engine/PendingCommit.ts"
+import { restartExit, retryExit } from "../engine/signals.ts"
+import type { Attempt } from "../run/Attempt.ts"
+import { awaitDependencies } from "../run/commitAsync.ts"
+
+/** A conflict of which no keys are known. */
+const unknownConflict: Stale = { keys: [], ranges: [], local: false }
+
+const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule.spaced("250 millis")])
+
+/** The ids of an engine's external commits. They arrive in any order, so they can't share a client id with its batches. */
+class ExternalIds {
+  private readonly session: string
+  private readonly window: number
+  private sequence = 0
+  /** Sequences whose outcome the store must remember, rising. */
+  private readonly open = new Set<number>()
+
+  constructor(engine: Engine) {
+    this.session = `${engine.clientId}.x`
+    this.window = engine.limits.outcomesPerSession
+  }
+
+  next(): { readonly id: CommitId; readonly resolvedBelow: number } {
+    const sequence = ++this.sequence
+    this.open.add(sequence).delete(sequence - this.window)
+    return { id: { session: this.session, sequence }, resolvedBelow: this.open.values().next().value! }
+  }
+
+  resolve({ sequence }: CommitId): void {
+    this.open.delete(sequence)
+  }
+}
+
+const idsByEngine = new WeakMap<Engine, ExternalIds>()
+
+/** Makes an effect as interruptible as the caller of the transaction is. */
+export type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+
+/** The commit of one attempt. Call `prepare` after the body, and then `commit`. */
+export class ExternalCommit {
+  readonly attempt: Attempt
+  private readonly engine: Engine
+  private readonly restore: Restore
+  private readonly ids: ExternalIds
+  private prepared: Pick<CommitRequest, "reads" | "ranges" | "writes"> | undefined = undefined
+  private result: Exit.Exit<unknown> = Exit.void
+  /** Whether it must not be sent, because it writes what a transaction with priority has read. */
+  isHeldBack = false
+  /** Why the attempt must neither commit nor run again. */
+  failure: StoreError | undefined = undefined
+
+  constructor(attempt: Attempt, restore: Restore) {
+    const { engine } = attempt
+    this.attempt = attempt
+    this.engine = engine
+    this.restore = restore
+    this.ids = idsByEngine.get(engine) ?? new ExternalIds(engine)
+    idsByEngine.set(engine, this.ids)
+  }
+
+  /** Ends the body so that it runs again, as the retry policy allows. For conflicts of the external transaction, too. */
+  conflict(stale: Stale = unknownConflict): Effect.Effect<never> {
+    this.attempt.stale ??= stale
+    return restartExit
+  }
+
+  /** Ends the attempt with the body's result. Doesn't return if it has to wait, or to run again. */
+  prepare(value: unknown): Effect.Effect<void, StoreError> {
+    const { attempt, engine } = this
+    if (this.failure !== undefined) return Effect.fail(this.failure)
+    if (attempt.stale !== undefined) return restartExit
+    if (attempt.isBlocked(Exit.void)) return retryExit
+    attempt.active = false
+    this.result = Exit.succeed(value)
+    // The request is in no batch, so it can't depend on a commit in flight.
+    return Effect.flatMap(awaitDependencies(engine, attempt), () => {
+      if (attempt.stale !== undefined || attempt.opened !== engine.opened) return this.conflict()
+      const pending = new PendingCommit(0, attempt.version, attempt.journal)
+      const checks = checksOf(pending, 0)
+      if (!("reads" in checks)) return this.conflict(checks)
+      const { localPriority } = engine
+      this.isHeldBack = localPriority.isInUse && localPriority.blocks(attempt.transaction, pending.writes)
+      if (this.isHeldBack) return this.conflict({ ...unknownConflict, local: true })
+      this.prepared = { ...checks, writes: pending.writes }
+      return Effect.void
+    })
+  }
+
+  /**
+   * Commits by `send`, which must commit the external transaction if and only if the store accepts the request. Run it
+   * uninterruptibly. Succeeds if both have committed. Otherwise neither has, unless the error is `CommitUnknown`.
+   */
+  commit<E>(send: (request: CommitRequest) => Effect.Effect<Reply, E>): Effect.Effect<void, E | StoreError> {
+    return Effect.gen({ self: this }, function* () {
+      const { attempt, engine } = this
+      const { id, resolvedBelow } = this.ids.next()
+      const base = attempt.version >= 0 ? attempt.version : Math.max(engine.lastVersion, engine.changedVersion, 0)
+      const atMillis = attempt.transaction.clock().currentTimeMillisUnsafe()
+      const exit = yield* this.awaitResponse(send({ id, resolvedBelow, base, atMillis, ...this.prepared! }))
+      if (Exit.isSuccess(exit)) {
+        this.ids.resolve(id)
+        return yield* this.accept(exit.value)
+      }
+      const outcome = yield* this.outcomeOf(id)
+      if (outcome._tag === "Forgotten") {
+        attempt.isDecided = true
+        this.failure = unknownCommit(id.session, id.sequence, { cause: exit.cause })
+        return yield* this.failure
+      }
+      this.ids.resolve(id)
+      if (outcome._tag === "Committed") return this.committed(outcome.version)
+      return yield* Effect.failCause(exit.cause)
+    })
+  }
+
+  /** An interrupted caller waits for the response, too, but at most for `commitGraceMillis`. */
+  private awaitResponse<E>(sent: Effect.Effect<Reply, E>): Effect.Effect<Exit.Exit<Reply, E>> {
+    return Effect.gen({ self: this }, function* () {
+      const fiber = yield* Effect.forkChild(sent, { startImmediately: true })
+      const awaited = yield* Effect.exit(this.restore(Fiber.await(fiber)))
+      if (Exit.isSuccess(awaited)) return awaited.value
+      yield* Effect.timeoutOption(Fiber.await(fiber), this.engine.options.commitGraceMillis)
+      yield* Fiber.interrupt(fiber)
+      return yield* Fiber.await(fiber)
+    })
+  }
+
+  private outcomeOf(id: CommitId): Effect.Effect<Outcome> {
+    const asked = Effect.orDie(Effect.retry(this.engine.outcome(id), outcomeBackoffs))
+    return Effect.map(
+      Effect.timeoutOption(asked, this.engine.options.commitGraceMillis),
+      Option.getOrElse((): Outcome => ({ _tag: "Forgotten" }))
+    )
+  }
+
+  private accept(reply: Reply): Effect.Effect<void, StoreError> {
+    switch (reply._tag) {
+      case "Committed":
+        return Effect.sync(() => this.committed(reply.version))
+      case "Refused":
+        return Effect.fail(refusedError(reply))
+      case "Conflict":
+        this.notice(reply.version)
+        return this.conflict({ keys: reply.keys, ranges: reply.ranges, local: false })
+      case "TooOld":
+        this.notice(reply.version)
+        return this.conflict()
+    }
+  }
+
+  private committed(version: Version): void {
+    const { attempt, engine } = this
+    const { transaction } = attempt
+    attempt.isDecided = true
+    transaction.committedAt = version
+    if (transaction.progress !== undefined) transaction.progress.result = this.result
+    engine.stats.commits++
+    engine.metrics.counted()
+    this.notice(version)
+  }
+
+  /** To the rest of the engine this is a commit of another process, after which it reads no older copy in memory. */
+  private notice(version: Version): void {
+    const { engine } = this
+    engine.changedVersion = Math.max(engine.changedVersion, version)
+    engine.groupCommit?.noticeVersion(version)
+    engine.sharedPriority.startWatching()
+  }
+}

@@ -1,0 +1,89 @@
+/**
+ * Runs a transaction whose attempts each have an external transaction of their own (`ExternalCommit.ts`). That one has
+ * ended when the attempt does. So the engine backs off, and waits after `Tx.retry`, while nothing is open.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import { InvalidInput, make as storeError, StoreError } from "../../backend/StoreError.ts"
+import type { StoreKey } from "../engine/StoreKey.ts"
+import { Attempt } from "../run/Attempt.ts"
+import type { ExternalOptions, TransactOptions } from "../run/RunningTransaction.ts"
+import { attemptOf, transact } from "../run/runTransaction.ts"
+import { ExternalCommit } from "./ExternalCommit.ts"
+
+/**
+ * Runs `attempt` as often as `Tx.transact` would run a body. Each time it begins an external transaction, runs the user's
+ * body, and ends that transaction by the given commit or by a rollback. The store must answer asynchronously, and the
+ * caller must not be in a transaction.
+ */
+export const transactExternally = (
+  attempt: (commit: ExternalCommit) => Effect.Effect<any, any, any>,
+  store: StoreKey<any>,
+  options: TransactOptions & { readonly external: ExternalOptions }
+): Effect.Effect<any, any, any> =>
+  Effect.uninterruptibleMask((restore) => {
+    let last: ExternalCommit | undefined
+    const body = Effect.withFiber((fiber) => {
+      const commit = (last = new ExternalCommit(attemptOf(fiber)!, restore))
+      return Effect.catchCause(attempt(commit), (cause) =>
+        commit.failure === undefined
+          ? Effect.andThen(awaitPriority(commit), Effect.failCause(cause))
+          : Effect.fail(commit.failure)
+      )
+    })
+    return Effect.onExit(restore(transact(body, store, options)), (exit) => {
+      if (last?.attempt.isDecided !== true) return Effect.void
+      // An interruption has skipped the engine's own last step.
+      const { transaction } = last.attempt
+      if (transaction.committedAt >= 0) return transaction.runHooks()
+      return Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause) ? Effect.fail(last.failure) : Effect.void
+    })
+  })
+
+const awaitPriority = (commit: ExternalCommit): Effect.Effect<void> => {
+  const { engine, journal, transaction } = commit.attempt
+  const { localPriority } = engine
+  return commit.isHeldBack && localPriority.isInUse && localPriority.blocks(transaction, journal.writes())
+    ? Effect.flatMap(localPriority.changed, () => awaitPriority(commit))
+    : Effect.void
+}
+
+/**
+ * Begins a branch for a savepoint that the user has made in the external transaction. Fibers of `parent` for which
+ * `isInside` holds use the branch until `endSavepoint`.
+ */
+export const beginSavepoint = (parent: Attempt, isInside: (fiber: Fiber.Fiber<any, any>) => boolean): void => {
+  parent.savepoint = { branch: new Attempt(parent.engine, parent.transaction, parent), isInside }
+}
+
+/**
+ * Ends the savepoint that `fiber` has begun, if it is still open, and keeps or drops its writes. The engine does not have
+ * its body, and can't run that again. So a conflict with another fiber of the transaction fails the whole transaction.
+ */
+export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any>, isKept: boolean): void => {
+  const parent = attemptOf(fiber)
+  const branch = parent?.savepoint?.branch
+  if (parent === undefined || branch === undefined) return
+  parent.savepoint = undefined
+  branch.active = false
+  try {
+    if (branch.isBlocked(Exit.void)) parent.addWaitingFiber(fiber)
+    else if (isKept && branch.stale === undefined) branch.merge()
+  } catch (thrown) {
+    // Anything else says that `parent` has ended or must run again.
+    if (thrown instanceof StoreError) commit.failure ??= thrown
+  }
+  branch.discard()
+  if (branch.stale !== undefined) commit.failure ??= concurrentSavepoint()
+}
+
+const concurrentSavepoint = (): StoreError =>
+  storeError(
+    new InvalidInput({
+      message:
+        "Another fiber of the transaction changed what a nested sql.withTransaction had read from the store. " +
+        "Nothing was written. Use Tx.transact for the nested part, which can run again."
+    })
+  )
