@@ -27,6 +27,7 @@ import { PostgresStore } from "./internal/postgres/PostgresStore.ts"
 import { installSql } from "./internal/postgres/schemaSql.ts"
 import * as Server from "./internal/postgres/Server.ts"
 import { driverUrl, postgresFromText, PostgresSettings, SchemaName } from "./internal/postgres/settings.ts"
+import { makeStoreInDatabase } from "./internal/postgres/withSql/commitOn.ts"
 import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
@@ -168,7 +169,8 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     outcome: (id) => outcome(commit, id),
     raiseEpoch: store.raiseEpoch,
     recentKeys: cache.recentKeys,
-    readCache: cache
+    readCache: cache,
+    external: makeStoreInDatabase({ store, server, limits, label })
   })
 })
 

@@ -5,6 +5,7 @@
 import { commitSql } from "./commitSql.ts"
 import { openSql } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
+import { commitWithSql } from "./withSql/commitWithSql.ts"
 
 /** The number of the tables and functions. Raise it with each change to them, so that existing schemas are upgraded. */
 export const schemaFormat = 1
@@ -123,7 +124,7 @@ ${tablesSql(schema)}
 end if;
 
 if installed < ${schemaFormat} then
-${[openSql, readSql, commitSql].map((functionsSql) => functionsSql(schema)).join("")}
+${[openSql, readSql, commitSql, commitWithSql].map((functionsSql) => functionsSql(schema)).join("")}
 update ${schema}.format set version = ${schemaFormat};
 end if;
 ${role === undefined ? "" : grantsSql(schema, quoted(role))}end $weft$;

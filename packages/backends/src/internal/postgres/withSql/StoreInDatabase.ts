@@ -1,0 +1,42 @@
+/** What a PostgreSQL store offers to the user's own transactions: it commits with them, or refuses to write inside. */
+import type { Backend, ExternalTransactions } from "@weft/domain/Backend"
+import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { CurrentSqlTransaction } from "@weft/domain/internal"
+import * as StoreError from "@weft/domain/StoreError"
+import * as Context from "effect/Context"
+import type * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { activeTransactionConnection, type TransactionConnection } from "effect/sql/SqlClient"
+import type { SqlError } from "effect/sql/SqlError"
+import type { DriverConnection } from "./JointConnection.ts"
+
+export interface StoreInDatabase extends ExternalTransactions {
+  /** Sends `before`, the request and `COMMIT` on a connection of the user. Commits only if the reply is `Committed`. */
+  readonly commitOn: (
+    connection: DriverConnection,
+    before: ReadonlyArray<string>,
+    request: CommitRequest
+  ) => Effect.Effect<Reply, SqlError | StoreError.StoreError>
+}
+
+const isInDatabase = (external: ExternalTransactions): external is StoreInDatabase => "commitOn" in external
+
+/** Returns `undefined` for a store of another kind. */
+export const storeInDatabase = ({ external }: Backend["Service"]): StoreInDatabase | undefined =>
+  external !== undefined && isInDatabase(external) ? external : undefined
+
+/** Whether a transaction is open. A fiber that was forked inside one may have outlived it. */
+export const isOpen = (transaction: TransactionConnection.Service | undefined): boolean =>
+  transaction !== undefined && Exit.isExit(activeTransactionConnection(transaction))
+
+export const refuseWrite: ExternalTransactions["refuseWrite"] = (context) => {
+  const service = Context.get(context, CurrentSqlTransaction)
+  if (service === undefined || !isOpen(Context.getOrUndefined(context, service))) return undefined
+  return invalid(
+    "A write to the store inside sql.withTransaction would stay after a rollback. It was refused. " +
+      "Use PostgresTx.transact instead of sql.withTransaction to commit both together, or write after the transaction."
+  )
+}
+
+export const invalid = (message: string): StoreError.StoreError =>
+  StoreError.make(new StoreError.InvalidInput({ message }))

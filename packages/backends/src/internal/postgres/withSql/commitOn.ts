@@ -1,0 +1,93 @@
+/** Sends the request of a transaction together with its `COMMIT`, on the user's connection, in one round trip. */
+import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import * as Limits from "@weft/domain/core/commits/Limits"
+import type * as StoreError from "@weft/domain/StoreError"
+import * as Effect from "effect/Effect"
+import type { SqlError } from "effect/sql/SqlError"
+import { decodeReplies } from "../commitCodec.ts"
+import { sqlStates } from "../openSql.ts"
+import { callFailed, toStoreError } from "../postgresError.ts"
+import type { CommitRow, PostgresStore } from "../PostgresStore.ts"
+import type { Server } from "../Server.ts"
+import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
+import { invalid, refuseWrite, type StoreInDatabase } from "./StoreInDatabase.ts"
+
+interface Options {
+  readonly store: PostgresStore
+  readonly server: Server
+  readonly limits: Limits.Limits
+  /** How messages name the store. */
+  readonly label: string
+}
+
+/** The last known result of `databaseIdSql` on each pool of stores. */
+const databaseIds = new WeakMap<Server, string>()
+
+export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
+  const { limits, server, store } = options
+  const sql = `select * from ${store.schema}.commit_with_sql($1, $2, $3, $4, $5, $6, $7, $8, $9)`
+  const commitOn: StoreInDatabase["commitOn"] = Effect.fnUntraced(function* (connection, before, request) {
+    const refused = Limits.check(limits, request, 0)
+    if (refused !== undefined) return refused
+    const databaseId = databaseIds.get(server) ?? (yield* askDatabaseId(options))
+    const { accept, params } = store.encode([request])
+    const statements = [...before.map((each) => [each, []] as const), [sql, [...params, databaseId]] as const]
+    return yield* Effect.matchEffect(connection.executeBatch([...statements, ["COMMIT", []]]), {
+      onSuccess: (results) => Effect.sync(() => accept(results[before.length]![0] satisfies CommitRow)[0]!),
+      onFailure: (error) => explain(options, error, request, databaseId)
+    })
+  })
+  return { refuseWrite, commitOn: (...args) => store.whileOpen(commitOn(...args)) }
+}
+
+const askDatabaseId = ({ label, server }: Options): Effect.Effect<string, StoreError.StoreError> =>
+  Effect.mapBoth(server.query<{ id: string }>(`select ${databaseIdSql} as id`), {
+    onFailure: (failure) => toStoreError(label, failure),
+    onSuccess: ({ rows }) => {
+      databaseIds.set(server, rows[0]!.id)
+      return rows[0]!.id
+    }
+  })
+
+/** Returns the reply that an error stands for. Errors of the user's own checks, and lost connections, stay as they are. */
+const explain = Effect.fnUntraced(function* (
+  options: Options,
+  error: SqlError,
+  request: CommitRequest,
+  databaseId: string
+): Effect.fn.Return<Reply, SqlError | StoreError.StoreError> {
+  const { label, limits, store } = options
+  const { code, detail, message }: { code?: string; detail?: string; message?: string } = Object(error.reason.cause)
+  // An epoch that the transaction has begun was rolled back with it. This read begins it for good.
+  const tooOld = Effect.map(store.read({ keys: [], ranges: [] }, -1), ({ version }): Reply => {
+    return { _tag: "TooOld", version, versionWatermark: 0 }
+  })
+  if (code === withSqlStates.notAccepted) {
+    const { keys, ...rest }: NotAccepted = JSON.parse(detail!)
+    const taken = { taken_requests: null, taken_writes: null, taken_values: null }
+    const row = { ...rest, ...taken, taken_keys: keys.map((hex) => Buffer.from(hex, "hex")) }
+    const reply = decodeReplies(row, [request], [undefined], limits)[0]!
+    return reply._tag === "TooOld" ? yield* tooOld : reply
+  }
+  if (code === sqlStates.wrongIsolation) return yield* wrongIsolation()
+  // The server has restarted since the store last asked.
+  if (code === withSqlStates.otherDatabase && (yield* askDatabaseId(options)) !== databaseId) return yield* tooOld
+  const namesStore = message?.includes(store.schema.slice(1, -1)) === true
+  if (code === withSqlStates.otherDatabase || (namesStore && (code === "3F000" || code === "42883")))
+    return yield* otherDatabase(label)
+  if (namesStore && code === "42501") return yield* toStoreError(label, callFailed(error, true))
+  return yield* error
+})
+
+const wrongIsolation = () =>
+  invalid(
+    "PostgresTx.transact needs the isolation level READ COMMITTED, because an older snapshot hides the newest commits of " +
+      "the store. Nothing was written. Provide SqlClient.BeginTransaction as BEGIN ISOLATION LEVEL READ COMMITTED, and " +
+      "protect the rows that you read by SELECT FOR UPDATE."
+  )
+
+const otherDatabase = (label: string) =>
+  invalid(
+    `The SqlClient of PostgresTx.transact is connected to another database or server than the store in ${label}. ` +
+      "Nothing was written. Open the store with the settings of the client: PostgresBackend.layer({ client })."
+  )

@@ -1,0 +1,46 @@
+/** The SQL function that commits one request as the last statement of a user's transaction. */
+import { replyKinds } from "../commitCodec.ts"
+
+/** The SQLSTATEs that it raises. The detail of `notAccepted` is a `NotAccepted` as JSON. */
+export const withSqlStates = { notAccepted: "WF010", otherDatabase: "WF011" } as const
+
+/** The part of the result of `commit_batch` that explains a reply other than `Committed`. Keys are in hex. */
+export interface NotAccepted {
+  readonly lowest_base: number
+  readonly replies: ReadonlyArray<number>
+  readonly keys: ReadonlyArray<string>
+}
+
+/** Tells a database from all others, also from its copies. It changes when the server restarts. */
+export const databaseIdSql = `current_database() || '@' || extract(epoch from pg_postmaster_start_time())`
+
+export const commitWithSql = (schema: string): string => `
+-- Like commit_batch for one request, but it aborts the transaction unless the request is accepted. COMMIT follows in the
+-- same message, so the lock of the store is never held while the server waits for a client.
+create or replace function ${schema}.commit_with_sql(
+  namespace text, seen bigint, cached bigint, settings bigint[], keys bytea[], blobs bytea[], program bigint[], times float8[],
+  database_id text,
+  out store_version float8, out lowest_base float8, out replies float8[],
+  out missed_keys bytea[], out missed_versions float8[], out change_keys bytea[], out change_versions float8[],
+  out taken_requests int[], out taken_writes int[], out taken_keys bytea[], out taken_values bytea[]
+) language plpgsql as $$
+begin
+  if database_id <> ${databaseIdSql} then
+    raise 'The store of Weft is in another database' using errcode = '${withSqlStates.otherDatabase}';
+  end if;
+  -- The user's deferred checks may be slow, or wait for other transactions. They must not hold the lock meanwhile.
+  set constraints all immediate;
+  select * into store_version, lowest_base, replies, missed_keys, missed_versions, change_keys, change_versions,
+    taken_requests, taken_writes, taken_keys, taken_values
+  from ${schema}.commit_batch(namespace, seen, cached, settings, keys, blobs, program, times);
+  if replies[1] <> ${replyKinds.committed} then
+    raise 'The store of Weft has not accepted this transaction, usually because of a conflict' using
+      errcode = '${withSqlStates.notAccepted}',
+      detail = json_build_object(
+        'lowest_base', lowest_base::bigint,
+        'replies', replies::bigint[],
+        'keys', array(select encode(k, 'hex') from unnest(taken_keys) k)
+      );
+  end if;
+end $$;
+`

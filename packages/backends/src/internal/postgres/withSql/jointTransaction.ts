@@ -1,0 +1,106 @@
+/**
+ * Runs each attempt of `PostgresTx.transact` in a SQL transaction of its own. Effect's `makeWithTransaction` manages that,
+ * so spans, `BeginTransaction` and `sql.afterCommit` work as in `sql.withTransaction`. Only its `COMMIT` differs.
+ */
+import { attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
+import * as Tx from "@weft/domain/Tx"
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Semaphore from "effect/Semaphore"
+import { makeWithTransaction, SqlClient } from "effect/sql/SqlClient"
+import { isSqlError, type SqlError } from "effect/sql/SqlError"
+import { type DriverConnection, JointConnection } from "./JointConnection.ts"
+import { invalid, isOpen, type StoreInDatabase, storeInDatabase } from "./StoreInDatabase.ts"
+
+type AnyEffect = Effect.Effect<any, any, any>
+
+export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffect =>
+  Effect.withFiber((fiber): AnyEffect => {
+    const key = options.store ?? Store
+    const { backend } = Context.getUnsafe(fiber.context, key).engine
+    const store = storeInDatabase(backend)
+    const client = Context.getUnsafe(fiber.context, SqlClient)
+    const open = Context.getOrUndefined(fiber.context, client.transactionService)
+    if (store === undefined) return refuse(`needs a store of PostgresBackend, not "${backend.capabilities.name}"`)
+    if (client.driver !== "pg") return refuse(`needs a SqlClient of @effect/sql-pg, not of "${client.driver}"`)
+    if (attemptOf(fiber) !== undefined) {
+      if (open?.[0] instanceof JointConnection) return Tx.transactWith(body, options)
+      return refuse("can't run inside Tx.transact", "Use it for the outermost transaction.")
+    }
+    if (isOpen(open)) return refuse("can't run inside sql.withTransaction", "Use it for the outermost transaction.")
+    const outside = Context.omit(client.transactionService)
+    const run = Effect.flatMap(nestingKeyOf(client), (nesting) => {
+      const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
+      // Concurrent branches take turns by `Savepoints`. With one semaphore for all, each could wait for the other.
+      const external = { contextOfBranch: withOwnNesting, contextAfterCommit: outside }
+      const inside = Effect.updateContext(body, withOwnNesting)
+      return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })
+    })
+    return open === undefined ? run : Effect.updateContext(run, (context: Context.Context<any>) => outside(context))
+  })
+
+const refuse = (what: string, advice = "Keep the store in the database of your tables, and connect to it directly.") =>
+  Effect.fail(invalid(`PostgresTx.transact ${what}. The body did not run. ${advice}`))
+
+type NestingKey = Context.Key<Semaphore.Semaphore, Semaphore.Semaphore>
+
+const nestingKeys = new WeakMap<object, NestingKey>()
+
+/**
+ * Returns the key of the semaphore that a nested `sql.withTransaction` expects in its context. Each client has its own, and
+ * shows it only inside a transaction. So the first use of a client costs an empty one.
+ */
+const nestingKeyOf = (client: SqlClient): Effect.Effect<NestingKey, SqlError> => {
+  const known = nestingKeys.get(client.transactionService)
+  if (known !== undefined) return Effect.succeed(known)
+  const inside = Effect.setContext(client.withTransaction(Effect.context<never>()), Context.empty())
+  return Effect.map(inside, ({ mapUnsafe }) => {
+    const name = [...mapUnsafe.keys()].find((each) => each.startsWith("effect/sql/SqlClient/TransactionSemaphore/"))
+    const key = Context.Service<Semaphore.Semaphore>(name!)
+    nestingKeys.set(client.transactionService, key)
+    return key
+  })
+}
+
+const spanAttributes = [["db.system.name", "postgresql"]] as const
+
+const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, store: StoreInDatabase): AnyEffect => {
+  let joint: JointConnection | undefined
+  const notNested = () => Effect.die("The client's own withTransaction makes the savepoints")
+  const withTransaction = makeWithTransaction({
+    transactionService: client.transactionService,
+    spanAttributes,
+    acquireConnection: (restore) =>
+      // The driver was checked.
+      Effect.map(
+        restore(client.reserve),
+        (own) => (joint = new JointConnection(own as DriverConnection, client, commit))
+      ),
+    begin: (_, statement) => joint!.inner.execute(statement ?? "BEGIN", [], undefined),
+    // Errors of the store pass through, although the type allows only `SqlError`.
+    commit: () => commitBoth(joint!, commit, store) as Effect.Effect<void, SqlError>,
+    onCommitFailure: () => rollBack(joint!),
+    rollback: () => rollBack(joint!),
+    savepoint: notNested,
+    rollbackSavepoint: notNested
+  })
+  return Effect.catchCause(withTransaction(Effect.tap(body, (value) => commit.prepare(value))), (cause) =>
+    joint?.conflict === undefined || commit.attempt.isDecided === true || Cause.hasInterruptsOnly(cause)
+      ? Effect.failCause(cause)
+      : commit.conflict({ keys: [], ranges: [], local: false, cause: joint.conflict })
+  )
+}
+
+const commitBoth = (joint: JointConnection, commit: ExternalCommit, store: StoreInDatabase) =>
+  joint.end((before) =>
+    Effect.tapError(
+      commit.commit((request) => store.commitOn(joint.inner, before, request)),
+      (error) => (isSqlError(error) ? joint.notice(error) : Effect.void)
+    )
+  )
+
+/** If this fails, the connection is lost, and the server rolls back by itself. */
+const rollBack = (joint: JointConnection): Effect.Effect<void> =>
+  joint.end(() => Effect.ignore(joint.inner.executeUnprepared("ROLLBACK", [], undefined)))

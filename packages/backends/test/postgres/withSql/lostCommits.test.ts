@@ -1,0 +1,124 @@
+/** `PostgresTx.transact` when its commit or the response is lost, and when it is interrupted. */
+import { assert, it } from "@effect/vitest"
+import { Deferred, Effect, Exit, Fiber, Layer, Schedule, type Scope } from "effect"
+import type { SqlClient } from "effect/sql/SqlClient"
+import { Store, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as StoreError from "@weft/domain/StoreError"
+import * as PostgresBackend from "../../../src/PostgresBackend.ts"
+import * as PostgresTx from "../../../src/PostgresTx.ts"
+import { onPostgres } from "../../services/onPostgres.ts"
+import { clientLayer, makeTable, names, placeAt, startProxy } from "./support.ts"
+
+onPostgres("PostgresTx with faults", (on) => {
+  const setUp = Effect.fnUntraced(function* (commitGraceMillis: number) {
+    const place = placeAt(on.url())
+    const proxy = yield* startProxy(place.url)
+    const real = yield* PostgresBackend.make(place)
+    const seen = { runs: 0, hooks: 0, tellsOutcomes: true }
+    const down = StoreError.make(new StoreError.Unavailable({ message: "down" }))
+    const backend = Layer.succeed(Backend, {
+      ...real,
+      outcome: (id) => Effect.suspend(() => (seen.tellsOutcomes ? real.outcome(id) : Effect.fail(down)))
+    })
+    const context = yield* Layer.build(Layer.merge(Store.layer(backend, { commitGraceMillis }), clientLayer(proxy.url)))
+    const table = yield* Effect.provide(makeTable(place), context)
+    // It reads what it writes, so its own commit makes its reads stale.
+    const body = Effect.gen(function* () {
+      seen.runs++
+      yield* Effect.andThen(names.get("a"), table.write("a"))
+      yield* Tx.onCommit(Effect.sync(() => seen.hooks++))
+      return "result"
+    })
+    return { ...table, body, context, proxy, seen }
+  })
+
+  const test = (
+    name: string,
+    body: (
+      t: Effect.Success<ReturnType<typeof setUp>>
+    ) => Generator<Effect.Effect<unknown, unknown, Store | SqlClient | Scope.Scope>, void, never>,
+    commitGraceMillis = 60_000
+  ) =>
+    it.live(name, () =>
+      Effect.flatMap(setUp(commitGraceMillis), (t) =>
+        Effect.provide(
+          Effect.gen(() => body(t)),
+          t.context
+        )
+      )
+    )
+
+  test("succeeds if only the response is lost", function* ({ body, proxy, seen, written }) {
+    proxy.faults.push("unanswered")
+    assert.strictEqual(yield* PostgresTx.transact(body), "result")
+    assert.deepStrictEqual([yield* written, seen.runs, seen.hooks], [[["a"], ["a"]], 1, 1])
+  })
+
+  test("fails if the commit is lost, and that stays true if it arrives later", function* (t) {
+    t.proxy.faults.push("unsent", "delayed")
+    for (let i = 0; i < 2; i++) assert.strictEqual((yield* Effect.flip(PostgresTx.transact(t.body)))._tag, "SqlError")
+    yield* t.proxy.deliver
+    assert.deepStrictEqual([yield* t.written, t.seen.runs, t.seen.hooks], [[[], []], 2, 0])
+  })
+
+  test("does not run again if the outcome is unknown, and names the id to ask for", function* ({
+    body,
+    proxy,
+    seen,
+    written
+  }) {
+    proxy.faults.push("unanswered")
+    seen.tellsOutcomes = false
+    const { reason } = yield* Effect.flip(PostgresTx.transact(body))
+    if (reason._tag !== "CommitUnknown") return assert.fail(reason.message)
+    seen.tellsOutcomes = true
+    assert.strictEqual((yield* Store.outcome(reason))._tag, "Committed")
+    assert.deepStrictEqual([yield* written, seen.runs], [[["a"], ["a"]], 1])
+  }, 50)
+
+  test("an interruption waits for a commit in flight, and onCommit runs", function* (t) {
+    yield* t.sql`create function wait_for_test() returns trigger language plpgsql as $$
+      begin perform pg_advisory_xact_lock(7); return null; end $$`
+    yield* t.sql`create constraint trigger slow after insert on ${t.table} initially deferred
+      for each row execute function wait_for_test()`
+    const [isLocked, mayCommit] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+    const lock = t.sql`select 1 from pg_advisory_xact_lock(7)`
+    const hold = Effect.all([lock, Deferred.succeed(isLocked, undefined), Deferred.await(mayCommit)])
+    yield* Effect.forkChild(t.sql.withTransaction(hold))
+    yield* Deferred.await(isLocked)
+    const fiber = yield* Effect.forkChild(PostgresTx.transact(t.body))
+    yield* Effect.promise(() => on.server().untilRow("select from pg_locks where not granted"))
+    fiber.interruptUnsafe()
+    yield* Deferred.succeed(mayCommit, undefined)
+    assert.isTrue(Exit.hasInterrupts(yield* Fiber.await(fiber)))
+    assert.deepStrictEqual([yield* t.written, t.seen.hooks], [[["a"], ["a"]], 1])
+  })
+
+  test("an interruption ends the wait for a response that never comes", function* (t) {
+    t.proxy.faults.push("silent")
+    const fiber = yield* Effect.forkChild(PostgresTx.transact(t.body))
+    yield* Effect.repeat(t.rows, { until: (rows) => rows.length > 0, schedule: Schedule.spaced(10) })
+    yield* Fiber.interrupt(fiber)
+    // On a slow machine, the store may not have told the outcome in time.
+    assert.strictEqual(t.seen.hooks, Exit.hasFails(yield* Fiber.await(fiber)) ? 0 : 1)
+    assert.deepStrictEqual(yield* t.written, [["a"], ["a"]])
+  }, 200)
+
+  test("interrupted after any number of turns, it commits both sides with onCommit, or nothing", function* (t) {
+    const hooks: Array<string> = []
+    for (let turns = 0, isDone = false; !isDone; turns += 1 + (turns >> 3)) {
+      const name = String(turns)
+      const hook = Tx.onCommit(Effect.sync(() => hooks.push(name)))
+      const body = Effect.all([names.get(name), t.sql.withTransaction(Tx.transact(t.write(name))), hook])
+      const fiber = yield* Effect.forkChild(PostgresTx.transact(body))
+      yield* Effect.replicateEffect(Effect.yieldNow, turns, { discard: true })
+      yield* Fiber.interrupt(fiber)
+      isDone = Exit.isSuccess(yield* Fiber.await(fiber))
+    }
+    for (const side of yield* t.written) assert.sameMembers([...side], hooks)
+    const open =
+      yield* t.sql`select from pg_stat_activity where state like 'idle in transaction%' and query like '%rows_of%'`
+    assert.isEmpty(open)
+  })
+})

@@ -1,0 +1,105 @@
+/** A table and collections that tests change together, and a proxy that loses commits. */
+import * as net from "node:net"
+import * as PgClient from "@effect/sql-pg/PgClient"
+import { Effect, Layer, Redacted, Schema } from "effect"
+import { SqlClient } from "effect/sql/SqlClient"
+import * as DMap from "@weft/domain/DMap"
+import { Store, type StoreOptions } from "@weft/domain/Store"
+import * as PostgresBackend from "../../../src/PostgresBackend.ts"
+
+export interface Place {
+  readonly url: string
+  readonly namespace: string
+}
+
+let places = 0
+
+/** An empty store. All share one schema, which takes long to create. */
+export const placeAt = (url: string): Place => ({ url, namespace: `test${++places}` })
+
+export const storeLayer = (place: PostgresBackend.Options, options?: StoreOptions) =>
+  Store.layer(PostgresBackend.layer(place), options)
+
+export const clientLayer = (url: string, config: PgClient.PgPoolConfig = {}) =>
+  PgClient.layer({ url: Redacted.make(url), ...config })
+
+export const bothLayers = (place: Place, config?: PgClient.PgPoolConfig, options?: StoreOptions) =>
+  Layer.merge(storeLayer(place, options), clientLayer(place.url, config))
+
+export const names = DMap.make("names", { key: Schema.String, value: Schema.Int })
+
+/** Makes an empty table. It has no key, so a statement that ran twice shows. */
+export const makeTable = Effect.fnUntraced(function* ({ namespace }: Place) {
+  const sql = yield* SqlClient
+  const table = sql(`rows_of_${namespace}`)
+  yield* sql`create table if not exists ${table} (name text not null)`
+  const insert = (name: string) => sql`insert into ${table} values (${name})`
+  const rows = Effect.map(sql<{ name: string }>`select name from ${table} order by name`, (all) =>
+    all.map(({ name }) => name)
+  )
+  return {
+    sql,
+    table,
+    insert,
+    rows,
+    /** Writes a name on both sides. */
+    write: (name: string) => Effect.andThen(insert(name), names.set(name, 1)),
+    /** The names in the table, and those in the store. */
+    written: Effect.map(Effect.all([rows, names.keys()]), (sides): Array<ReadonlyArray<string>> => sides)
+  }
+})
+
+/**
+ * What happens to a commit. `unsent`: the server never gets it. `unanswered`: the client loses its connection instead of the
+ * response. `delayed`: so it does, but the server gets the commit only at `deliver`. `silent`: no response ever comes.
+ */
+export type Fault = "unsent" | "unanswered" | "delayed" | "silent"
+
+export interface Proxy {
+  readonly url: string
+  /** The faults of the next commits, in order. */
+  readonly faults: Array<Fault>
+  /** Sends the delayed commit, and waits for the server's response. */
+  readonly deliver: Effect.Effect<void>
+}
+
+export const startProxy = Effect.fnUntraced(function* (url: string) {
+  const target = new URL(url)
+  const faults: Array<Fault> = []
+  const sockets = new Set<net.Socket>()
+  let deliver = (done: () => void) => done()
+  const server = net.createServer({ noDelay: true }, (client) => {
+    const upstream = net.connect({ host: target.hostname, port: Number(target.port), noDelay: true })
+    for (const socket of [client, upstream]) sockets.add(socket.on("error", () => {}))
+    let fault: Fault | undefined
+    client.on("close", () => fault === "delayed" || upstream.end())
+    upstream.on("close", () => client.destroy())
+    upstream.on("data", (bytes) => {
+      if (fault === undefined) client.write(bytes)
+      else if (fault === "unanswered") client.destroy()
+    })
+    client.on("data", (bytes) => {
+      if (bytes.includes("commit_with_sql")) fault = faults.shift()
+      if (fault === "delayed") deliver = (done) => void upstream.once("data", done).write(bytes)
+      if (fault === "unsent" || fault === "delayed") client.destroy()
+      else upstream.write(bytes)
+    })
+  })
+  yield* Effect.acquireRelease(
+    Effect.callback<void>((resume) => void server.listen(0, "127.0.0.1", () => resume(Effect.void))),
+    () =>
+      Effect.sync(() => {
+        server.close()
+        for (const socket of sockets) socket.destroy()
+      })
+  )
+  const own = new URL(url)
+  // It listens on a port, not on a path.
+  own.port = String((server.address() as net.AddressInfo).port)
+  const proxy: Proxy = {
+    url: own.href,
+    faults,
+    deliver: Effect.callback((resume) => deliver(() => resume(Effect.void)))
+  }
+  return proxy
+})

@@ -1,0 +1,308 @@
+/** `PostgresTx.transact` on a real server: what commits, what runs again, and what is refused. */
+import * as PgClient from "@effect/sql-pg/PgClient"
+import { assert, it } from "@effect/vitest"
+import { Deferred, Effect, Fiber, Layer, Option, Schedule, Schema, type Scope } from "effect"
+import * as Persistence from "effect/persistence/Persistence"
+import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
+import { DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
+import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
+import * as Lock from "@weft/domain/Lock"
+import { StoreError } from "@weft/domain/StoreError"
+import * as PostgresTx from "../../../src/PostgresTx.ts"
+import { onPgBouncer, onPostgres, type OnPostgres } from "../../services/onPostgres.ts"
+import { bothLayers, clientLayer, makeTable, names, type Place, placeAt, storeLayer } from "./support.ts"
+
+type Table = Effect.Success<ReturnType<typeof makeTable>> & { readonly place: Place }
+type Services = Store | SqlClient | PgClient.PgClient | Scope.Scope
+
+const testOn =
+  ({ url }: OnPostgres, shared: PgClient.PgPoolConfig = {}) =>
+  (
+    name: string,
+    body: (table: Table) => Generator<Effect.Effect<unknown, unknown, Services>, void, never>,
+    config: PgClient.PgPoolConfig = {}
+  ) =>
+    it.live(name, () => {
+      const place = placeAt(url())
+      return Effect.flatMap(makeTable(place), (table) => Effect.gen(() => body({ ...table, place }))).pipe(
+        Effect.scoped,
+        Effect.provide(bothLayers(place, { ...shared, ...config }))
+      )
+    })
+
+const both = (...expected: Array<string>) => [expected, expected]
+
+/** Returns the message of the `InvalidInput` with which an effect fails. */
+const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.flip(self), (error) => {
+    assert.isTrue(error instanceof StoreError && error.reason._tag === "InvalidInput", String(error))
+    return String(error)
+  })
+
+/** Runs an effect as another process would: with a store of its own, and outside all transactions. */
+const elsewhere = <A, E>(place: Place, self: Effect.Effect<A, E, Store>) =>
+  Effect.promise(() => Effect.runPromise(Effect.provide(self, storeLayer(place))))
+
+const basics = (test: ReturnType<typeof testOn>): void => {
+  test("commits both sides or neither, and then runs what waits for the commit", function* (t) {
+    const after: Array<unknown> = []
+    const body = (name: string) =>
+      Effect.gen(function* () {
+        yield* t.write(name)
+        yield* Tx.onCommit(Effect.map(Effect.orDie(t.written), (written) => after.push(written)))
+        yield* t.sql.afterCommit(Effect.sync(() => void after.push(name)))
+        return name
+      })
+    assert.strictEqual(yield* Effect.flip(PostgresTx.transact(Effect.andThen(body("a"), Effect.fail("no")))), "no")
+    assert.strictEqual(yield* PostgresTx.transact(body("b")), "b")
+    assert.deepStrictEqual(after, ["b", both("b")])
+  })
+
+  test("concurrent transactions on one key each leave one row", function* (t) {
+    const increment = Effect.gen(function* () {
+      const count = Option.getOrElse(yield* names.get("count"), () => 0) + 1
+      yield* t.insert(String(count).padStart(2, "0"))
+      yield* names.set("count", count)
+    })
+    yield* Effect.replicateEffect(PostgresTx.transact(increment), 12, { concurrency: 4 })
+    assert.deepStrictEqual(
+      (yield* t.rows).map(Number),
+      Array.from({ length: 12 }, (_, i) => i + 1)
+    )
+  })
+
+  test("a worker of another process is woken, and completes its job together with a row", function* (t) {
+    const jobs = DJobs.make("jobs", { value: Schema.String })
+    const handle = (name: string, run: DJobs.Run) => PostgresTx.transact(Effect.andThen(t.insert(name), run.complete()))
+    const worker = yield* Effect.forkChild(Effect.provide(jobs.process(handle), storeLayer(t.place), { local: true }))
+    yield* PostgresTx.transact(Effect.andThen(t.insert("added"), jobs.add("done")))
+    yield* Fiber.join(worker)
+    assert.deepStrictEqual(yield* t.rows, ["added", "done"])
+    assert.include(yield* jobs.counts, { active: 0, waiting: 0 })
+  })
+}
+
+onPgBouncer("PostgresTx behind PgBouncer", (on) => basics(testOn(on, { prepare: false })))
+
+onPostgres("PostgresTx", (on) => {
+  const test = testOn(on)
+  basics(test)
+
+  test("a change of what it has read rolls the SQL back, even if it writes nothing to the store", function* (t) {
+    const body = Effect.gen(function* () {
+      const found = yield* names.has("flag")
+      yield* t.insert(String(found))
+      if (!found) yield* elsewhere(t.place, names.set("flag", 1))
+    })
+    yield* PostgresTx.transact(body)
+    assert.deepStrictEqual(yield* t.rows, ["true"])
+  })
+
+  test("the retry policy gets the conflict, and can give up", function* (t) {
+    const body = Effect.all([names.get("a"), t.write("b"), elsewhere(t.place, names.set("a", 1))])
+    const error = yield* Effect.flip(PostgresTx.transact(body, { retry: Schedule.recurs(1) }))
+    assert.strictEqual(error._tag, "RetriesExhausted")
+    assert.match(error.message, /after 2 conflicts .*"names".*"a"/)
+    assert.deepStrictEqual(yield* t.written, [[], ["a"]])
+  })
+
+  test("a deadlock or a serialization failure runs the body again, whatever it makes of the error", function* (t) {
+    const raise = (code: string) => t.sql.unsafe(`do $$ begin raise 'lost' using errcode = '${code}'; end $$`)
+    const body = Effect.gen(function* () {
+      const { number } = yield* Tx.attempt
+      yield* t.write(`attempt ${number}`)
+      if (number === 1) yield* raise("40001")
+      if (number === 2) yield* Effect.orDie(raise("40P01"))
+      if (number === 3) yield* Effect.ignore(raise("40001"))
+    })
+    const error = yield* Effect.flip(PostgresTx.transact(body, { retry: Schedule.recurs(0) }))
+    assert.match(error.message, /The last was in SQL/)
+    yield* PostgresTx.transact(body)
+    assert.deepStrictEqual(yield* t.written, both("attempt 4"))
+  })
+
+  test(
+    "waits for a change without a connection, and reads while it holds the only one",
+    function* (t) {
+      const queue = DQueue.make("queue", { value: Schema.String })
+      const hasBegun = yield* Deferred.make<void>()
+      const body = Effect.gen(function* () {
+        yield* t.insert("before")
+        yield* Deferred.succeed(hasBegun, undefined)
+        yield* t.write(yield* queue.take)
+      })
+      const taker = yield* Effect.forkChild(PostgresTx.transact(body))
+      yield* Deferred.await(hasBegun)
+      yield* PostgresTx.transact(Effect.andThen(t.insert("offer"), queue.offer("item")))
+      yield* Fiber.join(taker)
+      assert.deepStrictEqual(yield* t.written, [["before", "item", "offer"], ["item"]])
+    },
+    { maxConnections: 1 }
+  )
+
+  test("a slow body holds up nobody, however often it has lost, and its interruption leaves nothing", function* (t) {
+    const isSlow = yield* Deferred.make<void>()
+    const body = Effect.gen(function* () {
+      yield* Effect.andThen(names.get("hot"), t.write("slow"))
+      if ((yield* Tx.attempt).number < 3) return yield* elsewhere(t.place, names.set("hot", 0))
+      yield* Effect.andThen(Deferred.succeed(isSlow, undefined), Effect.never)
+    })
+    const patient = storeLayer(t.place, { keyHoldMillis: 3_600_000, priorityHoldMillis: 3_600_000 })
+    yield* Effect.gen(function* () {
+      const slow = yield* Effect.forkChild(PostgresTx.transact(body))
+      yield* Deferred.await(isSlow)
+      yield* Tx.transact(Effect.andThen(names.get("hot"), names.set("hot", 1)))
+      yield* PostgresTx.transact(t.write("hot"))
+      yield* Fiber.interrupt(slow)
+    }).pipe(Effect.provide(patient, { local: true }))
+    assert.deepStrictEqual(yield* t.written, both("hot"))
+  })
+
+  test("sees commits of its process that are still in flight, and they see it afterwards", function* (t) {
+    const counter = DCounter.make("counter")
+    const next = Effect.tap(counter.get, () => counter.add(1))
+    const withRow = PostgresTx.transact(Effect.tap(next, (count) => t.insert(String(count))))
+    const [plain, joint] = yield* Effect.all(
+      [Effect.replicateEffect(Tx.transact(next), 40, { concurrency: 4 }), Effect.replicateEffect(withRow, 10)],
+      { concurrency: 2 }
+    )
+    assert.strictEqual(new Set([...plain, ...joint]).size, 50)
+    assert.strictEqual(yield* counter.get, 50)
+    assert.sameMembers((yield* t.rows).map(Number), joint)
+  })
+
+  test("a savepoint of either side keeps or drops the writes of both", function* (t) {
+    const hooks: Array<string> = []
+    const write = (name: string) => Effect.andThen(t.write(name), Tx.onCommit(Effect.sync(() => hooks.push(name))))
+    const dropped = (name: string) => Effect.andThen(write(name), t.sql`select 1 / 0`)
+    const { withTransaction } = t.sql
+    const body = Effect.gen(function* () {
+      yield* Effect.ignore(withTransaction(dropped("x1")))
+      yield* Effect.ignore(Tx.transact(dropped("x2")))
+      yield* Effect.ignore(PostgresTx.transact(dropped("x3")))
+      yield* withTransaction(Effect.andThen(write("a"), Effect.ignore(Tx.transact(dropped("x4")))))
+      yield* Tx.transact(Effect.andThen(Effect.ignore(withTransaction(dropped("x5"))), write("b")))
+      yield* Effect.ignore(withTransaction(Effect.andThen(withTransaction(write("x6")), Effect.fail("no"))))
+      yield* Tx.orElse(withTransaction(Effect.andThen(write("x7"), Tx.retry)), () => write("c"))
+      const { queryTextValues } = yield* PgClient.PgClient
+      const direct = queryTextValues(`insert into rows_of_${t.place.namespace} values ('x8')`)
+      yield* Effect.ignore(Tx.transact(Effect.andThen(direct, Effect.fail("no"))))
+      assert.deepStrictEqual(yield* t.written, both("a", "b", "c"))
+      yield* Effect.ignore(Tx.transact(dropped("x9")))
+    })
+    yield* PostgresTx.transact(body)
+    assert.deepStrictEqual([yield* t.written, hooks], [both("a", "b", "c"), ["a", "b", "c"]])
+  })
+
+  test("concurrent branches that fail or run again neither leave nor double a row", function* (t) {
+    const branch = (i: number) =>
+      Effect.gen(function* () {
+        const count = Option.getOrElse(yield* names.get("count"), () => 0)
+        yield* t.insert(`${i} first`)
+        yield* t.sql.withTransaction(t.insert(`${i} second`))
+        yield* names.set("count", count + 1)
+        if (i % 2 === 1) yield* Effect.fail("no")
+      })
+    const branches = [0, 1, 2, 3].map((i) => Effect.ignore(Tx.transact(branch(i))))
+    const others = [t.insert("outer"), t.sql.withTransaction(t.insert("nested"))]
+    yield* PostgresTx.transact(Effect.all([...branches, ...others], { concurrency: "unbounded" }))
+    assert.deepStrictEqual(yield* t.rows, ["0 first", "0 second", "2 first", "2 second", "nested", "outer"])
+    assert.deepStrictEqual(yield* names.get("count"), Option.some(2))
+  })
+
+  test("a nested sql.withTransaction that would have to run again fails everything", function* (t) {
+    const [hasRead, isChanged] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+    const reader = Effect.all([names.get("a"), Deferred.succeed(hasRead, undefined), Deferred.await(isChanged)])
+    const writer = Effect.all([Deferred.await(hasRead), names.set("a", 1), Deferred.succeed(isChanged, undefined)])
+    const body = Effect.all([t.insert("a"), t.sql.withTransaction(reader), writer], { concurrency: 3 })
+    assert.include(yield* refusal(PostgresTx.transact(body)), "Use Tx.transact")
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("statements that would end the transaction behind its back are not sent", function* (t) {
+    for (const statement of ["commit", " /* now */ ROLLBACK", "savepoint a"]) {
+      const error = yield* Effect.flip(PostgresTx.transact(Effect.andThen(t.write("a"), t.sql.unsafe(statement))))
+      assert.include(error.message, "can't run inside PostgresTx.transact")
+    }
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("a deferred constraint waits without the store's lock, and its violation drops both sides", function* (t) {
+    yield* t.sql`alter table ${t.table} add unique (name) deferrable initially deferred`
+    const [hasInserted, mayCommit] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+    const first = Effect.all([t.insert("a"), Deferred.succeed(hasInserted, undefined), Deferred.await(mayCommit)])
+    yield* Effect.forkChild(t.sql.withTransaction(first))
+    yield* Deferred.await(hasInserted)
+    const second = yield* Effect.forkChild(Effect.flip(PostgresTx.transact(t.write("a"))))
+    yield* Effect.promise(() => on.server().untilRow("select from pg_locks where not granted"))
+    yield* names.set("other", 1)
+    yield* Deferred.succeed(mayCommit, undefined)
+    assert.strictEqual((yield* Fiber.join(second)).reason._tag, "UniqueViolation")
+    assert.deepStrictEqual(yield* t.written, [["a"], ["other"]])
+  })
+
+  test("refuses another isolation level, store or database, and a transaction around it", function* (t) {
+    const write = PostgresTx.transact(t.write("a"))
+    const serializable = Effect.provideService(write, BeginTransaction, "BEGIN ISOLATION LEVEL SERIALIZABLE")
+    assert.include(yield* refusal(serializable), "READ COMMITTED")
+    assert.include(yield* refusal(Effect.provide(write, Store.layerMemory)), "needs a store of PostgresBackend")
+    assert.include(yield* refusal(Tx.transact(write)), "inside Tx.transact")
+    assert.include(yield* refusal(t.sql.withTransaction(write)), "inside sql.withTransaction")
+
+    yield* Effect.promise(() => on.server().ask("create database other owner weft"))
+    const other = { ...t.place, url: t.place.url.replace(/\/weft$/, "/other") }
+    const inOther = Effect.gen(function* () {
+      const { rows, write: writeThere } = yield* makeTable(other)
+      assert.include(yield* refusal(PostgresTx.transact(writeThere("a"))), "another database")
+      assert.deepStrictEqual(yield* rows, [])
+    }).pipe(Effect.provide(clientLayer(other.url)))
+    yield* inOther
+    // Now that database has a store of the same name.
+    yield* elsewhere(other, names.set("b", 1))
+    yield* inOther
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("commits to the store of its namespace", function* (t) {
+    const tenant = storeLayer({ ...t.place, namespace: "tenant" })
+    const keys = yield* Effect.provide(Effect.andThen(PostgresTx.transact(t.write("a")), names.keys()), tenant)
+    assert.deepStrictEqual([keys, yield* t.written], [["a"], [["a"], []]])
+  })
+
+  test("a write inside a bare sql.withTransaction is refused", function* (t) {
+    const { withTransaction } = t.sql
+    const queue = DQueue.make("queue", { value: Schema.String })
+    // This fiber would take for the one inside the transaction, too.
+    yield* Effect.forkChild(queue.take, { startImmediately: true })
+    const take = Effect.forkChild(refusal(withTransaction(queue.take)), { startImmediately: true })
+    const taker = yield* take
+    yield* queue.offerAll(["x", "y", "z"])
+    assert.include(yield* Fiber.join(taker), "PostgresTx.transact")
+    assert.include(yield* refusal(withTransaction(t.write("a"))), "PostgresTx.transact")
+    yield* refusal(withTransaction(Tx.transact(t.write("a"))))
+    yield* refusal(Tx.transact(withTransaction(t.write("a"))))
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("reads, locks, caches and later writes are not refused there", function* (t) {
+    const users = DMap.indexed("users", {
+      key: Schema.Int,
+      value: Schema.String,
+      indexes: { name: { key: Schema.String, of: (name) => [name] } }
+    })
+    yield* DMap.make("users", { key: Schema.Int, value: Schema.String }).set(1, "ada")
+    const hasEnded = yield* Deferred.make<void>()
+    const body = Effect.gen(function* () {
+      assert.lengthOf(yield* users.by.name.entries(), 1)
+      yield* Lock.write("/a").withLock(t.insert("a"))
+      const cache = yield* (yield* Persistence.BackingPersistence).make("cache")
+      yield* cache.set("key", {}, undefined)
+      yield* t.sql.afterCommit(Effect.orDie(names.set("after", 1)))
+      return yield* Effect.forkDetach(Effect.andThen(Deferred.await(hasEnded), names.set("forked", 1)))
+    })
+    const forked = yield* Effect.provide(t.sql.withTransaction(body), Layer.fresh(WeftPersistence.layerBacking()))
+    yield* Deferred.succeed(hasEnded, undefined)
+    yield* Fiber.join(forked)
+    assert.deepStrictEqual(yield* t.written, [["a"], ["after", "forked"]])
+  })
+})
