@@ -100,6 +100,11 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     needs: [redis],
     load: () => workloadsOf(import("./servers/redis.ts"))
   },
+  postgres: {
+    title: "transactions and jobs on PostgreSQL, beside SQL by hand, graphile-worker and pg-boss",
+    needs: [postgres],
+    load: () => workloadsOf(import("./postgres/postgres.ts"))
+  },
   ceph: {
     title: "transactions on Ceph, beside guarded writes by hand",
     needs: [ceph],

@@ -7,10 +7,10 @@ import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
 import { until } from "../../packages/backends/test/services/kit.ts"
 import { latencies, type Measure, type Workload } from "../lib.ts"
-import { rateOfCallers, withCounts } from "../support/callers.ts"
+import { CALLERS, rateOfCallers, withCounts } from "../support/callers.ts"
 import { type Child, withChildren } from "../support/children.ts"
 import { type Counts, growth, now, sum } from "../support/counts.ts"
-import { onSystem, type Options } from "../support/systems.ts"
+import { onSystem, type Options, postgresQueues, type System } from "../support/systems.ts"
 import type { Api, Backlog } from "./jobsChild.ts"
 
 const BACKLOG = 30_000
@@ -54,9 +54,9 @@ const finish = async ({ producer, workers }: Processes) => {
 
 /** Jobs per second. The first third of the backlog is the warm-up. */
 const backlogOf =
-  (kind: Backlog): Scenario =>
+  (kind: Backlog, size = BACKLOG): Scenario =>
   async (processes, _seconds, scale) => {
-    const count = Math.ceil(BACKLOG * scale)
+    const count = Math.ceil(size * scale)
     await processes.producer.call("fill", count, kind)
     await startWork(processes)
     const first = await untilStarted(processes, count / 3)
@@ -110,24 +110,32 @@ const behindLargeGroup: Scenario = async (processes, _seconds, scale) => {
   return latencies(waits)
 }
 
-/** Jobs per second that 16 callers add, without workers. */
-const adding: Scenario = async ({ producer, serverCounts }, seconds, scale) => {
-  const measure = await rateOfCallers([(plan) => producer.call("addByCallers", plan)], serverCounts, { seconds, scale })
-  assert.equal(await producer.call("unfinished"), await producer.call("added"), "A job was lost")
-  return measure
-}
+/** Jobs per second that callers add, without workers. */
+const addingBy =
+  (callers: number): Scenario =>
+  async ({ producer, serverCounts }, seconds, scale) => {
+    const measure = await rateOfCallers([(plan) => producer.call("addByCallers", plan)], serverCounts, {
+      seconds,
+      scale,
+      callers
+    })
+    assert.equal(await producer.call("unfinished"), await producer.call("added"), "A job was lost")
+    return measure
+  }
 
 const program = join(import.meta.dirname, "jobsChild.ts")
+
+const measuring = (scenario: Scenario, workers: number, options: Options) => (seconds: number, scale: number) =>
+  onSystem(options, ({ address, counts }) =>
+    withChildren<Api, Measure>({ program, settings: address, count: 1 + workers }, ([producer, ...others]) =>
+      scenario({ producer: producer!, workers: others, serverCounts: counts }, seconds, scale)
+    )
+  )
 
 const subjects = (scenario: Scenario, workers: number, system: "Redis" | "file" = "Redis") => {
   // A file syncs each commit, so its peer must, too.
   const appendfsync = system === "file" ? "always" : "everysec"
-  const on = (options: Options) => (seconds: number, scale: number) =>
-    onSystem(options, ({ address, counts }) =>
-      withChildren<Api, Measure>({ program, settings: address, count: 1 + workers }, ([producer, ...others]) =>
-        scenario({ producer: producer!, workers: others, serverCounts: counts }, seconds, scale)
-      )
-    )
+  const on = (options: Options) => measuring(scenario, workers, options)
   return {
     ours: { name: "DJobs", run: on({ system, appendfsync }) },
     peer: { name: `BullMQ, appendfsync ${appendfsync}`, run: on({ system: "BullMQ", appendfsync }) }
@@ -138,7 +146,7 @@ export const workloads: ReadonlyArray<Workload> = [
   { name: "Redis, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1) },
   { name: "Redis, a backlog, 4 workers", unit: "perSecond", ...subjects(backlog, 4) },
   { name: "Redis, 10 jobs a second, 8 workers: from add to start", unit: "micros", ...subjects(lightLoad, 8) },
-  { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(adding, 0) },
+  { name: "Redis, 16 callers add jobs", unit: "perSecond", ...subjects(addingBy(CALLERS), 0) },
   { name: "file, a backlog, 1 worker", unit: "perSecond", ...subjects(backlog, 1, "file") }
 ]
 
@@ -152,4 +160,18 @@ export const groupWorkloads: ReadonlyArray<Workload> = [
     unit: "micros",
     ours: subjects(behindLargeGroup, 1).ours
   }
+]
+
+const onPostgres = (name: string, scenario: Scenario, workers: number, peer: System): Workload => ({
+  name: `${name}, beside ${peer}`,
+  unit: "perSecond",
+  ours: { name: "DJobs", run: measuring(scenario, workers, { system: "Weft on PostgreSQL" }) },
+  peer: { name: peer, run: measuring(scenario, workers, { system: peer }) }
+})
+
+/** A part of the benchmark `postgres`. The backlog is smaller, because the peers take longer than BullMQ. */
+export const postgresWorkloads: ReadonlyArray<Workload> = [
+  onPostgres("64 callers add jobs", addingBy(64), 0, "graphile-worker"),
+  onPostgres("64 callers add jobs", addingBy(64), 0, "pg-boss"),
+  ...postgresQueues.map((peer) => onPostgres("a backlog, 4 workers", backlogOf("plain", BACKLOG / 2), 4, peer))
 ]

@@ -3,32 +3,18 @@ import { setTimeout as sleep } from "node:timers/promises"
 import { type Plan, runCallers } from "../support/callers.ts"
 import { answer, childSettings } from "../support/children.ts"
 import { type Counts, now, ownCpuMicros } from "../support/counts.ts"
-import type { Address } from "../support/systems.ts"
+import type { Address, System } from "../support/systems.ts"
+import type { Jobs, Mail } from "./jobsModel.ts"
+import { graphileWorker, pgBoss } from "./jobsPostgres.ts"
 
 /** In each worker process. */
 const HANDLERS = 16
 const BATCH = 500
 
-interface Mail {
-  readonly to: string
-  readonly id: number
-  readonly addedAt: number
-}
-
 /** What a backlog consists of. BullMQ has no groups without its paid version, so it gets plain jobs there. */
 export type Backlog = "plain" | "1,000 groups" | "one group" | "flows"
 
 const CHILDREN = 100
-
-interface Jobs {
-  readonly add: (mail: Mail, group?: string) => Promise<unknown>
-  readonly addAll: (mails: ReadonlyArray<Mail>, groupOf: (mail: Mail) => string | undefined) => Promise<unknown>
-  readonly addFlow: (parent: Mail, children: ReadonlyArray<Mail>) => Promise<unknown>
-  readonly work: (handler: (mail: Mail) => void) => void
-  /** Jobs that wait or run, or have failed. */
-  readonly unfinished: () => Promise<number>
-  readonly counts: () => Counts
-}
 
 const total = (byState: object): number => Object.values(byState).reduce((sum: number, n) => sum + Number(n), 0)
 
@@ -77,7 +63,13 @@ const bullMq = async ({ port }: Address): Promise<Jobs> => {
 }
 
 const address = childSettings() as Address
-const jobs = await (address.system === "BullMQ" ? bullMq : weft)(address)
+const queues: { readonly [_ in System]?: (address: Address, handlers: number) => Promise<Jobs> } = {
+  BullMQ: bullMq,
+  "graphile-worker": graphileWorker,
+  "graphile-worker with batches": graphileWorker,
+  "pg-boss": pgBoss
+}
+const jobs = await (queues[address.system] ?? weft)(address, HANDLERS)
 
 let added = 0
 const newMail = (): Mail => ({ to: "someone@example.org", id: added++, addedAt: now() })

@@ -3,7 +3,7 @@ import { join } from "node:path"
 import type { Subject, Workload } from "../lib.ts"
 import { type Plan, rateOfCallers } from "../support/callers.ts"
 import { type Child, withChildren } from "../support/children.ts"
-import { onSystem, type Options } from "../support/systems.ts"
+import { onSystem, type Options, type WeftSystem } from "../support/systems.ts"
 import type { Api, Settings } from "./ordersChild.ts"
 import { checkConsistency } from "./ordersModel.ts"
 import type { Style } from "./ordersWeft.ts"
@@ -34,7 +34,7 @@ const onFile = (style: Style): Workload => ({
   peer: subject("SQLite by hand", { system: "SQLite" }, 1)
 })
 
-const overNetwork = (system: "Redis" | "served", processes: number, style: Style): Workload => ({
+const overNetwork = (system: WeftSystem, processes: number, style: Style): Workload => ({
   name: `${system}, 1 ms each way, ${processes === 1 ? "1 process" : `${processes} processes`}, ${style}`,
   unit: "perSecond",
   ours: subject("Weft", { system, delayMillis: 1 }, processes, style),
@@ -45,7 +45,7 @@ const styles = ["plain", "tuned"] as const
 
 export const workloads: ReadonlyArray<Workload> = [
   ...styles.map(onFile),
-  ...(["Redis", "served"] as const).flatMap((system) =>
+  ...(["Redis", "served", "Weft on PostgreSQL"] as const).flatMap((system) =>
     [1, 4].flatMap((processes) => styles.map((style) => overNetwork(system, processes, style)))
   )
 ]

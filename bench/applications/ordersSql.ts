@@ -1,7 +1,7 @@
 /** Orders and payments in SQL, written by hand for each database. In columns, w, d, c, o and i are the ids. */
 import { DatabaseSync, type SQLInputValue, type StatementSync } from "node:sqlite"
-import { DatabaseError, Pool } from "pg"
 import { CALLERS } from "../support/callers.ts"
+import { serializablePool } from "../support/pg.ts"
 import { CUSTOMERS, DISTRICTS, filler, ITEMS, restock, type Shop, type Totals, WAREHOUSES } from "./ordersModel.ts"
 
 type Row = Readonly<Record<string, unknown>>
@@ -95,11 +95,6 @@ export const sqliteShop = (path: string): Shop => {
   }
 }
 
-type Sql = (text: string, ...values: ReadonlyArray<unknown>) => Promise<ReadonlyArray<Row>>
-
-/** PostgreSQL's codes for a serialization failure, a deadlock and a duplicate key. */
-const retried = new Set(["40001", "40P01", "23505"])
-
 const takeAllLines = `
   with taken as (
     update stock s
@@ -113,32 +108,9 @@ const takeAllLines = `
 
 /** Serializable transactions, prepared statements, a connection for each terminal, one statement for all lines. */
 export const postgresShop = (port: number): Shop => {
-  const connection = { host: "127.0.0.1", port, user: "weft", database: "weft" }
-  const pool = new Pool({ ...connection, max: CALLERS, options: "-c deadlock_timeout=50ms" })
-  const names = new Map<string, string>()
-  let attempts = 0
-  const transact = async (body: (sql: Sql) => Promise<boolean>): Promise<boolean> => {
-    const client = await pool.connect()
-    const sql: Sql = async (text, ...values) => {
-      if (!names.has(text)) names.set(text, `s${names.size}`)
-      return (await client.query<Row>({ name: names.get(text)!, text, values: [...values] })).rows
-    }
-    while (true) {
-      try {
-        attempts++
-        await sql("begin isolation level serializable")
-        const isDone = await body(sql)
-        await sql(isDone ? "commit" : "rollback")
-        client.release()
-        return isDone
-      } catch (error) {
-        if (!(error instanceof DatabaseError && retried.has(error.code ?? ""))) throw error
-        await sql("rollback")
-      }
-    }
-  }
+  const { counts, pool, transact } = serializablePool(port, CALLERS)
   return {
-    counts: () => ({ attempts }),
+    counts,
     load: async () => void (await pool.query(`${tables("")} analyze item, stock, customer`)),
     totals: () => totalsBy(async (query) => (await pool.query<Row>(query)).rows[0]),
     order: ({ customer: c, district: d, lines, warehouse: w }) =>

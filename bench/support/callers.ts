@@ -6,7 +6,7 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 import { type Measure, percentile, warmUp } from "../lib.ts"
 import { type Counts, growth, now, ownCpuMicros, sum } from "./counts.ts"
 
-/** Callers of all processes together. */
+/** Callers of all processes together, unless a workload says otherwise. */
 export const CALLERS = 16
 
 /** An application's rate varies more than a single operation's, so it is measured this many times as long. */
@@ -27,8 +27,8 @@ export interface Done {
 }
 
 /** The callers of one of several processes. */
-export const callersOf = (index: number, processes: number): ReadonlyArray<number> =>
-  Array.from({ length: CALLERS / processes }, (_, i) => (index * CALLERS) / processes + i)
+export const callersOf = (index: number, processes: number, callers = CALLERS): ReadonlyArray<number> =>
+  Array.from({ length: callers / processes }, (_, i) => (index * callers) / processes + i)
 
 /** In a child: repeats `operation` in each caller until time is up. */
 export const runCallers = async (
@@ -67,7 +67,7 @@ export const latencyCounts = (millis: ReadonlyArray<number>): Counts => ({
 export const rateOfCallers = async (
   processes: ReadonlyArray<(plan: Plan) => Promise<Done>>,
   serverCounts: () => Promise<Counts>,
-  { scale, seconds }: { readonly seconds: number; readonly scale: number }
+  { callers, scale, seconds }: { readonly callers?: number; readonly seconds: number; readonly scale: number }
 ): Promise<Measure> => {
   const from = now() + warmUp(seconds) * scale * 1000
   const until = from + seconds * LONGER * 1000
@@ -75,7 +75,7 @@ export const rateOfCallers = async (
   const [before, after, ...done] = await Promise.all([
     countsAt(from),
     countsAt(until),
-    ...processes.map((run, i) => run({ callers: callersOf(i, processes.length), from, until }))
+    ...processes.map((run, i) => run({ callers: callersOf(i, processes.length, callers), from, until }))
   ])
   const millis = done.flatMap((each) => each.millis)
   if (millis.length === 0) throw new Error("No operation ended in the measured time. Raise --seconds.")

@@ -8,6 +8,7 @@ import { priorityPrefix } from "@weft/domain/core/commits/Footprint"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Counts } from "./counts.ts"
+import { postgresUrl } from "./postgresUrl.ts"
 import type { Address } from "./systems.ts"
 
 export interface OpenStore {
@@ -24,6 +25,8 @@ export const backendAt = async ({ path, port, system }: Address): Promise<Layer.
       return (await import("@weft/backends/FileBackend")).layer({ path })
     case "Redis":
       return (await import("@weft/backends/RedisBackend")).layer({ url: `redis://127.0.0.1:${port}` })
+    case "Weft on PostgreSQL":
+      return (await import("@weft/backends/PostgresBackend")).layer({ url: postgresUrl(port) })
     case "served":
       return (await import("@weft/server/RemoteStore")).layer({ url: `weft://127.0.0.1:${port}` })
     default:

@@ -10,8 +10,12 @@ import { inDirectory } from "./disk.ts"
 import { withProxy } from "./proxy.ts"
 
 /** Weft's stores. `served` is a file behind `weft serve`. */
-export type WeftSystem = "file" | "Redis" | "served"
-export type System = WeftSystem | "SQLite" | "PostgreSQL" | "ioredis" | "BullMQ"
+export type WeftSystem = "file" | "Redis" | "served" | "Weft on PostgreSQL"
+/** Job queues on PostgreSQL. */
+export const postgresQueues = ["graphile-worker", "graphile-worker with batches", "pg-boss"] as const
+export type System = WeftSystem | "SQLite" | "PostgreSQL" | "ioredis" | "BullMQ" | (typeof postgresQueues)[number]
+
+const onPostgres = new Set<System>(["PostgreSQL", "Weft on PostgreSQL", ...postgresQueues])
 
 /** Where a child process finds its system: in a file or at a port of loopback. */
 export interface Address {
@@ -66,8 +70,9 @@ const accepts = async (port: number): Promise<true> => {
 
 /** PostgreSQL with its default settings. So each commit is synced. */
 const postgres = async <A>(directory: string, use: Use<A>): Promise<A> => {
-  // Without this setting, the server would log each serialization failure.
-  const server = new PostgresServer(await freePort(), handOver(directory), { log_min_messages: "fatal" })
+  // Both help the peers. The server would log each serialization failure, and wait a second in each deadlock.
+  const settings = { log_min_messages: "fatal", deadlock_timeout: "50ms" }
+  const server = new PostgresServer(await freePort(), handOver(directory), settings)
   await createData(server.data)
   try {
     await server.start()
@@ -82,7 +87,7 @@ const weftCommand = join(import.meta.dirname, "../../packages/server/src/weft.ts
 const withServer = async <A>(options: Options, directory: string, path: string, use: Use<A>): Promise<A> => {
   const { appendfsync = "always", system } = options
   if (system === "file" || system === "SQLite") return use(0, async () => ({}))
-  if (system === "PostgreSQL") return postgres(directory, use)
+  if (onPostgres.has(system)) return postgres(directory, use)
   if (system !== "served") return redis(appendfsync, use)
   await options.prepare?.(path)
   const port = await freePort()

@@ -1,0 +1,18 @@
+/** What the benchmarks of jobs need of each queue. */
+import type { Counts } from "../support/counts.ts"
+
+export interface Mail {
+  readonly to: string
+  readonly id: number
+  readonly addedAt: number
+}
+
+export interface Jobs {
+  readonly add: (mail: Mail, group?: string) => Promise<unknown>
+  readonly addAll: (mails: ReadonlyArray<Mail>, groupOf: (mail: Mail) => string | undefined) => Promise<unknown>
+  readonly addFlow: (parent: Mail, children: ReadonlyArray<Mail>) => Promise<unknown>
+  readonly work: (handler: (mail: Mail) => void) => void
+  /** Jobs that wait or run, or have failed. */
+  readonly unfinished: () => Promise<number>
+  readonly counts: () => Counts
+}
