@@ -246,8 +246,10 @@ const saveChanges = (schema: string): string => `
     with changed as (
       select distinct unnest(change_slots) as s
     ), deleted as (
-      delete from ${schema}.cells
-      where store = head.id and key = any (array(select keys[s] from changed where cell_versions[s] = 0))
+      -- One lookup for each key. With "key = any", a plan from when the table was nearly empty scans the whole store.
+      delete from ${schema}.cells where ctid = any (array(
+        select (select ctid from ${schema}.cells where store = head.id and key = keys[s]) from changed where cell_versions[s] = 0
+      ))
     ), stored as (
       insert into ${schema}.cells
       select head.id, keys[s], cell_versions[s], cell_values[s] from changed where cell_versions[s] > 0
