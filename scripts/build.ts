@@ -3,15 +3,18 @@
  *
  * In the repository, packages export their TypeScript sources, which Node and tsc read directly. A published package
  * cannot do that: Node does not strip types inside node_modules, and npm does not rewrite `exports`. So
- * `dist/packages/*` gets a copy of each package with sources, compiled files, and adapted `exports`. Publish from
- * there. Prints the folders. Cost: one `tsc -b`, about 2 s.
+ * `dist/packages/*` gets a copy of each package with sources, compiled files, the guide, and adapted `exports`.
+ * Prints the folders. Cost: one `tsc -b`, about 2 s.
+ *
+ * `npm run pack` also packs each package into `dist/weft-NAME-VERSION.tgz`. Publish these.
  */
-import { spawnSync } from "node:child_process"
+import { execFileSync, spawnSync } from "node:child_process"
 import { cpSync, existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { dirname, join, relative } from "node:path"
 import { parseSync } from "oxc-parser"
 import { root } from "./files.ts"
-import { bundle } from "../packages/server/page/bundle.ts"
+import { stageDocs } from "./release/docs.ts"
+import { embed } from "./release/embedded.ts"
 
 type Json = Readonly<Record<string, unknown>>
 
@@ -105,29 +108,26 @@ const stage = (name: string): void => {
   const from = join(root, "packages", name)
   const to = join(staged, name)
   for (const path of sources(name)) cpSync(join(from, path), join(to, path))
-  for (const file of ["README.md"]) if (existsSync(join(from, file))) cpSync(join(from, file), join(to, file))
   cpSync(join(root, "LICENSE"), join(to, "LICENSE"))
   const { bin, exports: _, ...manifest } = readJson(join(from, "package.json"))
   writeJson(join(to, "package.json"), {
     ...manifest,
     engines: { node: "^22.19 || >=24" },
-    files: ["src", "testing", "dist", "README.md", "LICENSE"],
+    files: ["src", "testing", "dist", "docs", "deploy", "CHANGELOG.md", "README.md", "LICENSE"],
     exports: mapValues(publishedExports(name), shippedExport),
     ...(bin === undefined ? {} : { bin: mapValues(bin, shippedBin) })
   })
 }
 
-/** Adds the web page to the server. Its script contains what it imports. */
-const stagePage = async (): Promise<void> => {
-  const to = join(staged, "server", "dist", "page")
-  mkdirSync(to, { recursive: true })
-  const { html, script } = await bundle()
-  writeFileSync(join(to, "index.html"), html)
-  writeFileSync(join(to, "page.js"), script)
-  const licenses = ["effect", "preact", "uplot"].map(
-    (name) => `${name}\n\n${readFileSync(join(root, "node_modules", name, "LICENSE"), "utf8")}`
-  )
-  writeFileSync(join(to, "LICENSES"), licenses.join("\n\n"))
+/** tsc names the sources in the repository. An installed package has them beside `dist`. */
+const relocateMaps = (name: string): void => {
+  const [from, to] = [join(root, "packages", name), join(staged, name)]
+  for (const path of globSync("dist/**/*.map", { cwd: to })) {
+    const [file, folder] = [join(to, path), dirname(join(to, path))]
+    const map: { readonly sources: ReadonlyArray<string> } = JSON.parse(readFileSync(file, "utf8"))
+    const moved = map.sources.map((source) => relative(folder, join(to, relative(from, join(folder, source)))))
+    writeFileSync(file, JSON.stringify({ ...map, sources: moved.map((source) => source.replaceAll("\\", "/")) }))
+  }
 }
 
 /** Builds every package. Returns false if tsc reported errors, which have been printed. */
@@ -140,13 +140,30 @@ export const build = async (): Promise<boolean> => {
     stdio: "inherit",
     shell: process.platform === "win32"
   })
-  for (const name of names) stage(name)
-  await stagePage()
+  for (const name of names) {
+    stage(name)
+    relocateMaps(name)
+    stageDocs(name, join(staged, name))
+  }
+  await embed(staged)
   return status === 0
+}
+
+/** Packs the built packages into `dist`. Returns the paths of the archives. */
+export const pack = (): ReadonlyArray<string> => {
+  const to = join(root, "dist")
+  const folders = packageNames().map((name) => join(staged, name))
+  const options = { cwd: to, encoding: "utf8", shell: process.platform === "win32" } as const
+  const names = execFileSync("npm", ["pack", "--silent", "--pack-destination", to, ...folders], options)
+  return names
+    .trim()
+    .split("\n")
+    .map((name) => join(to, name))
 }
 
 if (import.meta.main) {
   const ok = await build()
   for (const name of packageNames()) console.log(`${ok ? "built" : "FAILED"} dist/packages/${name}`)
+  if (ok && process.argv.includes("--pack")) for (const path of pack()) console.log(`packed ${relative(root, path)}`)
   process.exitCode = ok ? 0 : 1
 }

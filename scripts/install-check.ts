@@ -8,7 +8,7 @@ import { spawnSync } from "node:child_process"
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
-import { build, packageNames, staged } from "./build.ts"
+import { build, pack } from "./build.ts"
 import { blocksOf } from "./docs/blocks.ts"
 import { root } from "./files.ts"
 
@@ -75,10 +75,7 @@ await Effect.runPromise(pageFiles)
 const home = mkdtempSync(join(tmpdir(), "weft-install-"))
 try {
   if (!(await build())) throw new Error("the packages do not build")
-  const tarballs = packageNames().map((name) => {
-    const packed = must(join(staged, name), "npm", ["pack", "--silent", "--pack-destination", home]).trim()
-    return join(home, packed.split("\n").at(-1)!)
-  })
+  const tarballs = pack()
   const nodes = NODE_VERSIONS.map((each) => [each, nodeOf(home, each)] as const)
   for (const version of EFFECT_VERSIONS) {
     const folder = join(home, `effect-${version}`)

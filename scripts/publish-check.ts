@@ -1,13 +1,16 @@
 /**
  * `npm run check:publish`: builds the packages as published to npm and checks them. publint and attw check each
  * package. Then the consumer program (`test/consumer`) is compiled against copies installed in
- * `dist/consumer/node_modules`, where Node does not strip types, and run. Writes only to `dist/`.
+ * `dist/consumer/node_modules`, where Node does not strip types, and run. Last, programs are bundled and run
+ * (`test/bundle`). Writes only to `dist/` and a temporary folder.
  */
 import { spawnSync } from "node:child_process"
 import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { build, packageNames, staged } from "./build.ts"
 import { root } from "./files.ts"
+import { brokenLinks } from "./release/docs.ts"
+import { checkBundles } from "../test/bundle/checks.ts"
 
 const consumer = join(root, "dist", "consumer")
 
@@ -27,7 +30,9 @@ const validate = (name: string): boolean => {
     run(root, "publint", [folder, "--strict"]),
     run(root, "attw", ["--pack", folder, "--profile", "esm-only", "--no-emoji", "--format", "ascii"])
   ]
-  return results.every(Boolean)
+  const broken = brokenLinks(folder)
+  for (const line of broken) console.log(line)
+  return results.every(Boolean) && broken.length === 0
 }
 
 const consume = (names: ReadonlyArray<string>): boolean => {
@@ -48,7 +53,9 @@ const report = (ok: boolean, what: string): boolean => {
 }
 
 const built = report(await build(), "build")
-const validated = built && names.map((name) => report(validate(name), `@weft/${name}: publint, attw`)).every(Boolean)
+const validated =
+  built && names.map((name) => report(validate(name), `@weft/${name}: publint, attw, links`)).every(Boolean)
 const consumed =
   built && existsSync(join(root, "test", "consumer")) && report(consume(names), "consumer of the built packages")
-process.exitCode = validated && consumed ? 0 : 1
+const bundled = built && (await checkBundles())
+process.exitCode = validated && consumed && bundled ? 0 : 1

@@ -23,6 +23,7 @@ import type * as PostgresBackend from "./PostgresBackend.ts"
 import { postgresFromText, PostgresSettings } from "./internal/postgres/settings.ts"
 import type * as RaftBackend from "./RaftBackend.ts"
 import type * as RedisBackend from "./RedisBackend.ts"
+import { loadRedis } from "./internal/redis/redisPackage.ts"
 import { RedisSettings, settingsOfAddress } from "./internal/redis/settings.ts"
 
 /** A store that can be opened by name. */
@@ -122,8 +123,8 @@ const openWith = <S>(plugin: Plugin<S>, decoded: Effect.Effect<S, string>) =>
 const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError.StoreError => {
   const isMissing =
     cause instanceof Error && "code" in cause && /^(ERR_MODULE_NOT_FOUND|MODULE_NOT_FOUND)$/.test(String(cause.code))
-  const what = isMissing ? "needs a package that is not installed" : "could not be loaded"
-  const how = plugin.install === undefined ? "" : ` Run: ${plugin.install}`
+  const what = isMissing ? "needs a package that is not installed" : `could not be loaded (${String(cause)})`
+  const how = plugin.install === undefined || !isMissing ? "" : ` Run: ${plugin.install}`
   return StoreError.make(
     new StoreError.Unavailable({ message: `The store "${plugin.name}" ${what}. Nothing was opened.${how}`, cause })
   )
@@ -191,7 +192,7 @@ const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSe
   settings: RedisSettings satisfies { readonly fields: Settings.FieldsFor<RedisBackend.Options, "client"> },
   fromText: (text) => settingsOfAddress(`${name}:${text}`),
   open: async (settings) => {
-    await import("redis")
+    await loadRedis()
     return (await import("./RedisBackend.ts")).layer(settings)
   },
   install: "npm install redis"

@@ -12,11 +12,13 @@
 import * as Config from "effect/Config"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import type { PlatformError } from "effect/PlatformError"
 import * as Schedule from "effect/Schedule"
 import * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { Backend, type Capabilities, type ChangesRequest, type Limits } from "@weft/domain/Backend"
 import { checkFormat } from "@weft/domain/BackendKit"
+import type * as Backup from "@weft/domain/Backup"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -25,6 +27,7 @@ import { feed } from "@weft/domain/core/machine/MachineReads"
 import type * as StoreError from "@weft/domain/StoreError"
 import { Database, walPagesDefault } from "./internal/file/Database.ts"
 import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
+import { checkedBackup } from "./internal/file/maintenance/checkedBackup.ts"
 import * as Maintainer from "./internal/file/maintenance/Maintainer.ts"
 import { compactStep, type Integrity } from "./internal/file/maintenance/maintenance.ts"
 import { Replacement } from "./internal/file/maintenance/Replacement.ts"
@@ -130,6 +133,17 @@ export const integrity = (
   options: Pick<Options, "path" | "journal">
 ): Effect.Effect<Integrity, StoreError.StoreError> =>
   Maintainer.runTask({ _tag: "integrity", path: options.path, journal: options.journal ?? "wal" })
+
+/**
+ * Checks the store as `integrity` does, then writes a backup to the new file `to`, as `Backup.toFile` does. The store may
+ * be in use. Fails with `Corrupt` if the check finds corruption, and with `InvalidInput` if the store is missing or `to`
+ * exists. Needs the package `@effect/platform-node`. Cost: reads the whole file twice.
+ */
+export const backup = ({
+  to,
+  ...options
+}: Options & { readonly to: string }): Effect.Effect<Backup.Summary, StoreError.StoreError | PlatformError> =>
+  Effect.flatMap(integrity(options), (found) => checkedBackup(found, layer(options), to))
 
 /**
  * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `corruptions`

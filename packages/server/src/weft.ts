@@ -8,4 +8,5 @@ import { homedir } from "node:os"
 import { join } from "node:path"
 
 module.enableCompileCache?.(join(homedir(), ".cache", "weft"))
-await import("./cli/main.ts")
+// Without `await`, which a bundle in CommonJS cannot have. A rejection still ends the process.
+void import("./cli/main.ts")

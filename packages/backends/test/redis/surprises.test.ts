@@ -187,6 +187,25 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
     )
   )
 
+  it.live("a store of another format is refused, and stays as it is", () =>
+    Effect.gen(function* () {
+      const one = yield* serverOf()
+      yield* (yield* open({ url: one.url })).set("a", "1")
+      const setFormat = (format: number) =>
+        ask(
+          one,
+          "EVAL",
+          `local m = cmsgpack.unpack(redis.call('GET', KEYS[1])) m[11] = ${format} redis.call('SET', KEYS[1], cmsgpack.pack(m))`,
+          1,
+          keysOf("default")[0]!
+        )
+      yield* setFormat(99)
+      assert.match((yield* Effect.flip(open({ url: one.url }))).message, /^InvalidInput: .*has format 99/s)
+      yield* setFormat(1)
+      assert.strictEqual(yield* (yield* open({ url: one.url })).get("a"), "1")
+    })
+  )
+
   it.live("what the server refuses for now is sent again", () =>
     Effect.scoped(
       Effect.gen(function* () {

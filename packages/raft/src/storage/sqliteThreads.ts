@@ -10,7 +10,8 @@ import { buffersOf, type Command, type EncodedBatch, type Reply, type CommandRes
 import { isFinalReason, type FailureReason } from "./FailureReason.ts"
 import { openEngine, type SqliteEngine } from "./sqliteEngine.ts"
 import { Failure, failureOf, isCorrupt } from "./sqliteFile.ts"
-import type { FilePorts } from "./sqlitePorts.ts"
+import { type FilePorts, nodePorts } from "./sqlitePorts.ts"
+import { workerCode } from "./sqliteWorkerCode.ts"
 
 export type Answer = (failure: FailureReason | undefined, value: CommandResult) => void
 
@@ -97,9 +98,6 @@ export type WorkerStartMessage =
   | { readonly opened: true; readonly restored: Restored; readonly entries: ReadonlyArray<EncodedBatch> }
   | { readonly opened: false; readonly reason: FailureReason }
 
-// The sources run directly as TypeScript; built packages contain JavaScript.
-const workerUrl = new URL(import.meta.url.endsWith(".ts") ? "./sqliteWorker.ts" : "./sqliteWorker.js", import.meta.url)
-
 /** Decodes the entries batch by batch. Other callbacks run in between. */
 const decodeAll = (batches: ReadonlyArray<EncodedBatch>, done: (entries: ReadonlyArray<Entry>) => void): void => {
   const entries: Array<Entry> = []
@@ -116,7 +114,9 @@ const decodeAll = (batches: ReadonlyArray<EncodedBatch>, done: (entries: Readonl
 /** Starts a thread for one log. Rejects with `Failure`. */
 export const openInWorker = (file: string): Promise<LogThread> =>
   new Promise((resolve, reject) => {
-    const worker = new Worker(workerUrl, { workerData: { file }, name: "weft-raft-log" })
+    if (workerCode === undefined) return resolve(openOnThisThread(nodePorts, file))
+    const options = { eval: typeof workerCode === "string", workerData: { file }, name: "weft-raft-log" }
+    const worker = new Worker(workerCode, options)
     const answers: Array<Answer> = []
     let fatalReason: FailureReason | undefined
     const failAll = (detail: string): void => {

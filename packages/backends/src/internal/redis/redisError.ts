@@ -6,6 +6,7 @@
  * never sent. So the error codes decide.
  */
 import * as StoreError from "@weft/domain/StoreError"
+import { classNameOf } from "./redisPackage.ts"
 
 /**
  * Largest entry in the stream of changes, in bytes. It has all commits of a batch, with the values before and after each
@@ -89,7 +90,7 @@ export const failureOf = (error: unknown): Failure => {
   if (!(error instanceof Error)) return "unknown"
   if (error instanceof Refusal) return error.failure
   if (error instanceof NotSent) return "refused"
-  const { name } = error.constructor
+  const name = classNameOf(error)
   if ("code" in error && certificates.test(String(error.code))) return "untrusted"
   if (name === "ClientClosedError" || error instanceof ClosedError) return "closed"
   if (unsent.has(name)) return "refused"
@@ -100,7 +101,7 @@ export const failureOf = (error: unknown): Failure => {
 
 /** Whether the client had no connection, so the call was not sent. */
 export const isOffline = (error: unknown): boolean =>
-  error instanceof Error && error.constructor.name === "ClientOfflineError"
+  error instanceof Error && classNameOf(error) === "ClientOfflineError"
 
 /** Whether the server answered that it is a replica. MASTERDOWN: one that has lost its primary. */
 export const isFromReplica = (error: unknown): boolean => /^(READONLY|MASTERDOWN)\b/.test(textOf(error))

@@ -9,6 +9,7 @@ import { checkCommands } from "./commands.ts"
 import { type Client, ignore, Link, type NodeClient } from "./Link.ts"
 import { Primary, type Route, type Topology } from "./Primary.ts"
 import { failureOf, isTransient, Refusal } from "./redisError.ts"
+import { loadRedis } from "./redisPackage.ts"
 import { Sentinels } from "./Sentinels.ts"
 import type { OwnClient } from "./settings.ts"
 
@@ -27,7 +28,7 @@ const sentinelPort = "26379"
 /** Rejects if no server answers, or if its user lacks a command that a cluster needs. */
 export const discover = async (options: Options): Promise<Topology> => {
   if (options.client !== undefined) return ofOwnClient(options.client, options)
-  const redis = await import("redis")
+  const redis = await loadRedis()
   if (options.sentinel !== undefined) return ofSentinels(redis, options.sentinel, options)
   let last: unknown
   for (const url of options.urls) {
@@ -100,6 +101,8 @@ const refuseSentinelAt = async (redis: typeof Redis, url: string, options: Optio
 }
 
 const ofOwnClient = async (own: OwnClient, options: Options): Promise<Topology> => {
+  // Only for the classes of its errors. The client may come from `@redis/client` instead.
+  await loadRedis().catch(ignore)
   if (Clients.kindOfOwn(own) !== "server") return ofCluster(Clients.copyOfCluster(own, options), options)
   const topology = await ofServer(() => Clients.copyOfClient(own, options), options)
   if (topology !== undefined) return topology

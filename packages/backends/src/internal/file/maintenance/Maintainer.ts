@@ -8,28 +8,10 @@ import * as Schema from "effect/Schema"
 import * as StoreError from "@weft/domain/StoreError"
 import { locate } from "../openFile.ts"
 import { type Integrity, removeDatabase } from "./maintenance.ts"
-import { type Journal, leaveThread } from "../Presence.ts"
+import { type Order, type Outcome, outcomeOf, type Task } from "./maintenanceTask.ts"
+import { workerCode } from "./maintenanceWorkerCode.ts"
+import { leaveThread } from "../Presence.ts"
 import { corruptedEnd, newPartEnd } from "./unfinishedCopies.ts"
-
-export type Task =
-  | { readonly _tag: "integrity"; readonly path: string; readonly journal: Journal }
-  | { readonly _tag: "salvage"; readonly path: string; readonly to: string }
-
-/** What the thread gets. */
-export interface Order {
-  readonly task: Task
-  /** End of the name of the unfinished copy (`unfinishedCopies.ts`). */
-  readonly partEnd: string
-}
-
-export type Outcome =
-  | { readonly _tag: "Done"; readonly integrity: Integrity }
-  | { readonly _tag: "Failed"; readonly reason: { readonly _tag: string; readonly message: string } }
-
-const workerUrl = new URL(
-  import.meta.url.endsWith(".ts") ? "./maintenanceWorker.ts" : "./maintenanceWorker.js",
-  import.meta.url
-)
 
 /**
  * Runs a task in its own thread. Interruption ends the thread. Only if the process dies may an unfinished copy be left.
@@ -38,11 +20,13 @@ const workerUrl = new URL(
 export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreError> =>
   Effect.callback<Integrity, StoreError.StoreError>((resume) => {
     const order: Order = { task, partEnd: newPartEnd() }
-    const worker = new Worker(workerUrl, { workerData: order, name: `weft-file-${task._tag}` })
-    const { threadId } = worker
-    worker.once("message", (outcome: Outcome) =>
+    const finish = (outcome: Outcome) =>
       resume(outcome._tag === "Done" ? Effect.succeed(outcome.integrity) : Effect.fail(rebuildError(outcome.reason)))
-    )
+    if (workerCode === undefined) return finish(outcomeOf(order))
+    const options = { eval: typeof workerCode === "string", workerData: order, name: `weft-file-${task._tag}` }
+    const worker = new Worker(workerCode, options)
+    const { threadId } = worker
+    worker.once("message", finish)
     worker.once("error", (error) => resume(Effect.fail(rebuildError({ _tag: "Unavailable", message: error.message }))))
     return Effect.promise(async () => {
       await worker.terminate()

@@ -1,0 +1,152 @@
+# Each alert is silent while all is well, and fires after its problem. Run: promtool test rules alerts.test.yaml
+rule_files: [alerts.yaml]
+tests:
+  - input_series:
+      - { series: 'up{job="weft",instance="a"}', values: 1 1 0x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftServerDown, eval_time: 1m }
+      - alertname: WeftServerDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: weft, instance: a, severity: warning }
+            exp_annotations:
+              summary: "Prometheus cannot reach the Weft server a. Read its log."
+  - input_series:
+      - { series: 'up{job="weft",instance="a"}', values: 1 1 0x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftNoServer, eval_time: 1m }
+      - alertname: WeftNoServer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "No Weft server answers. Clients can neither read nor write."
+  - input_series:
+      - { series: 'weft_raft_is_leader{job="weft",instance="a"}', values: 1 1 0x20 }
+      - { series: 'weft_raft_is_leader{job="weft",instance="b"}', values: 0x22 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftNoLeader, eval_time: 1m }
+      - alertname: WeftNoLeader
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: weft, severity: critical }
+            exp_annotations:
+              summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the run-books."
+  - input_series:
+      - { series: 'weft_raft_connected{instance="a"}', values: 2 2 1x20 }
+      - { series: 'weft_raft_members{instance="a"}', values: 3x22 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftMemberUnreachable, eval_time: 1m }
+      - alertname: WeftMemberUnreachable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: "a cannot reach all members of its cluster. One more failure may stop the store. Run weft status."
+  - input_series:
+      - { series: 'weft_raft_term{job="weft",instance="a"}', values: 1 1 1+1x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftFrequentElections, eval_time: 1m }
+      - alertname: WeftFrequentElections
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: weft, severity: warning }
+            exp_annotations:
+              summary: "The Raft cluster changes its leader often. Look for a slow disk, a busy processor or a bad network."
+  - input_series:
+      - { series: 'weft_server_last_refusal_seconds{instance="a"}', values: 0 0 120+60x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftCommitsRefused, eval_time: 1m }
+      - alertname: WeftCommitsRefused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: critical }
+            exp_annotations:
+              summary: "The store of a refuses commits. Its disk may be full. Run weft status."
+  - input_series:
+      - { series: 'weft_server_errors_total{instance="a",reason="Unavailable"}', values: 4 4 5+1x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftStoreErrors, eval_time: 1m }
+      - alertname: WeftStoreErrors
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, reason: Unavailable, severity: warning }
+            exp_annotations:
+              summary: "Calls to the store of a fail with Unavailable. Read the log of the server."
+  - input_series:
+      - { series: 'weft_server_queued_calls{instance="a"}', values: 0 0 40x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftOverloaded, eval_time: 1m }
+      - alertname: WeftOverloaded
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: "Calls wait for their turn at a. The server gets more work than it can do."
+  - input_series:
+      - { series: 'weft_server_commit_millis_bucket{instance="a",le="256"}', values: 0 9x21 }
+      - { series: 'weft_server_commit_millis_bucket{instance="a",le="1024"}', values: 0 9+9x21 }
+      - { series: 'weft_server_commit_millis_bucket{instance="a",le="+Inf"}', values: 0 9+9x21 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftSlowCommits, eval_time: 1m }
+      - alertname: WeftSlowCommits
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: "The p99 of commits at a is above 500 ms. Look at the disk and the network."
+  - input_series:
+      - { series: 'weft_server_credential_updates_total{instance="a",outcome="failed"}', values: _ _ 1x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftCredentialsNotUpdated, eval_time: 1m }
+      - alertname: WeftCredentialsNotUpdated
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: a, outcome: failed, severity: warning }
+            exp_annotations:
+              summary: "a could not use new tokens or certificates, and keeps the old ones. Read its log."
+  - input_series:
+      - { series: 'weft_jobs{instance="a",queue="mails",state="dead"}', values: 0 0 7x20 }
+      - { series: 'weft_jobs{instance="b",queue="mails",state="dead"}', values: 0 0 7x20 }
+      - { series: 'weft_jobs{instance="a",queue="other",state="waiting"}', values: 9x22 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftDeadJobs, eval_time: 1m }
+      - alertname: WeftDeadJobs
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { queue: mails, severity: warning }
+            exp_annotations:
+              summary: "Jobs of the queue mails have used up their attempts. Read their failures on the web page, then retry them."
+  - input_series:
+      - { series: 'weft_job_oldest_age_millis{instance="a",queue="mails"}', values: 0+60000x22 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftLateJobs, eval_time: 1m }
+      - alertname: WeftLateJobs
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { queue: mails, severity: warning }
+            exp_annotations:
+              summary: "A job of the queue mails has waited for more than 5 minutes. Its workers are gone or too few."
+  - input_series:
+      - { series: 'weft_jobs_measured{job="weft",instance="a"}', values: 1 1 0x20 }
+    interval: 1m
+    alert_rule_test:
+      - { alertname: WeftJobsNotMeasured, eval_time: 1m }
+      - alertname: WeftJobsNotMeasured
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: weft, severity: warning }
+            exp_annotations:
+              summary: "No server can read all job queues, so the alerts on jobs may miss something. Read the log of a server."

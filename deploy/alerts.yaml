@@ -1,0 +1,80 @@
+# Alert rules for Prometheus. They expect that a job named `weft` scrapes /metrics of each server (--http-port).
+groups:
+  - name: weft
+    rules:
+      - alert: WeftServerDown
+        expr: up{job="weft"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Prometheus cannot reach the Weft server {{ $labels.instance }}. Read its log."
+      - alert: WeftNoServer
+        expr: absent(up{job="weft"} == 1)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No Weft server answers. Clients can neither read nor write."
+      - alert: WeftNoLeader
+        expr: max by (job) (weft_raft_is_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The Raft cluster has no leader, so it takes no commit. Start the missing servers, or see Lost majority in the run-books."
+      - alert: WeftMemberUnreachable
+        expr: weft_raft_connected < weft_raft_members - 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach all members of its cluster. One more failure may stop the store. Run weft status."
+      - alert: WeftFrequentElections
+        expr: max by (job) (delta(weft_raft_term[15m])) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "The Raft cluster changes its leader often. Look for a slow disk, a busy processor or a bad network."
+      - alert: WeftCommitsRefused
+        expr: time() - weft_server_last_refusal_seconds < 300 and weft_server_last_refusal_seconds > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The store of {{ $labels.instance }} refuses commits. Its disk may be full. Run weft status."
+      - alert: WeftStoreErrors
+        expr: sum by (job, instance, reason) (rate(weft_server_errors_total[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Calls to the store of {{ $labels.instance }} fail with {{ $labels.reason }}. Read the log of the server."
+      - alert: WeftOverloaded
+        expr: weft_server_queued_calls > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Calls wait for their turn at {{ $labels.instance }}. The server gets more work than it can do."
+      - alert: WeftSlowCommits
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(weft_server_commit_millis_bucket[5m]))) > 500
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The p99 of commits at {{ $labels.instance }} is above 500 ms. Look at the disk and the network."
+      - alert: WeftCredentialsNotUpdated
+        expr: weft_server_credential_updates_total{outcome="failed"} > 0 unless weft_server_credential_updates_total{outcome="failed"} == weft_server_credential_updates_total{outcome="failed"} offset 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} could not use new tokens or certificates, and keeps the old ones. Read its log."
+      - alert: WeftDeadJobs
+        expr: max by (job, queue) (weft_jobs{state="dead"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs of the queue {{ $labels.queue }} have used up their attempts. Read their failures on the web page, then retry them."
+      - alert: WeftLateJobs
+        expr: max by (job, queue) (weft_job_oldest_age_millis) > 300000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A job of the queue {{ $labels.queue }} has waited for more than 5 minutes. Its workers are gone or too few."
+      - alert: WeftJobsNotMeasured
+        expr: max by (job) (weft_jobs_measured) == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "No server can read all job queues, so the alerts on jobs may miss something. Read the log of a server."

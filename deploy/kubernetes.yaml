@@ -1,0 +1,112 @@
+# Three servers on a Raft cluster, from the image of Dockerfile. Put your registry before the name of the image.
+#
+#   kubectl create secret generic weft --from-literal=token=$(npx weft token create) --from-literal=raft-password=$(npx weft token create)
+#   kubectl apply --filename deploy/kubernetes.yaml
+#
+# Clients use weft://weft-0.weft,weft-1.weft,weft-2.weft.
+apiVersion: v1
+kind: Service
+metadata:
+  name: weft
+  labels:
+    app.kubernetes.io/name: weft
+spec:
+  clusterIP: None
+  # No server is ready before it has found the others by their names.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: weft
+  ports:
+    - { name: clients, port: 7411 }
+    - { name: http, port: 7412 }
+    - { name: raft, port: 7000 }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: weft
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: weft
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: weft
+spec:
+  serviceName: weft
+  # The members are named in WEFT_STORE. To change them, follow the run-books: scaling alone does not.
+  replicas: 3
+  # The first server cannot become ready alone.
+  podManagementPolicy: Parallel
+  # In an update, a server gets time to catch up before the next one stops.
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: weft
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: weft
+    spec:
+      automountServiceAccountToken: false
+      # Otherwise the service `weft` would set variables that begin with WEFT_.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 1000
+        # Otherwise each start would give the group access to the log.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: weft
+      containers:
+        - name: weft
+          image: weft:0.1.0
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: WEFT_TOKEN
+              valueFrom:
+                secretKeyRef: { name: weft, key: token }
+            - name: RAFT_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: weft, key: raft-password }
+            - name: WEFT_STORE
+              value: raft://:$(RAFT_PASSWORD)@weft-0=weft-0.weft:7000,weft-1=weft-1.weft:7000,weft-2=weft-2.weft:7000?id=$(POD)&path=/var/lib/weft/log.raft&listen=0.0.0.0:7000&advertise=$(POD).weft:7000
+          ports:
+            - { name: clients, containerPort: 7411 }
+            - { name: http, containerPort: 7412 }
+            - { name: raft, containerPort: 7000 }
+          # There is no liveness probe. A server ends when its store fails, and a restart brings no majority back.
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 5
+            timeoutSeconds: 5
+          # Each server has all data in memory. A limit on CPU would delay heartbeats.
+          resources:
+            requests: { cpu: "1", memory: 2Gi }
+            limits: { memory: 2Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/weft }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }

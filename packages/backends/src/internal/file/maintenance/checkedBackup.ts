@@ -1,0 +1,32 @@
+/** Backs up a file store after a check of the whole file. Reads would not notice a key that a corrupt page hides. */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import type { PlatformError } from "effect/PlatformError"
+import type { Backend } from "@weft/domain/Backend"
+import * as Backup from "@weft/domain/Backup"
+import { Store } from "@weft/domain/Store"
+import * as StoreError from "@weft/domain/StoreError"
+import type { Integrity } from "./maintenance.ts"
+
+const loadFileSystem = Effect.flatMap(
+  // Without `catch` right here, esbuild refuses to bundle an application that lacks the package.
+  Effect.promise(() => import("@effect/platform-node/NodeFileSystem").catch(() => undefined)),
+  (loaded) => {
+    if (loaded !== undefined) return Effect.succeed(loaded.layer)
+    const message =
+      "A backup to a file needs a package that is not installed. No backup was made. Run: npm install @effect/platform-node"
+    return Effect.fail(StoreError.make(new StoreError.Unavailable({ message })))
+  }
+)
+
+export const checkedBackup = Effect.fnUntraced(function* (
+  { corruptions }: Integrity,
+  backend: Layer.Layer<Backend, StoreError.StoreError>,
+  to: string
+): Effect.fn.Return<Backup.Summary, StoreError.StoreError | PlatformError> {
+  if (corruptions.length > 0) {
+    const message = `The store is corrupt. ${corruptions.slice(0, 3).join(" ")} No backup was made. Keep the earlier backups`
+    return yield* StoreError.make(new StoreError.Corrupt({ message }))
+  }
+  return yield* Effect.provide(Backup.toFile(to), Layer.merge(yield* loadFileSystem, Store.layer(backend)))
+})

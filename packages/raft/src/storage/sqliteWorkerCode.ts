@@ -1,0 +1,10 @@
+/**
+ * The code of the thread `sqliteWorker.ts`. A bundler would not copy its file. So the build replaces this module by one
+ * that has the code as a string (`scripts/release/embedded.ts`).
+ */
+import { existsSync } from "node:fs"
+
+const file = URL.parse("sqliteWorker.ts", import.meta.url)
+
+/** A file, or the code itself. Undefined in a bundle of the repository's sources, which has neither. */
+export const workerCode: URL | string | undefined = file !== null && existsSync(file) ? file : undefined

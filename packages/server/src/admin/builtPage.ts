@@ -1,0 +1,11 @@
+/**
+ * Builds the web page from its sources in the repository. The build replaces this module by one that has the result
+ * (`scripts/release/embedded.ts`). So a published package reads no file, and a bundle contains the page.
+ */
+import { existsSync } from "node:fs"
+
+export const builtPage = async (): Promise<{ readonly html: string; readonly script: string }> => {
+  const builder = URL.parse("../../page/bundle.ts", import.meta.url)
+  if (builder !== null && existsSync(builder)) return (await import(builder.href)).bundle()
+  throw new Error("This bundle was made from Weft's sources, so it lacks the web page. Bundle the built packages")
+}

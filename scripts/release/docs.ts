@@ -1,0 +1,56 @@
+/** Copies the documentation into a package, so that the links in its README and its errors lead somewhere. */
+import { cpSync, existsSync, globSync, mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs"
+import { join, posix } from "node:path"
+import { root } from "../files.ts"
+
+/** A link or an image in Markdown: its text, its path, and its anchor. The first choice skips code. */
+const link = /```.*?```|`[^`\n]*`|!?\[((?:[^[\]]|\[[^\]]*\])*)\]\((?![a-z]+:)([^)#\s]*)(#[^)\s]*)?\)/gs
+
+const pathsOf = (patterns: Array<string>, cwd: string): Array<string> =>
+  globSync(patterns, { cwd }).map((path) => path.replaceAll("\\", "/"))
+
+/** Returns where a file of the repository is in the package `name`. The package may lack it. */
+const placeIn = (name: string, path: string): string => {
+  if (path.startsWith(`packages/${name}/`)) return path.slice(`packages/${name}/`.length)
+  if (path === "README.md") return "docs/README.md"
+  return path.replace(/^packages\/(\w+)\/README\.md$/, "docs/packages/$1.md")
+}
+
+/** Copies the documentation to the package in `to`. A link to a file that it lacks, such as a test, becomes text. */
+export const stageDocs = (name: string, to: string): void => {
+  const paths = pathsOf(["README.md", "CHANGELOG.md", "packages/*/README.md", "docs/**", "deploy/**"], root)
+  const files = paths.filter((path) => statSync(join(root, path)).isFile())
+  for (const path of files) {
+    mkdirSync(join(to, posix.dirname(placeIn(name, path))), { recursive: true })
+    cpSync(join(root, path), join(to, placeIn(name, path)))
+  }
+  for (const path of files.filter((each) => each.endsWith(".md"))) {
+    const place = placeIn(name, path)
+    const moved = (whole: string, text: string, target?: string): string => {
+      if (!target) return whole
+      const source = posix.join(posix.dirname(path), target)
+      // `brokenLinks` reports a link that is wrong in the repository, too.
+      if (!existsSync(join(root, source))) return whole
+      if (!existsSync(join(to, placeIn(name, source)))) return text
+      return whole.replace(`](${target}`, `](${posix.relative(posix.dirname(place), placeIn(name, source))}`)
+    }
+    writeFileSync(join(to, place), readFileSync(join(root, path), "utf8").replace(link, moved))
+  }
+}
+
+/**
+ * Returns what an installed package names, but lacks: the targets of links in Markdown, pages that its code mentions,
+ * and the sources of its source maps.
+ */
+export const brokenLinks = (installed: string): ReadonlyArray<string> =>
+  pathsOf(["**/*.md", "dist/**/*.{js,map}"], installed).flatMap((path) => {
+    const text = readFileSync(join(installed, path), "utf8")
+    const beside = (target: string) => posix.join(posix.dirname(path), target)
+    const targets: ReadonlyArray<string> = path.endsWith(".md")
+      ? Array.from(text.matchAll(link), ([, , target]) => (target ? beside(target) : path))
+      : path.endsWith(".map")
+        ? JSON.parse(text).sources.map(beside)
+        : (text.match(/docs\/[\w/-]+\.md/g) ?? [])
+    const missing = targets.filter((target) => target.startsWith("..") || !existsSync(join(installed, target)))
+    return missing.map((target) => `${path} names ${target}`)
+  })

@@ -1,0 +1,52 @@
+/**
+ * Puts into the built modules what they would otherwise load from files: the code of worker threads, and the web page.
+ * A bundler follows only imports, so it would leave such files behind.
+ */
+import { readFileSync, rmSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { build } from "esbuild"
+import { bundle } from "../../packages/server/page/bundle.ts"
+import { root } from "../files.ts"
+
+/** Each has a module `NAMECode.ts` beside it, which exports `workerCode`. */
+const workers = [
+  { name: "backends", path: "src/internal/file/maintenance/maintenanceWorker" },
+  { name: "raft", path: "src/storage/sqliteWorker" }
+]
+
+/** The licenses of the code that the modules of a package contain. */
+const licenses = { backends: ["effect"], raft: ["effect"], server: ["effect", "preact", "uplot"] }
+
+/** Returns a script that needs only Node's own modules. It runs as CommonJS and as an ES module. */
+const scriptOf = async (entry: string): Promise<string> => {
+  const { outputFiles } = await build({
+    entryPoints: [entry],
+    bundle: true,
+    platform: "node",
+    format: "cjs",
+    minify: true,
+    // The thread never starts another one.
+    define: { "import.meta.url": "undefined" },
+    write: false
+  })
+  return `((require) => {${outputFiles[0]!.text}})((name) => process.getBuiltinModule(name))`
+}
+
+/** Replaces these modules in the packages below `staged`. */
+export const embed = async (staged: string): Promise<void> => {
+  const replace = (name: string, path: string, code: string): void => {
+    const file = join(staged, name, "dist", `${path}.js`)
+    // Throws if the module has moved.
+    rmSync(`${file}.map`)
+    writeFileSync(file, `${code}\n`)
+  }
+  for (const { name, path } of workers) {
+    const script = await scriptOf(join(root, "packages", name, `${path}.ts`))
+    replace(name, `${path}Code`, `export const workerCode = ${JSON.stringify(script)}`)
+  }
+  replace("server", "src/admin/builtPage", `export const builtPage = async () => (${JSON.stringify(await bundle())})`)
+  for (const [name, contained] of Object.entries(licenses)) {
+    const texts = contained.map((each) => `${each}\n\n${readFileSync(join(root, "node_modules", each, "LICENSE"))}`)
+    writeFileSync(join(staged, name, "dist", "LICENSES"), texts.join("\n\n"))
+  }
+}
