@@ -221,10 +221,10 @@ it("the audit log has what the server changes when a user's session ends", () =>
       expect(yield* commit([{ ...request(), writes }])).toMatchObject([{ _tag: "Committed" }])
       yield* rights.remove("shop").pipe(as(admin))
       yield* until(Effect.map(mapOf("shop-stock").has("tea"), (has) => !has)).pipe(as(admin))
-      expect((yield* audit.values().pipe(as(admin))).at(-1)).toMatchObject({
-        collections: ["shop-stock"],
-        cleanupOf: ["shop"]
-      })
+      // The cleanup may come before the removal of the rights, or after it.
+      expect(yield* audit.values().pipe(as(admin))).toContainEqual(
+        expect.objectContaining({ collections: ["shop-stock"], cleanupOf: ["shop"] })
+      )
     })
   ))
 
