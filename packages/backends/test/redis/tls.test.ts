@@ -1,35 +1,18 @@
 /** `rediss://`: a server with a certificate, a user with a password, and what is refused. */
-import { execFileSync } from "node:child_process"
-import * as fs from "node:fs"
 import type { AddressInfo } from "node:net"
-import * as path from "node:path"
 import { createServer } from "node:tls"
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import { builtIn } from "../../src/BackendRegistry.ts"
 import type * as RedisBackend from "../../src/RedisBackend.ts"
-import { freePort, missing, temporaryDirectory } from "../services/kit.ts"
+import { certificate, withoutOpenssl } from "../services/certificate.ts"
+import { freePort } from "../services/kit.ts"
 import { withoutRedis } from "../services/redis.ts"
 import { Client, open, sentinelOf, serverOf } from "./support.ts"
 import { describeUnless } from "../services/describeUnless.ts"
 
-const without = withoutRedis() ?? missing({ program: "openssl", packages: ["openssl"] })
-
-/** A certificate that signs itself, for 127.0.0.1 and db.example, and its key. */
-const certificate = Effect.map(
-  Effect.acquireRelease(
-    Effect.sync(() => temporaryDirectory("tls")),
-    (directory) => Effect.sync(() => fs.rmSync(directory, { recursive: true }))
-  ),
-  (directory) => {
-    const [keyFile, certFile] = [path.join(directory, "key.pem"), path.join(directory, "cert.pem")]
-    const kind = ["-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"]
-    const name = ["-subj", "/CN=weft", "-addext", "subjectAltName=IP:127.0.0.1,DNS:db.example"]
-    execFileSync("openssl", ["req", ...kind, ...name, "-keyout", keyFile, "-out", certFile], { stdio: "ignore" })
-    return { keyFile, certFile, key: fs.readFileSync(keyFile, "utf8"), cert: fs.readFileSync(certFile, "utf8") }
-  }
-)
+const without = withoutRedis() ?? withoutOpenssl()
 
 describeUnless(without, "Redis over TLS", () => {
   it.live("the server's certificate, the client's, the user and the password are checked", () =>

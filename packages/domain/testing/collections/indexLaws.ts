@@ -242,7 +242,8 @@ const laws: ReadonlyArray<Law> = [
     name: "an entry whose key and index key are too long together can't be set, and is never missed silently",
     run: Effect.gen(function* () {
       const options = { key: Schema.String, value: Schema.String }
-      const [key, long] = ["k".repeat(2_500), "v".repeat(2_500)]
+      const length = Math.floor((yield* Store).engine.limits.keyBytes * 0.6)
+      const [key, long] = ["k".repeat(length), "v".repeat(length)]
       yield* DMap.make("indexed-long", options).set(key, long)
       const map = DMap.indexed("indexed-long", {
         ...options,

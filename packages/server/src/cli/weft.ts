@@ -16,6 +16,7 @@ import { lock } from "./lock.ts"
 import { get, indexes, range, remove, set, watch } from "./map.ts"
 import { member, snapshot } from "./member.ts"
 import { escapingConsole } from "./output.ts"
+import { postgresSql } from "./postgresSql.ts"
 import { queue } from "./queue.ts"
 import { serve } from "./serve.ts"
 import { status } from "./status.ts"
@@ -26,7 +27,7 @@ import { tuple } from "./tuple.ts"
 export const weft = Command.make("weft").pipe(
   Command.withDescription("Transactional, distributed data for Effect programs"),
   Command.withSubcommands([
-    { group: "Servers", commands: [serve, status, token, member, snapshot, bench, chaos] },
+    { group: "Servers", commands: [serve, status, token, member, snapshot, postgresSql, bench, chaos] },
     { group: "Collections", commands: [list, get, set, remove, range, watch, indexes, queue, job, topic, tuple, drop] },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }

@@ -152,7 +152,8 @@ const retried = <Row>(
   patienceMillis: number,
   mayPass: (failure: CallFailed) => boolean
 ): Effect.Effect<Response<Row>, CallFailed> => {
-  const untilMillis = performance.now() + patienceMillis
+  // Counts from the first failure, so that a process that was paused tries once more.
+  let untilMillis: number | undefined
   const next = (backoffMillis: number, isResent: boolean): Effect.Effect<Response<Row>, CallFailed> =>
     Effect.matchEffect(attempt, {
       // The statement determines its columns.
@@ -160,6 +161,7 @@ const retried = <Row>(
       onFailure: (failure) => {
         const { cause, kind, message } = failure
         const mayHaveRun = isResent || failure.mayHaveRun
+        untilMillis ??= performance.now() + patienceMillis
         if (!mayPass(failure) || performance.now() >= untilMillis)
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
         return Effect.delay(next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun), backoffMillis)

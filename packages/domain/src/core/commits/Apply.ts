@@ -2,7 +2,7 @@
  * Decides which commit requests succeed, and what they change. Takes the state of a store and a batch of requests.
  * Returns a reply to each request and the changes to store. A pure function.
  *
- * In-memory, file and Raft stores run this code. Redis repeats it in Lua, and the same test vectors check both.
+ * In-memory, file and Raft stores run this code. Redis repeats it in Lua and PostgreSQL in SQL. The laws check all.
  *
  * Each request sees the requests before it in the batch. The first of these rules that applies gives the reply:
  * 1. `Refused`: the request itself is invalid, or exceeds a limit. Its id is not recorded.

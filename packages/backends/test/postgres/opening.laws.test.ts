@@ -1,0 +1,113 @@
+/** How a PostgreSQL store gets its tables, reads its options, and what its calls cost. */
+import { PgClient } from "@effect/sql-pg"
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer, Redacted, Schema } from "effect"
+import { DRef, Store } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
+import type { StoreError } from "@weft/domain/StoreError"
+import * as Backends from "../../src/Backends.ts"
+import { schemaFormat } from "../../src/internal/postgres/schemaSql.ts"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { onPostgres } from "../services/onPostgres.ts"
+import { query } from "../services/postgres.ts"
+import { Wiretap } from "./wiretap.ts"
+
+const visits = DRef.make("visits", { value: Schema.Int, initial: 0 })
+
+const visit = (backend: Layer.Layer<Backend, StoreError>) =>
+  Effect.provide(
+    Effect.andThen(
+      visits.update((n) => n + 1),
+      visits.get
+    ),
+    Store.layer(backend)
+  )
+
+const refusal = (backend: Layer.Layer<Backend, StoreError>) =>
+  Effect.map(Effect.flip(Effect.scoped(Layer.build(backend))), ({ reason }) => `${reason._tag}: ${reason.message}`)
+
+it.live.each([
+  ["postgres://ada:s3cret@h/db?namespce=a", /namespce/],
+  ["postgres://ada:s3cret@h/db?schema=a;b", /at most 63 letters/],
+  ["postgres://ada:s3cret@h/db?namespace=%00", /zero character/],
+  ["postgres://ada:s3cret@h:port/db", /not the address of a PostgreSQL server/],
+  ["postgres://h/db?listenUrl=redis://ada:s3cret%40h", /not the address of a PostgreSQL server/]
+] as const)("refuses %s before it connects", ([url, expected]) =>
+  Effect.gen(function* () {
+    for (const backend of [Backends.layer(url), PostgresBackend.layer({ url })]) {
+      const message = yield* refusal(backend)
+      assert.match(message, /^InvalidInput/)
+      assert.match(message, expected)
+      assert.notInclude(message + Backends.withoutPassword(url), "s3cret")
+    }
+  })
+)
+
+onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
+  const ask = (sql: string) => Effect.promise(() => server().ask(sql))
+
+  it.live("eight processes create the tables and the store at once", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      // Each client is another pool, as in another process.
+      const backends = Array.from({ length: 8 }, () => PostgresBackend.layer({ ...new Wiretap(url()).options, schema }))
+      yield* Effect.forEach(backends, visit, { concurrency: "unbounded" })
+      assert.strictEqual(yield* visit(Backends.layer(`${url()}?sslmode=disable&schema=${schema}`)), 9)
+    })
+  )
+
+  it.live("a role that may create nothing works once the owner has run the printed SQL", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      yield* ask(`create role "the app" login`)
+      const options = { url: url().replace("//weft@", "//the%20app@"), schema }
+      assert.match(yield* refusal(PostgresBackend.layer(options)), /^Denied.*permission denied.*weft postgres-sql/)
+      const byHand = PostgresBackend.layer({ url: url(), schema, migrate: false })
+      assert.match(yield* refusal(byHand), /^Denied.*has no tables of Weft.*weft postgres-sql/)
+      for (const expected of [1, 2]) {
+        yield* Effect.promise(() => query(url(), PostgresBackend.migrationSql({ schema, role: "the app" })))
+        assert.strictEqual(yield* visit(PostgresBackend.layer(options)), expected)
+      }
+    })
+  )
+
+  it.live("a schema of a newer format is refused, and stays as it is", () =>
+    Effect.gen(function* () {
+      const options = fresh()
+      yield* visit(PostgresBackend.layer(options))
+      yield* ask(`update ${options.schema}.format set version = ${schemaFormat + 1}`)
+      yield* ask(PostgresBackend.migrationSql(options))
+      assert.match(yield* refusal(PostgresBackend.layer(options)), /^Denied.*Use a newer Weft/)
+    })
+  )
+
+  it.live("a store takes the settings of the user's client, and none of its connections", () =>
+    Effect.gen(function* () {
+      const client = yield* PgClient.PgClient
+      const backend = PostgresBackend.layer({ client, schema: fresh().schema })
+      // The client's only connection is in use.
+      yield* client.reserve
+      assert.strictEqual(yield* visit(backend), 1)
+    }).pipe(Effect.scoped, Effect.provide(PgClient.layer({ url: Redacted.make(url()), maxConnections: 1 })))
+  )
+
+  it.live("a transaction that meets nobody is one call, and concurrent ones share theirs", () =>
+    Effect.gen(function* () {
+      const tap = new Wiretap(url())
+      const store = yield* Layer.build(Store.layer(PostgresBackend.layer({ ...tap.options, schema: fresh().schema })))
+      const increment = Effect.provide(
+        visits.update((n) => n + 1),
+        store
+      )
+      const calls = <E>(work: Effect.Effect<unknown, E>) =>
+        Effect.suspend(() => {
+          tap.calls.length = 0
+          return Effect.map(work, () => tap.calls.filter((call) => call !== "pg_notify"))
+        })
+      yield* Effect.replicateEffect(increment, 2)
+      assert.deepStrictEqual(yield* calls(increment), ["commit_batch"])
+      const many = yield* calls(Effect.replicateEffect(increment, 64, { concurrency: "unbounded" }))
+      assert.isBelow(many.length, 16)
+    })
+  )
+})

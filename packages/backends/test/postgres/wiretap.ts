@@ -1,0 +1,30 @@
+/** Settings of a client that count its connections, and record which functions it calls. */
+import * as net from "node:net"
+import { Redacted } from "effect"
+
+export class Wiretap {
+  openConnections = 0
+  maxConnections = 0
+  /** The function of each statement that was sent, such as `commit_batch`. */
+  readonly calls: Array<string> = []
+  /** Options of a store. Without prepared statements, each call has its SQL. A slow machine sends none twice. */
+  readonly options: { readonly client: { readonly config: object }; readonly replyMillis: number }
+
+  constructor(url: string) {
+    const config = { url: Redacted.make(url), prepare: false, stream: () => this.connect(new URL(url)) }
+    this.options = { client: { config }, replyMillis: 120_000 }
+  }
+
+  private connect({ hostname, port }: URL): net.Socket {
+    const socket = net.connect({ host: hostname, port: Number(port), noDelay: true })
+    this.maxConnections = Math.max(this.maxConnections, ++this.openConnections)
+    socket.once("close", () => this.openConnections--)
+    const write = socket.write.bind(socket)
+    socket.write = (bytes: Uint8Array) => {
+      const name = /select .*?(\w+)\(\$1/.exec(Buffer.from(bytes.subarray(0, 200)).toString("latin1"))?.[1]
+      if (name !== undefined) this.calls.push(name)
+      return write(bytes)
+    }
+    return socket
+  }
+}
