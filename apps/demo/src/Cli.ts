@@ -5,6 +5,7 @@
 import * as Config from "effect/Config"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Random from "effect/Random"
 import * as Terminal from "effect/Terminal"
@@ -15,14 +16,15 @@ import { render, type Answer } from "./Answer.ts"
 import type { Machine } from "./cacheFile.ts"
 import * as Concordance from "./Concordance.ts"
 import { clusterStores } from "./Cluster.ts"
-import { digest } from "./digest.ts"
-import { flags, type Flags } from "./flags.ts"
+import { digest, recount } from "./digest.ts"
+import { flags, type Flags, LINES_SHOWN } from "./flags.ts"
 import { LEASE } from "./Batches.ts"
 import { plural, type Progress, view, integer } from "./Progress.ts"
 import { Fleet } from "./Fleet.ts"
-import { leaseMillis, quietDigest, Run } from "./Run.ts"
-import { copyOf, fail, storeFor, type Texts, textsAt } from "./Setup.ts"
-import { openStore } from "./stores.ts"
+import { leaseMillis, Run } from "./Run.ts"
+import { copyOf, fail, newStore, storeFor, type Texts, textsAt } from "./Setup.ts"
+import { openStore, page } from "./stores.ts"
+import * as Tour from "./Tour.ts"
 import { searched } from "./Words.ts"
 
 /** Properties of the machine and the terminal. */
@@ -34,6 +36,12 @@ export interface Environment {
   readonly machine: Machine
 }
 
+/** The texts that are indexed if the user names none. */
+export interface Defaults {
+  readonly short: Texts
+  readonly full: Texts
+}
+
 const PROGRESS_MILLIS = 100
 
 /** Skipped files that are listed one by one in the text output. */
@@ -42,7 +50,10 @@ const MAX_SKIPPED_SHOWN = 20
 /** Shows the progress of a run until it ends. */
 const withProgress = (run: Run, { progress }: Environment) => {
   if (progress === undefined) return run.execute
-  const show = (isLast: boolean) => Effect.map(run.now, (figures) => progress(view(figures), isLast))
+  const show = (isLast: boolean) =>
+    Effect.map(run.now, (figures) => {
+      if (isLast || figures.filesTotal > 0) progress(view(figures), isLast)
+    })
   const forever = Effect.forever(Effect.andThen(show(false), Effect.sleep(PROGRESS_MILLIS)))
   return Effect.raceFirst(run.execute, forever).pipe(Effect.ensuring(show(true)))
 }
@@ -84,7 +95,9 @@ const describeChanges = ({ added, changed, removed }: Run["build"]["changes"]): 
     ? "nothing has changed since the last run"
     : `${plural(added, "file")} new, ${integer(changed)} changed, ${integer(removed)} gone`
 
-interface Asked extends Omit<Flags, "seed"> {
+interface Asked extends Omit<Flags, "limit" | "seed"> {
+  readonly isTour: boolean
+  readonly limit: number
   readonly texts: Texts
   readonly store: string
   readonly seed: number
@@ -93,8 +106,8 @@ interface Asked extends Omit<Flags, "seed"> {
 
 /** Runs the program on the selected store. */
 const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: Environment) {
-  const { json, kill, limit, nodes, rename, search, seed, store, texts, workers } = asked
-  const isScenario = kill || rename
+  const { isTour, json, kill, limit, nodes, rename, search, seed, store, texts, workers } = asked
+  if (asked.page) yield* Layer.build(page)
   const processes = asked.processes > 1 || kill ? asked.processes : 0
   const run = new Run({
     ...texts,
@@ -105,6 +118,7 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
     kills: kill ? asked.kills : 0,
     renames: rename ? asked.renames : 0,
     seed,
+    ...(isTour && { killAt: Tour.KILL_AT, leaseMillis: Tour.LEASE_MILLIS }),
     onWait: (owner) => {
       const patience = `if it was killed, for at most ${LEASE}`
       process.stderr.write(`waiting for ${owner}, which is indexing this directory (${patience})\n`)
@@ -114,22 +128,36 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
   const summary = yield* Concordance.summary()
   const answers = yield* Effect.forEach(search, (input) => Concordance.search(searched(input)!, limit))
   const hash = yield* digest
-  const quiet = isScenario ? yield* quietDigest({ ...texts, workers }) : undefined
-  if (json) yield* Console.log(JSON.stringify(inJson(asked, run, progress, { answers, hash, quiet, summary })))
-  else {
-    yield* Console.error(describeChanges(run.build.changes))
-    yield* nameSkipped(summary.skipped)
-    for (const answer of answers) yield* Console.log(render(answer))
-    yield* Console.log(
-      `${integer(summary.files)} files, ${integer(summary.words)} words, ${integer(summary.postings)} places of words; ` +
-        `longest: ${summary.longest.path || "none"} (${integer(summary.longest.words)} words)\ndigest ${hash}`
+  const expected = kill || rename ? yield* recount(texts) : undefined
+  const isRight = expected === undefined || (expected.digest === hash && expected.words === summary.words)
+  if (json) yield* Console.log(JSON.stringify(inJson(asked, run, progress, { answers, hash, expected, summary })))
+  if (!isRight) {
+    return yield* fail(
+      `the index differs from the files: it has ${summary.words} words and the digest ${hash}, not ${expected.words} and ${expected.digest}. Replay with --seed ${seed}`
     )
   }
-  if (quiet !== undefined && quiet !== hash) {
-    return yield* fail(`the digest differs from that of an undisturbed run (${quiet}). Replay with --seed ${seed}`)
+  if (json) return
+  if (isTour) {
+    yield* Console.log(`${Tour.outcome(progress, summary)}\n${answers.map(render).join("\n")}\n`)
+    return yield* endTour(asked, environment)
   }
-  if (quiet !== undefined && !json) yield* Console.log("       equals that of an undisturbed run")
-  if (!json && search.length === 0 && environment.isInteractive) yield* prompt(limit)
+  yield* Console.error(describeChanges(run.build.changes))
+  yield* nameSkipped(summary.skipped)
+  for (const answer of answers) yield* Console.log(render(answer))
+  yield* Console.log(
+    `${integer(summary.files)} files, ${integer(summary.words)} words, ${integer(summary.postings)} places of words; ` +
+      `longest: ${summary.longest.path || "none"} (${integer(summary.longest.words)} words)\ndigest ${hash}`
+  )
+  if (expected !== undefined) yield* Console.log("       equals that of a count from the files, without Weft")
+  if (search.length === 0 && environment.isInteractive) yield* prompt(limit)
+}, Effect.scoped)
+
+/** On a terminal, serves the page and answers searches until the user has had enough. Otherwise says how to open it. */
+const endTour = Effect.fnUntraced(function* (asked: Asked, { isInteractive }: Environment) {
+  if (!isInteractive) return yield* Console.log(`${Tour.pageCommand(asked.store)}\n\n${Tour.nextSteps}`)
+  if (!asked.page) yield* Layer.build(page)
+  yield* Console.log(`\n${Tour.nextSteps}\n\nSearch for a word. An empty line ends the program.`)
+  yield* prompt(asked.limit)
 })
 
 const inJson = (
@@ -138,13 +166,13 @@ const inJson = (
   progress: Progress,
   found: {
     readonly hash: string
-    readonly quiet: string | undefined
+    readonly expected: Effect.Success<ReturnType<typeof recount>> | undefined
     readonly summary: Effect.Success<ReturnType<typeof Concordance.summary>>
     readonly answers: ReadonlyArray<Answer>
   }
 ) => {
   const { commits, conflicts, kills, renames, seconds, takenOver } = progress
-  const events = kill || rename ? { seed, kills, takenOver, renames, quietDigest: found.quiet } : {}
+  const events = kill || rename ? { seed, kills, takenOver, renames, expected: found.expected } : {}
   const answers = found.answers.map(toJson)
   const { changes } = run.build
   const figures = { commits, conflicts, seconds }
@@ -178,32 +206,50 @@ const failures = new Set(
   "StoreError LockError FleetError NotShared NothingToMove OtherIndex TooLittleWork PlatformError".split(" ")
 )
 
-const handle = (defaults: Texts, environment: Environment) =>
-  Effect.fn("Cli.handle")(function* (asked: Flags) {
-    const wrong = asked.search.find((input) => searched(input) === undefined)
+/** The tour is a run with one kill. Options that change its details still count. */
+const asTour = (given: Flags): Flags => ({
+  ...given,
+  processes: given.processes > 1 ? given.processes : Tour.PROCESSES,
+  kill: true,
+  kills: 1,
+  search: given.search.length > 0 ? given.search : [Tour.WORD]
+})
+
+const handle = (defaults: Defaults, environment: Environment) =>
+  Effect.fn("Cli.handle")(function* (given: Flags) {
+    const wrong = given.search.find((input) => searched(input) === undefined)
     if (wrong !== undefined) return yield* fail(noWord(wrong))
-    const named = Option.isNone(asked.directory) ? defaults : yield* textsAt(asked.directory.value)
+    const { directory, full } = given
+    if (full && Option.isSome(directory)) return yield* fail("--full indexes effect. Give it or a directory, not both.")
+    const isTour = Option.isNone(directory) && given.store === "" && !full && !given.kill && !given.rename
+    const asked = isTour ? asTour(given) : given
+    const limit = Option.getOrElse(asked.limit, () => (isTour ? Tour.LINES_SHOWN : LINES_SHOWN))
+    const named = Option.isSome(directory) ? yield* textsAt(directory.value) : defaults[full ? "full" : "short"]
     const isScenario = asked.kill || asked.rename
     const texts = asked.rename ? yield* copyOf(named) : named
     const { address, others } = asked.store === "raft" ? yield* clusterStores(asked.processes) : { others: [] }
-    const store = yield* storeFor(asked.store, texts, isScenario, environment.machine)
+    const store = yield* isTour ? newStore : storeFor(asked.store, texts, isScenario, environment.machine)
     // At the end their logs are deleted, so the nodes need not stop in order.
     const nodes =
       others.length === 0 ? undefined : new Fleet({ root: texts.root, fibers: asked.workers, leaseMillis }, others, 0)
     const seed = Option.isSome(asked.seed) ? asked.seed.value : yield* Random.nextIntBetween(0, 1_000_000)
-    if (!asked.json)
-      yield* Console.error(`index in ${Backends.withoutPassword(store)}${isScenario ? `, seed ${seed}` : ""}`)
+    const where = `index in ${Backends.withoutPassword(store)}${isScenario ? `, seed ${seed}` : ""}`
+    if (!asked.json) yield* isTour ? Console.log(Tour.opening(asked.processes)) : Console.error(where)
     // The URL selects the backend. Everything else is the same for all stores.
     const program = Effect.provide(
-      onStore({ ...asked, texts, store, seed, nodes }, environment),
-      openStore(address ?? store, asked.page)
+      onStore({ ...asked, isTour, limit, texts, store, seed, nodes }, environment),
+      openStore(address ?? store)
     )
     const whole = nodes === undefined ? program : Effect.raceFirst(program, nodes.work)
     yield* withMessages(store, Effect.provideService(whole, Sessions.Lease, LEASE))
   }, Effect.scoped)
 
 /** The command. Needs the services of the platform. */
-export const command = (defaults: Texts, environment: Environment) =>
+export const command = (defaults: Defaults, environment: Environment) =>
   Command.make("concordance", flags(Config.String("WEFT_STORE").pipe(Config.withDefault(""))), (asked) =>
     handle(defaults, environment)(asked)
-  ).pipe(Command.withDescription("Builds a concordance of text on a Weft store and answers where words are."))
+  ).pipe(
+    Command.withDescription(
+      "Builds a concordance of text on a Weft store and answers where words are. Without options, it is a short tour."
+    )
+  )

@@ -149,6 +149,11 @@ export const summary = Tx.fn("Concordance.summary")(function* () {
   }
 })
 
+/** The two kinds of lines of a `dump`. */
+export const fileLine = (path: string, lines: number, count: number) => `file\t${path}\t${lines}\t${count}\n`
+export const postingLine = (word: string, path: string, lines: ReadonlyArray<number>) =>
+  `${word}\t${path}\t${lines.join(",")}\n`
+
 /** Postings that `dump` reads at once. */
 const ENTRIES_A_STEP = 10_000
 
@@ -161,12 +166,12 @@ export const dump = Effect.fn("Concordance.dump")(function* (start: () => (piece
     Effect.gen(function* () {
       const write = start()
       for (const [path, { lines, reason, words: count }] of yield* files.entries()) {
-        if (reason === undefined) write(`file\t${path}\t${lines}\t${count}\n`)
+        if (reason === undefined) write(fileLine(path, lines, count))
       }
       let after: readonly [string, string] | undefined
       do {
         const step = yield* postings.entries({ after, limit: ENTRIES_A_STEP })
-        write(step.map(([[word, path], lines]) => `${word}\t${path}\t${lines.join(",")}\n`).join(""))
+        write(step.map(([[word, path], lines]) => postingLine(word, path, lines)).join(""))
         after = step.length < ENTRIES_A_STEP ? undefined : step.at(-1)?.[0]
       } while (after !== undefined)
     })

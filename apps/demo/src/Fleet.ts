@@ -19,9 +19,6 @@ export const MAX_DEATHS = 100
 /** Default time for a process to stop, in milliseconds. */
 const STOP_MILLIS = 10_000
 
-/** Maximum delay of a kill after its victim was seen working, in milliseconds. */
-const KILL_DELAY_MILLIS = 400
-
 /** Characters of a process's error output that are kept. */
 const MAX_ERROR_OUTPUT = 2_000
 
@@ -126,16 +123,16 @@ export class Fleet {
    * Kills one process at a random moment of its work. Another one replaces it. If no work is left (`isIdle`), kills a
    * waiting process.
    */
-  killOne(draw: Draw, isIdle: () => boolean): Effect.Effect<void> {
+  killOne(draw: Draw, isIdle: () => boolean, maxDelayMillis: number): Effect.Effect<void> {
     const ready = () => this.slots.filter(({ isKilled, isReady }) => isReady && !isKilled)
     const working = () => ready().filter(({ tally }) => tally.batches > 0)
     const isTime = () => working().length > 0 || (isIdle() && ready().length > 0)
     return Effect.gen({ self: this }, function* () {
       while (!isTime()) yield* Effect.sleep(2)
-      yield* Effect.sleep(draw(KILL_DELAY_MILLIS))
+      yield* Effect.sleep(draw(maxDelayMillis))
       const some = working().length > 0 ? working() : ready()
       const victim = some[draw(some.length)]
-      if (victim === undefined) return yield* this.killOne(draw, isIdle)
+      if (victim === undefined) return yield* this.killOne(draw, isIdle, maxDelayMillis)
       yield* Effect.callback<void>((resume) => {
         victim.isKilled = true
         victim.child.once("exit", () => resume(Effect.void))

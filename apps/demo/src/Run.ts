@@ -4,10 +4,8 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { withoutPassword } from "@weft/backends/Backends"
-import * as InprocBackend from "@weft/backends/InprocBackend"
 import { Store } from "@weft/domain/Store"
 import { Build, type Event } from "./Build.ts"
-import { digest } from "./digest.ts"
 import { type Draw, drawing } from "./draw.ts"
 import { Fleet } from "./Fleet.ts"
 import { LEASE } from "./Batches.ts"
@@ -31,11 +29,18 @@ export interface Asked {
   readonly kills: number
   readonly renames: number
   readonly seed: number
+  /** The share of the files that is indexed before a kill. Without it, a kill comes at a random moment. */
+  readonly killAt?: number | undefined
+  /** The lease of the worker processes. Default: `LEASE`. */
+  readonly leaseMillis?: number | undefined
   /** Called with the owner of the run that this one waits for. */
   readonly onWait?: ((owner: string) => void) | undefined
 }
 
 export const leaseMillis = Duration.toMillis(LEASE)
+
+/** Maximum delay of a random kill after its victim was seen working, in milliseconds. */
+const KILL_DELAY_MILLIS = 400
 
 /** Worker processes need a store that several processes can open. */
 export class NotShared extends Schema.TaggedError<NotShared>()("NotShared", { message: Schema.String }) {}
@@ -55,7 +60,7 @@ export class Run {
     const { kills, renames, root, starts } = asked
     const draw = drawing(asked.seed)
     this.renamer = new Renamer(root, starts, draw)
-    const kill: Event = (isIdle) => Effect.as(this.fleet?.killOne(draw, isIdle) ?? Effect.void, [])
+    const kill: Event = (isIdle) => Effect.as(this.kill(draw, isIdle), [])
     const rename: Event = () => this.renamer.move()
     this.build = new Build({
       root,
@@ -106,6 +111,15 @@ export class Run {
     })
   }
 
+  private readonly kill = Effect.fnUntraced({ self: this }, function* (this: Run, draw: Draw, isIdle: () => boolean) {
+    const {
+      asked: { killAt },
+      build
+    } = this
+    while (build.filesDone < build.filesTotal * (killAt ?? 0) && !isIdle()) yield* Effect.sleep(2)
+    yield* this.fleet?.killOne(draw, isIdle, killAt === undefined ? KILL_DELAY_MILLIS : 0) ?? Effect.void
+  })
+
   private startWorkers(run: string) {
     const { nodes, processes, root, store, workers } = this.asked
     if (nodes !== undefined)
@@ -116,7 +130,7 @@ export class Run {
     if (processes === 0) return new Workers(root, run).forever(workers)
     this.killsBefore += this.fleet?.kills ?? 0
     this.fleet = new Fleet(
-      { root, fibers: workers, leaseMillis },
+      { root, fibers: workers, leaseMillis: this.asked.leaseMillis ?? leaseMillis },
       Array.from({ length: processes }, () => store)
     )
     this.fleet.begin(run)
@@ -130,10 +144,4 @@ const shuffled = <A>(draw: Draw, all: Array<A>): ReadonlyArray<A> => {
     ;[all[i], all[j]] = [all[j]!, all[i]!]
   }
   return all
-}
-
-/** Digest of an undisturbed run: indexes the texts in memory, without kills or renames. */
-export const quietDigest = ({ root, starts, workers }: Pick<Asked, "root" | "starts" | "workers">) => {
-  const run = new Run({ root, starts, workers, store: "memory", processes: 0, kills: 0, renames: 0, seed: 0 })
-  return Effect.provide(Effect.andThen(run.execute, digest), Store.layer(InprocBackend.layer()))
 }

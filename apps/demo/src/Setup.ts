@@ -47,6 +47,12 @@ export const tempDirectory = Effect.flatMap(FileSystem.FileSystem, (fs) =>
   fs.makeTempDirectoryScoped({ prefix: "weft-concordance-" })
 )
 
+/** URL of a new file store, which stays after the run. The system cleans up its temporary directory. */
+export const newStore = Effect.gen(function* () {
+  const directory = yield* (yield* FileSystem.FileSystem).makeTempDirectory({ prefix: "weft-tour-" })
+  return `file:${(yield* Path.Path).join(directory, "index.weft")}`
+})
+
 /** Copies the texts, so that a scenario can change them. */
 export const copyOf = Effect.fn("Setup.copyOf")(function* ({ root, starts }: Texts) {
   const fs = yield* FileSystem.FileSystem

@@ -11,8 +11,12 @@ export const MAX_WORKERS = 256
 /** Maximum kills and renames of one run. */
 export const MAX_EVENTS = 10_000
 
+/** Lines shown per word, without `--limit`. */
+export const LINES_SHOWN = 20
+
 export interface Flags {
   readonly directory: Option.Option<string>
+  readonly full: boolean
   readonly workers: number
   readonly processes: number
   readonly kill: boolean
@@ -21,7 +25,7 @@ export interface Flags {
   readonly renames: number
   readonly seed: Option.Option<number>
   readonly search: ReadonlyArray<string>
-  readonly limit: number
+  readonly limit: Option.Option<number>
   /** Empty if not given. */
   readonly store: string
   readonly page: boolean
@@ -44,9 +48,10 @@ const yes = (name: string, description: string) =>
 /** All options. `store` provides the default for `--store`. */
 export const flags = (store: Config.Config<string>) => ({
   directory: Argument.String("directory").pipe(
-    Argument.withDescription("A directory of text, or one file. Default: the sources and guides of effect"),
+    Argument.withDescription("A directory of text, or one file. Default: the guides and some sources of effect"),
     Argument.optional
   ),
+  full: yes("full", "Indexes all sources and guides of effect, about 30 MB"),
   workers: count("workers", `Fibers that index, in each process, 1 to ${MAX_WORKERS}`, 1, MAX_WORKERS, 4).pipe(
     Flag.withAlias("w")
   ),
@@ -55,10 +60,10 @@ export const flags = (store: Config.Config<string>) => ({
   ),
   kill: yes(
     "kill",
-    "Kills processes at random; compares with an undisturbed run. Uses a new store unless one is given"
+    "Kills processes at random; checks the index against the files. Uses a new store unless one is given"
   ),
   kills: count("kills", "How many, with --kill", 1, MAX_EVENTS, 20),
-  rename: yes("rename", "Moves directories of a copy of the texts meanwhile; compares with an undisturbed run"),
+  rename: yes("rename", "Moves directories of a copy of the texts meanwhile; checks the index against the files"),
   renames: count("renames", "How many, with --rename", 1, MAX_EVENTS, 20),
   seed: Flag.Int("seed").pipe(
     Flag.withDescription("Seed for --kill and --rename. It is printed at the start"),
@@ -69,7 +74,11 @@ export const flags = (store: Config.Config<string>) => ({
     Flag.withDescription("A word to search for. Can be repeated"),
     Flag.atLeast(0)
   ),
-  limit: count("limit", "Lines shown per word", 0, Number.MAX_SAFE_INTEGER, 20),
+  limit: Flag.Int("limit").pipe(
+    Flag.withDescription(`Lines shown per word. Default: ${LINES_SHOWN}`),
+    within("limit", 0, Number.MAX_SAFE_INTEGER),
+    Flag.optional
+  ),
   store: Flag.String("store").pipe(
     Flag.withDescription(
       "Location of the index: inproc, file:PATH, raft (a cluster of three processes on this machine), weft://HOST:PORT (a server), redis://HOST:PORT, or ceph://USER:KEY@MONITOR/POOL. Default: WEFT_STORE, or a file in the system's cache directory"

@@ -1,38 +1,9 @@
-/**
- * `npm start -- [directory] [--search WORD] [--processes N] [--store file:PATH | redis://HOST | ceph://HOST/POOL] [--json]`: the
- * concordance program. Imports single modules, which takes a third of the time of importing all of `effect`.
- */
-import { homedir } from "node:os"
+/** `npm start`: loads the program with a compile cache. Its worker processes inherit it, and start twice as fast. */
+import { enableCompileCache, flushCompileCache } from "node:module"
 import { fileURLToPath } from "node:url"
-import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
-import * as NodeServices from "@effect/platform-node/NodeServices"
-import * as Console from "effect/Console"
-import * as Effect from "effect/Effect"
-import * as Logger from "effect/Logger"
-import * as Command from "effect/cli/Command"
-import { command, type Environment } from "./Cli.ts"
-import type { Texts } from "./Setup.ts"
-import { Lines } from "./terminal.ts"
 
-/** The source code and guides of the installed effect package: real text that every user has. */
-const effectTexts: Texts = {
-  root: fileURLToPath(new URL(".", import.meta.resolve("effect/package.json"))),
-  starts: ["src", "ai-docs", "README.md", "AGENTS.md"]
-}
-
-const lines = new Lines(process.stderr)
-
-const environment: Environment = {
-  progress: (text, isLast) => lines.show(text, isLast),
-  isInteractive: process.stdin.isTTY === true && process.stdout.isTTY === true,
-  machine: { platform: process.platform, home: homedir(), env: process.env }
-}
-
-const main = Command.run(command(effectTexts, environment), { version: "0.1.0" }).pipe(
-  Effect.provide(NodeServices.layer),
-  // Only results go to stdout.
-  Effect.provideService(Logger.LogToStderr, true),
-  Effect.onInterrupt(() => Console.error("interrupted: indexed files are kept; run the same command again to continue"))
-)
-
-NodeRuntime.runMain(main)
+process.env["NODE_COMPILE_CACHE"] ??= fileURLToPath(new URL("../../../node_modules/.cache/node", import.meta.url))
+enableCompileCache()
+const { start } = await import("./program.ts")
+flushCompileCache()
+start()

@@ -9,7 +9,7 @@ import { HttpServer } from "effect/http/HttpServer"
 import * as Page from "@weft/server/Page"
 
 const address = Effect.flatMap(HttpServer, ({ address }) =>
-  Console.error(`page: http://127.0.0.1:${"port" in address ? address.port : 0}`)
+  Console.error(`See the store at http://127.0.0.1:${"port" in address ? address.port : 0}`)
 )
 
 /** Serves the page on a free port of this machine, and prints its address. */

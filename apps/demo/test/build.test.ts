@@ -18,11 +18,11 @@ import { Store } from "@weft/domain/Store"
 import { Build } from "../src/Build.ts"
 import * as Concordance from "../src/Concordance.ts"
 import type { Read } from "../src/Corpus.ts"
-import { digest } from "../src/digest.ts"
+import { digest, recount } from "../src/digest.ts"
 import { drawing } from "../src/draw.ts"
 import { MAX_RETURNS, space } from "../src/Batches.ts"
 import { Workers } from "../src/Worker.ts"
-import { type Asked, quietDigest, Run } from "../src/Run.ts"
+import { type Asked, Run } from "../src/Run.ts"
 import { any } from "@weft/tuplespace/TupleSpace"
 
 const seed = Number(process.env["WEFT_SEED"] ?? 2)
@@ -128,7 +128,7 @@ describe("the concordance", () => {
           assert.deepStrictEqual(changes, { added: 1, changed: 2, removed: 1 })
           assert.strictEqual(progress.filesDone, 4)
           assert.notStrictEqual(yield* digest, first)
-          assert.strictEqual(yield* digest, yield* quietDigest({ root, starts: [""], workers: 1 }))
+          assert.strictEqual(yield* digest, (yield* recount({ root, starts: [""] })).digest)
           const summary = yield* Concordance.summary()
           const words = (yield* Concordance.files.values()).reduce((sum, file) => sum + file.words, 0)
           assert.strictEqual(summary.words, words)
@@ -199,7 +199,7 @@ describe("the concordance", () => {
           assert.strictEqual(progress.renames, 24)
           const after = Fs.readdirSync(root, { recursive: true, encoding: "utf8" }).toSorted()
           assert.notDeepEqual(after, before)
-          assert.strictEqual(yield* digest, yield* quietDigest({ root, starts: [""], workers: 2 }))
+          assert.strictEqual(yield* digest, (yield* recount({ root, starts: [""] })).digest)
           const { files, words } = yield* Concordance.summary()
           assert.deepStrictEqual([files, words], [FILES, FILES * 20 * 8])
         })

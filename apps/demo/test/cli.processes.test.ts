@@ -21,13 +21,22 @@ const main = fileURLToPath(new URL("../src/main.ts", import.meta.url))
 const start = (...args: ReadonlyArray<string>) =>
   spawnSync(process.execPath, [main, ...args], {
     encoding: "utf8",
-    env: { ...process.env, XDG_CACHE_HOME: join(stores, "cache") }
+    env: { ...process.env, WEFT_STORE: "", TMPDIR: stores, XDG_CACHE_HOME: join(stores, "cache") }
   })
 
 /** Each test starts several processes, possibly on a busy machine. */
 const TIMEOUT = 300_000
 
 describe("npm start", { timeout: TIMEOUT }, () => {
+  it("without options, kills a process, checks the index, answers a search, and ends by itself", () => {
+    const { status, stderr, stdout } = start()
+    assert.strictEqual(status, 0, stderr)
+    assert.match(stderr, /(\d+)\/\1 files .* 1 kill/)
+    assert.match(stdout, /✓ nothing lost .*\n.*✓ nothing doubled /)
+    assert.match(stdout, /^"transaction": \d+ lines in \d+ files$/m)
+    assert.isTrue(existsSync(/npx weft serve "file:(.*)"/.exec(stdout)![1]!))
+  })
+
   it("answers a search, lists skipped files, and prints the digest", () => {
     const { status, stderr, stdout } = start(folder, "--search", "Weft", "--search", "silk")
     assert.strictEqual(status, 0)
@@ -88,6 +97,7 @@ describe("npm start", { timeout: TIMEOUT }, () => {
     for (const [args, message] of [
       [[missing], `${missing} does not exist`],
       [[folder, "--search", "two words"], '"two words" is not a word'],
+      [[folder, "--full"], "not both"],
       [[folder, "--workers", "0"], "--workers must be 1 to 256"],
       [[folder, "--store", "tape"], "store tape:"],
       [[folder, "--store", `file:${foreign}`], `store file:${foreign}:`],

@@ -1,7 +1,7 @@
 /**
  * Runs the program with real processes that are killed: `kill -9` of its workers, `kill -9` and Ctrl-C of the program
- * itself. The index must always equal that of an undisturbed run. Full size: `npm start -- --processes 4 --kill --kills
- * 20`.
+ * itself. The index must always equal that of an undisturbed run. Full size: `npm start -- --full --processes 4
+ * --kill`.
  */
 import { spawn } from "node:child_process"
 import { existsSync, mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs"
@@ -91,10 +91,10 @@ describe("processes on one file", () => {
     async () => {
       // Every kill of a run can miss the work. Then the run is repeated.
       for (let run = 1; ; run++) {
-        const { digest, kills, quietDigest, renames, takenOver, words } = await json(...args, ...kill, ...rename)
+        const { digest, expected, kills, renames, takenOver, words } = await json(...args, ...kill, ...rename)
         assert.deepStrictEqual([kills, renames], [KILLS, KILLS])
         assert.notStrictEqual(digest, quiet.digest, "nothing was moved")
-        assert.strictEqual(digest, quietDigest)
+        assert.strictEqual(digest, expected.digest)
         assert.strictEqual(words, quiet.words)
         if (takenOver > 0) return
         assert.isBelow(run, 5, "no batch was taken over, so the kills tested nothing")
@@ -109,7 +109,7 @@ describe("processes on one file", () => {
       const killed = await json(...args, ...kill)
       assert.deepStrictEqual([killed.kills, killed.digest], [KILLS, quiet.digest])
       const moved = await json(...args, ...rename)
-      assert.deepStrictEqual([moved.renames, moved.digest], [KILLS, moved.quietDigest])
+      assert.deepStrictEqual([moved.renames, moved.digest], [KILLS, moved.expected.digest])
     },
     TIMEOUT
   )
