@@ -1,0 +1,109 @@
+/** The billing service and the first half of its guide, each bundled as they say, on every kind of store. */
+import { execFile, spawn } from "node:child_process"
+import { once } from "node:events"
+import * as fs from "node:fs"
+import { tmpdir } from "node:os"
+import { join } from "node:path"
+import { promisify } from "node:util"
+import { Effect } from "effect"
+import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
+import { weftServe } from "../../packages/server/test/support/serveProcess.ts"
+import { root } from "../../scripts/files.ts"
+
+const app = join(root, "apps", "billing")
+const guide = fs.readFileSync(join(root, "docs", "guide", "first-service.md"), "utf8")
+const blocks = (heading: string) => [...guide.matchAll(new RegExp(`^// ${heading}(src/\\S+)\n(.*?)^\`\`\``, "gms"))]
+
+let home = ""
+const inHome = (...path: ReadonlyArray<string>) => join(home, ...path)
+
+/** Runs a command in a project, then moves its bundle to where no `node_modules` is. */
+const bundle = async (project: string, command: string) => {
+  const modules = join(root, "node_modules")
+  fs.symlinkSync(modules, inHome(project, "node_modules"))
+  const env = { ...process.env, PATH: `${join(modules, ".bin")}:${process.env["PATH"]}` }
+  await promisify(execFile)("sh", ["-c", command], { cwd: inHome(project), env })
+  fs.renameSync(inHome(project, "dist", "billing.cjs"), inHome(`${project}.cjs`))
+}
+
+beforeAll(async () => {
+  home = fs.mkdtempSync(join(tmpdir(), "weft-billing-"))
+  fs.mkdirSync(inHome("half", "src"), { recursive: true })
+  for (const [, path, code] of blocks("")) fs.writeFileSync(inHome("half", path!), code!)
+  fs.writeFileSync(inHome("half", "package.json"), `{ "type": "module" }`)
+  fs.writeFileSync(inHome("half", "tsconfig.json"), /^```json\n(.*?)^```/ms.exec(guide)![1]!)
+  const check = process.env["WEFT_SCALE"] === "full" ? "tsc >&2 && " : ""
+  await bundle("half", check + /^npx (esbuild .*)$/m.exec(guide)![1]!)
+
+  fs.cpSync(join(app, "src"), inHome("whole", "src"), { recursive: true })
+  await bundle("whole", JSON.parse(fs.readFileSync(join(app, "package.json"), "utf8")).scripts.build)
+})
+afterAll(() => fs.rmSync(home, { recursive: true, force: true }))
+
+/** Runs a bundle until `stop`, or the end of the test. */
+const start = async (project: "half" | "whole", store: string) => {
+  const env = { ...process.env, WEFT_STORE: store, HOST: "127.0.0.1", PORT: "0" }
+  const child = spawn(process.execPath, [inHome(`${project}.cjs`)], { env })
+  const closed = once(child, "close")
+  const stop = async () => void (child.kill(), await closed)
+  onTestFinished(stop)
+  let log = ""
+  for (const output of [child.stdout, child.stderr]) output.on("data", (text) => (log += text))
+  const logged = (pattern: RegExp) => expect.poll(() => log, { timeout: 120_000 }).toMatch(pattern)
+  const listening = /Listening on (\S+)\s/
+  await logged(listening)
+  const url = listening.exec(log)![1]!
+  const call = async (path: string, body?: object) => {
+    const post = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) }
+    return (await fetch(url + path, body === undefined ? {} : post)).json()
+  }
+  return { call, logged, stop, url }
+}
+
+/** Reads the dashboard's events until one has the text. */
+const untilEvent = async (events: Response, text: string) => {
+  let received = ""
+  for await (const chunk of events.body!.pipeThrough(new TextDecoderStream())) {
+    received += chunk
+    if (received.includes(text)) return
+  }
+  expect.fail(`The events ended without ${text}: ${received}`)
+}
+
+/** The first half stores an invoice. The whole service then migrates and collects it. */
+const upgrade = async (store: string) => {
+  const half = await start("half", store)
+  const ada = { name: "Ada", email: "ada@example.com" }
+  expect(await half.call("/customers", ada)).toEqual({ id: 1, ...ada })
+  expect(await half.call("/customers", ada)).toEqual({ _tag: "EmailTaken", email: ada.email })
+  const invoice = await half.call("/customers/1/invoices", { cents: 1999 })
+  expect(invoice).not.toHaveProperty("remindAt")
+  await half.logged(/mail to ada@example.com: Invoice 1 for \$19.99/)
+  await half.stop()
+
+  const whole = await start("whole", store)
+  expect(await whole.call("/customers/1/invoices")).toMatchObject({ invoices: [{ remindAt: expect.any(String) }] })
+  const events = await fetch(`${whole.url}/overview`)
+  expect(await whole.call("/customers/1/collect", {})).toEqual({ invoiceIds: [1] })
+  await untilEvent(events, `{"paid":"$19.99","rows":[[1,"Ada","$19.99","paid"]]}`)
+  await whole.logged(/mail to ada@example.com: We have received \$19.99/)
+  await whole.stop()
+}
+
+it("the second half of the guide quotes the service as it is", () => {
+  expect(blocks("from ").length).toBeGreaterThan(0)
+  for (const [, path, code] of blocks("from ")) expect(fs.readFileSync(join(app, path!), "utf8")).toContain(code)
+})
+
+it("runs on a file", () => upgrade(`file:${inHome("billing.weft")}`))
+
+it("runs on a server", async () => {
+  const server = await Effect.runPromise(weftServe("memory"))
+  onTestFinished(() => void server.process.kill())
+  await upgrade(`weft://127.0.0.1:${server.port}`)
+})
+
+onPostgres("PostgreSQL", ({ address }) => it("runs on it", () => upgrade(address())))
+onRedis("Redis", ({ address }) => it("runs on it", () => upgrade(address())))
