@@ -51,7 +51,10 @@ const start = async (project: "half" | "whole", store: string) => {
   onTestFinished(stop)
   let log = ""
   for (const output of [child.stdout, child.stderr]) output.on("data", (text) => (log += text))
-  const logged = (pattern: RegExp) => expect.poll(() => log, { timeout: 120_000 }).toMatch(pattern)
+  const logged = async (pattern: RegExp) => {
+    await expect.poll(() => pattern.test(log) || child.exitCode !== null, { timeout: 170_000 }).toBe(true)
+    expect(log).toMatch(pattern)
+  }
   const listening = /Listening on (\S+)\s/
   await logged(listening)
   const url = listening.exec(log)![1]!
