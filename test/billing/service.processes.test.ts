@@ -55,7 +55,7 @@ const start = async (project: "half" | "whole", store: string) => {
     await expect.poll(() => pattern.test(log) || child.exitCode !== null, { timeout: 170_000 }).toBe(true)
     expect(log).toMatch(pattern)
   }
-  const listening = /Listening on (\S+)\s/
+  const listening = /Listening on (http:[/\d.:]+)[^\d.:/]/
   await logged(listening)
   const url = listening.exec(log)![1]!
   const call = async (path: string, body?: object) => {
