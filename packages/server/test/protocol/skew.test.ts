@@ -1,7 +1,5 @@
 /** Clients and servers of different versions: what one of them does not know is a typed error for the caller. */
-import * as fs from "node:fs"
 import * as net from "node:net"
-import * as path from "node:path"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -23,7 +21,7 @@ import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { layerHandlers, protocols, StoreRpcs } from "../../src/StoreRpcs.ts"
 import { agree } from "../../src/protocol/protocols.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
-import { listen, protocol, storeServer } from "../support/connection.ts"
+import { listen, protocol } from "../support/connection.ts"
 
 const run = <A, E>(program: Effect.Effect<A, E, Scope.Scope>): Promise<A> =>
   program.pipe(Effect.provideService(References.MinimumLogLevel, "None"), Effect.scoped, Effect.runPromise)
@@ -137,33 +135,4 @@ describe("ranges of protocols", () => {
         expect(yield* reasonOf(open(newest + 1))).toBe("Denied")
       }).pipe(Effect.provide(Layer.provideMerge(layerHandlers, MemoryBackend.layer())))
     ))
-})
-
-/** What a client of each protocol sends to open a store, to set the cell "a", and to read it. */
-const recorded = path.join(import.meta.dirname, "recorded")
-
-describe("clients of each protocol, as recorded", () => {
-  for (const name of fs.readdirSync(recorded)) {
-    it(`${name}: the server does what they say`, () =>
-      run(
-        Effect.gen(function* () {
-          const port = yield* listen(storeServer, "binary")
-          const sent = Buffer.from(fs.readFileSync(path.join(recorded, name), "utf8"), "base64")
-          yield* Effect.callback<void>((resume) => {
-            const socket = net.connect(port, "127.0.0.1", () => socket.write(sent))
-            // The last response has the value that was set.
-            let answers = ""
-            socket.on("data", (bytes) => {
-              answers += bytes.toString("latin1")
-              if (answers.includes("hello from the past")) resume(Effect.sync(() => socket.destroy()))
-            })
-            socket.on("close", () => resume(Effect.die(new Error(`the server refused it: ${answers}`))))
-          })
-        }).pipe(Effect.provide(MemoryBackend.layer()))
-      ))
-  }
-
-  it("the present protocol is among them", () => {
-    expect(fs.readdirSync(recorded)).toContain(`protocol-${protocols.newest}.txt`)
-  })
 })

@@ -1,0 +1,69 @@
+/** Records what a client sends to a server, from its handshake on, and sends it again to another server. */
+import * as net from "node:net"
+import { Context, Effect, Layer, Schedule } from "effect"
+import { SocketServer } from "effect/socket/SocketServer"
+import { Backend, Store } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as RemoteStore from "@weft/server/RemoteStore"
+import * as StoreServer from "@weft/server/StoreServer"
+import { fill } from "./contents.ts"
+
+/** Bytes of the client, and the version that the store had by then. */
+type Step = readonly [version: number, hex: string]
+
+/** Serves a store that gives the same versions to the same commits each time. Clients can't tell two of them apart. */
+const server = Effect.gen(function* () {
+  const memory = Context.get(yield* Layer.build(MemoryBackend.layer({ version: 1 })), Backend)
+  const { capabilities, changes, commit, outcome, read } = memory
+  const backend = Layer.succeed(Backend, {
+    capabilities: { ...capabilities, identity: "recorded" },
+    changes,
+    commit,
+    outcome,
+    read
+  })
+  // A replay is no live client, so the server must not give up on it.
+  const patient = StoreServer.layer({
+    port: 0,
+    failoverMillis: 120_000,
+    handshakeMillis: 120_000,
+    maxQueueMillis: 120_000
+  })
+  const { address } = Context.get(yield* Layer.build(Layer.provide(patient, backend)), SocketServer)
+  const version = () => Effect.runSync(read({ keys: [], ranges: [] })).version
+  return { backend, port: "port" in address ? address.port : 0, version }
+})
+
+export const recordClient = Effect.gen(function* () {
+  const { port, version } = yield* server
+  const steps: Array<Step> = []
+  const proxy = net.createServer((client) => {
+    const line = net.connect(port, "127.0.0.1").on("error", () => {})
+    client.on("error", () => {}).on("data", (bytes: Buffer) => steps.push([version(), bytes.toString("hex")]))
+    client.pipe(line).pipe(client)
+  })
+  yield* Effect.addFinalizer(() => Effect.sync(() => proxy.close()))
+  yield* Effect.callback<void>((resume) => void proxy.listen(0, "127.0.0.1", () => resume(Effect.void)))
+  const url = `weft://127.0.0.1:${(proxy.address() as net.AddressInfo).port}`
+  yield* Effect.provide(fill, Store.layer(RemoteStore.layer({ url })))
+  return Buffer.from(JSON.stringify([...steps, [version(), ""]]))
+})
+
+export const replayClient = Effect.fnUntraced(function* (recorded: Buffer) {
+  const { backend, port, version } = yield* server
+  const socket = net.connect(port, "127.0.0.1").on("error", () => {})
+  yield* Effect.addFinalizer(() => Effect.sync(() => socket.destroy()))
+  let answers = ""
+  socket.on("data", (bytes: Buffer) => (answers += bytes.toString("latin1")))
+  const steps: ReadonlyArray<Step> = JSON.parse(recorded.toString())
+  for (const [i, [before, hex]] of steps.entries()) {
+    // The first two steps are the handshake. The server answers each with a line.
+    const isReady = () => version() >= before && answers.split("\n", 3).length > Math.min(i, 2)
+    yield* Effect.sync(isReady).pipe(
+      Effect.repeat({ until: (ready) => ready, schedule: Schedule.spaced(1) }),
+      Effect.timeoutOrElse({ duration: "1 minute", orElse: () => Effect.die(`step ${i} is not reached: ${answers}`) })
+    )
+    socket.write(hex, "hex")
+  }
+  return backend
+})

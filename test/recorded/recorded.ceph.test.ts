@@ -1,0 +1,9 @@
+/** This version reads what each release has written to Ceph. */
+import { it } from "vitest"
+import { withoutCeph } from "../../packages/backends/test/services/ceph.ts"
+import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
+import { checkRecording, releases } from "./recordings.ts"
+
+describeUnless(withoutCeph(), "recordings on Ceph", () => {
+  it.each(releases)("%s", (release) => checkRecording(release, "ceph"))
+})

@@ -1,0 +1,11 @@
+/** This version reads what each release has written, and serves its client. `record.ts` makes the recordings. */
+import { describe, it } from "vitest"
+import { withPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { withRedis } from "../../packages/backends/test/services/onRedis.ts"
+import { checkRecording, releases } from "./recordings.ts"
+
+describe.each(releases)("recordings of %s", (release) => {
+  it.each(["file", "raft", "backup", "export", "client"])("%s", (name) => checkRecording(release, name))
+  withRedis("on Redis", () => it("redis", () => checkRecording(release, "redis")))
+  withPostgres("on PostgreSQL", () => it("postgres", () => checkRecording(release, "postgres")))
+})
