@@ -130,6 +130,21 @@ const relocateMaps = (name: string): void => {
   }
 }
 
+/**
+ * tsc wraps `import("name" as string)` in a call that rewrites extensions. A bundler would no longer see the name, and
+ * leave the package out. Spaces keep the columns for the source map.
+ */
+const unwrapImports = (name: string): void => {
+  const wrapped = /(?<=import\()__rewriteRelativeImportExtension(?=\("[^."][^"]*"\))/g
+  for (const path of globSync("dist/**/*.js", { cwd: join(staged, name) })) {
+    const file = join(staged, name, path)
+    writeFileSync(
+      file,
+      readFileSync(file, "utf8").replace(wrapped, (call) => " ".repeat(call.length))
+    )
+  }
+}
+
 /** Builds every package. Returns false if tsc reported errors, which have been printed. */
 export const build = async (): Promise<boolean> => {
   rmSync(join(root, "dist"), { recursive: true, force: true })
@@ -143,6 +158,7 @@ export const build = async (): Promise<boolean> => {
   for (const name of names) {
     stage(name)
     relocateMaps(name)
+    unwrapImports(name)
     stageDocs(name, join(staged, name))
   }
   await embed(staged)
