@@ -177,11 +177,18 @@ export class ReadCache implements Backend.ReadCache {
       const writes = own?.get(log.version + 1)
       const written = writes === undefined ? undefined : this.writtenBy(writes, log.version + 1)
       for (const key of keys) {
-        this.put(key, written?.get(key) ?? outdated)
-        for (const [id, { end, start }] of this.ranges) if (start <= key && key < end) this.ranges.delete(id)
+        const cell = written?.get(key) ?? outdated
+        // A key that was deleted unseen, such as that of a job, is hardly ever read again.
+        if (cell.value !== absent || this.cells.has(key)) this.put(key, cell)
       }
+      this.dropRanges(keys)
       log.push(keys)
     }
+  }
+
+  private dropRanges(changed: ReadonlyArray<Key>): void {
+    for (const [id, { end, start }] of this.ranges)
+      if (changed.some((key) => start <= key && key < end)) this.ranges.delete(id)
   }
 
   /** The cells that a request leaves at its version, as far as the cache can tell at the version before. */

@@ -254,6 +254,8 @@ local function decide(i, position, ranges, writes, last)
     takenBy = takenBy or {}
     takenBy[i] = takes.taken
   end
+  -- From about two keys for each hash on, one call for each hash is faster than one for each key.
+  if #keys > 2 * HASH_COUNT then rangeFunctions().load(keys) end
   local next = version + 1
   local stamp = spack('>d', next)
   -- With room for one key.

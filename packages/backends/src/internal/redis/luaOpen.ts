@@ -22,7 +22,7 @@ export const redisFormat = 1
 
 export const openLua = String.raw`
 local call, spack, sunpack, floor, max = redis.call, struct.pack, struct.unpack, math.floor, math.max
-local sub, byte, format = string.sub, string.byte, string.format
+local sub, byte, find, format = string.sub, string.byte, string.find, string.format
 local mpack, munpack = cmsgpack.pack, cmsgpack.unpack
 local META, CHANGES, TOUCHED, ORDER, CLIENTS, RECENCY = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
 local EPOCH = 8796093022208
@@ -32,7 +32,7 @@ local seenVersion = ARGUMENT[4]
 local time = call('TIME')
 local now = time[1] * 1000 + floor(time[2] / 1000)
 local info = call('INFO', 'replication')
-if string.find(info, '^[^\r]*\r\nrole:slave') then
+if find(info, '^[^\r]*\r\nrole:slave') then
   return redis.error_reply('READONLY this server is a replica, which lacks the last commits')
 end
 local server = string.match(info, 'master_replid:(%x+)')
@@ -52,13 +52,13 @@ local isNewHistory = meta == nil or meta[1] ~= server or seenVersion > meta[3]
   or (ARGUMENT[3] ~= '' and ARGUMENT[3] ~= meta[2] and floor(seenVersion / EPOCH) == floor(meta[3] / EPOCH))
 
 -- The hash that has the cell of a key.
-local hashes = {}
+local hashes, HASH_COUNT = {}, #KEYS - 6
 local function hashOf(k)
   local found = hashes[k]
   if not found then
     local a, b, c, d, e, f, g, h, i = byte(k, -9, -1)
     local s = (a or 0) + (b or 0) + (c or 0) + (d or 0) + (e or 0) + (f or 0) + (g or 0) + (h or 0) + (i or 0)
-    found = KEYS[7 + (s + floor(s / 16)) % (#KEYS - 6)]
+    found = KEYS[7 + (s + (s - s % 16) / 16) % HASH_COUNT]
     hashes[k] = found
   end
   return found
@@ -104,8 +104,7 @@ local function load(keys)
       local found = call('HMGET', h, unpack(list, j, math.min(j + 3999, #list)))
       for t = 1, #found do
         local k = list[j + t - 1]
-        currentCells[k] = found[t]
-        cellsBefore[k] = found[t]
+        currentCells[k], cellsBefore[k] = found[t], found[t]
       end
     end
   end

@@ -13,8 +13,13 @@ local createdFunctions
 local function rangeFunctions()
   if createdFunctions then return createdFunctions end
 ${loadLua}
-  -- Whether a < b from byte i on.
+  -- Whether a < b from byte i on. Each call of a function is slow, so it compares four bytes at once while it can.
   local function isBelow(a, b, i)
+    while i + 3 <= #a and i + 3 <= #b do
+      local x, y = sunpack('>I4', a, i), sunpack('>I4', b, i)
+      if x ~= y then return x < y end
+      i = i + 4
+    end
     while true do
       local x, y = byte(a, i), byte(b, i)
       if x ~= y then return y ~= nil and (x == nil or x < y) end
@@ -28,7 +33,7 @@ ${loadLua}
   end
   local function changesRange(c, s, e, n)
     local common = sub(s, 1, n)
-    for j = 2, #c do if sub(c[j], 1, n) == common and isInRange(c[j], s, e, n) then return true end end
+    for j = 2, #c do if find(c[j], common, 1, true) == 1 and isInRange(c[j], s, e, n) then return true end end
     return false
   end
   -- Whether a commit before the batch changed a key of a range since a version; nil if the commits are forgotten.
@@ -114,20 +119,25 @@ ${loadLua}
     return removed
   end
 
-  -- The keys of [s, e) that may be among its first "limit", in order. Some of them may be absent by now.
-  local function candidates(s, e, n, limit, keys)
-    local own, isListed, common = {}, {}, sub(s, 1, n)
+  -- The keys that begin with s and may be among the first "limit", in order. Some of them may be absent by now.
+  local function candidates(s, e, n, limit, newValues, keys)
+    local own, wanted = {}, limit
     for _, list in ipairs({ changed, keys }) do
       for j = 1, #list do
         local k = list[j]
-        if sub(k, 1, n) == common and isInRange(k, s, e, n) then own[#own + 1] = k end
+        if find(k, s, 1, true) == 1 then
+          own[#own + 1] = k
+          local value = newValues[k]
+          if value == false or (value == nil and not currentCells[k]) then wanted = wanted + 1 end
+        end
       end
     end
-    local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, limit + #own)
-    local stored = #found
+    local found = call('ZRANGEBYLEX', ORDER, '[' .. s, '(' .. e, 'LIMIT', 0, wanted)
+    if #own == 0 then return found end
+    local stored, isListed = #found, {}
     for _, k in ipairs(found) do isListed[k] = true end
     -- If there are so many, enough of them are left. Then later keys don't matter, and mostly there is nothing to sort.
-    local last = stored == limit + #own and found[stored]
+    local last = stored == wanted and found[stored]
     for _, k in ipairs(own) do
       if not isListed[k] and not (last and isBelow(last, k, n + 1)) then found[#found + 1], isListed[k] = k, true end
     end
@@ -139,7 +149,7 @@ ${loadLua}
   local function take(j, takes, newValues, keys, put)
     local s, suffix, to, moved = BATCH[j + 1], BATCH[j + 5], BATCH[j + 6], {}
     local limit = max(1, math.min(BATCH[j + 4], ${maxTakenKeys} - takes.keys))
-    for _, k in ipairs(candidates(s, BATCH[j + 2], BATCH[j + 3], limit, keys)) do
+    for _, k in ipairs(candidates(s, BATCH[j + 2], BATCH[j + 3], limit, newValues, keys)) do
       local value = newValues[k]
       if value == nil then
         local r = currentCell(k)
@@ -159,7 +169,7 @@ ${loadLua}
     end
     takes.taken[#takes.taken + 1] = moved
   end
-  createdFunctions = { isUnchanged = isUnchanged, isUnchangedAfter = isUnchangedAfter, delete = delete, take = take }
+  createdFunctions = { isUnchanged = isUnchanged, isUnchangedAfter = isUnchangedAfter, delete = delete, take = take, load = load }
   return createdFunctions
 end
 `

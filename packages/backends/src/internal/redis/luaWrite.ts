@@ -90,7 +90,7 @@ if ARGV[2] and (isNewHistory or version > versionBefore) then
     local byChannel
     for j = 2, #touched do
       local k = touched[j]
-      if sub(k, -${signalBytes}, -${signalBytes - signalMarker.length + 1}) == '${luaBytes(signalMarker)}' then
+      if find(k, '${luaBytes(signalMarker)}', -${signalBytes}, true) == #k - ${signalBytes - 1} then
         local channel = sub(k, -${signalBytes - signalMarker.length}, -2)
         byChannel = byChannel or {}
         byChannel[channel] = byChannel[channel] or { touched[1] }

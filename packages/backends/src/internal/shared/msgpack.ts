@@ -67,8 +67,12 @@ export class Writer {
   /** The bytes of a stored value. */
   value(value: Value): this {
     const { ascii } = value
-    if (ascii === undefined) return this.bytes(value.bytes)
     this.stringHeader(value.size)
+    if (ascii === undefined) {
+      value.copyTo(this.buffer, this.at)
+      this.at += value.size
+      return this
+    }
     writeTextHeader(this.buffer, this.at, ascii.schema)
     this.at += headerBytes
     this.at += this.buffer.write(ascii.text, this.at, "latin1")

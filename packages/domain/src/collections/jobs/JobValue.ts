@@ -13,7 +13,7 @@
 import type * as Schema from "effect/Schema"
 import type { Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
-import { codecBytes, headerBytes, isAscii, withSchemaNumber } from "../../core/values/ValueCodec.ts"
+import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
 import type { JobRef, State } from "./JobTypes.ts"
 import type { StoredSchedule } from "./schedules/StoredSchedule.ts"
 
@@ -102,6 +102,12 @@ const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 const jobTag: object = Object.freeze({ codec: "job" })
 
+const bytesOf = (value: Value): Uint8Array => {
+  const bytes = new Uint8Array(value.size)
+  value.copyTo(bytes, 0)
+  return bytes
+}
+
 class JobValue extends Value {
   private readonly content: JobContent
   private readonly text: string
@@ -122,19 +128,18 @@ class JobValue extends Value {
   }
 
   override get bytes(): Uint8Array {
-    return (this.encodedBytes ??= this.makeBytes())
+    return (this.encodedBytes ??= bytesOf(this))
   }
 
-  private makeBytes(): Uint8Array {
+  override copyTo(target: Uint8Array, at: number): void {
     const { content, text, textBytes } = this
-    const value = content.value?.bytes
-    const bytes = new Uint8Array(this.size)
-    bytes[0] = codecBytes.job
-    if (value !== undefined) bytes.set(value.subarray(1, headerBytes), 1)
-    new DataView(bytes.buffer).setUint32(headerBytes, textBytes)
-    encoder.encodeInto(text, bytes.subarray(headerBytes + lengthBytes))
-    if (value !== undefined) bytes.set(value, headerBytes + lengthBytes + textBytes)
-    return bytes
+    const start = at + headerBytes + lengthBytes
+    const end = start + textBytes
+    content.value?.copyTo(target, end)
+    target[at] = codecBytes.job
+    for (let i = 1; i < headerBytes; i++) target[at + i] = content.value === undefined ? 0 : target[end + i]!
+    for (let i = 1; i <= lengthBytes; i++) target[start - i] = textBytes >>> (8 * i - 8)
+    encoder.encodeInto(text, target.subarray(start, end))
   }
 }
 
@@ -156,7 +161,12 @@ class JobCopy extends Value {
   }
 
   override get bytes(): Uint8Array {
-    return (this.encodedBytes ??= withSchemaNumber(this.job.bytes, 0))
+    return (this.encodedBytes ??= bytesOf(this))
+  }
+
+  override copyTo(target: Uint8Array, at: number): void {
+    this.job.copyTo(target, at)
+    target[at + 1] = target[at + 2] = 0
   }
 }
 
@@ -169,7 +179,10 @@ export const decodeJob = (stored: Value): JobContent => {
   const { bytes } = stored
   if (bytes[0] !== codecBytes.job) throw new RangeError(`codec byte ${bytes[0]} where ${codecBytes.job} was expected`)
   const start = headerBytes + lengthBytes
-  const end = start + new DataView(bytes.buffer, bytes.byteOffset).getUint32(headerBytes)
+  let length = 0
+  for (let i = headerBytes; i < start; i++) length = length * 256 + bytes[i]!
+  const end = start + length
+  if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its record`)
   const record = JSON.parse(decoder.decode(bytes.subarray(start, end))) as JobRecord
   // A copy, so that the value doesn't keep the rest alive.
   const content = { record, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
