@@ -31,8 +31,14 @@ ${loadLua}
   local function isInRange(k, s, e, n)
     return sub(k, 1, n) == sub(s, 1, n) and not isBelow(k, s, n + 1) and isBelow(k, e, n + 1)
   end
+  -- The keys of large commits, each as one string. One search in it rules out most ranges.
+  local joinedKeys = {}
   local function changesRange(c, s, e, n)
     local common = sub(s, 1, n)
+    if #c > 8 then
+      joinedKeys[c] = joinedKeys[c] or table.concat(c, '', 2)
+      if not find(joinedKeys[c], common, 1, true) then return false end
+    end
     for j = 2, #c do if find(c[j], common, 1, true) == 1 and isInRange(c[j], s, e, n) then return true end end
     return false
   end

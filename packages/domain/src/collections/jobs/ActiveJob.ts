@@ -23,3 +23,9 @@ export interface ActiveJob<A> extends LeasedItem {
   /** Whether the handler has put it off. That transaction may fail, too. */
   isPostponed: boolean
 }
+
+/** A job whose handler has returned a result. */
+export interface Succeeded<A, B> {
+  readonly job: ActiveJob<A>
+  readonly result: B
+}

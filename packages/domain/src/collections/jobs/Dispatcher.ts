@@ -28,7 +28,7 @@ import { inSmallerBatches, isTooLarge } from "./inSmallerBatches.ts"
 import { keysAfter, maxTakenJobs, runSuffix } from "./JobCells.ts"
 import type { JobLimits } from "./JobLimits.ts"
 import type { JobStates } from "./JobStates.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
+import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { startMillis } from "./newJob.ts"
 import { isTemporary, type Running, storeBackoff } from "./runWorker.ts"
 
@@ -47,15 +47,10 @@ export interface Dispatched<A, B> {
     entries: ReadonlyArray<Item | Entry>,
     session: Sessions.Session
   ) => ReadonlyArray<ActiveJob<A> | Unreadable>
-  /** Returns `false` if the job does not belong to this run any more. */
-  readonly complete: (tx: TxView, job: ActiveJob<A>, result: B) => boolean
+  /** Returns those that don't belong to their run any more. */
+  readonly complete: (tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>) => ReadonlyArray<Succeeded<A, B>>
   /** Ends a run in a transaction of its own. */
   readonly end: (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
-}
-
-interface Succeeded<A, B> {
-  readonly job: ActiveJob<A>
-  readonly result: B
 }
 
 /** What one round does. */
@@ -110,6 +105,7 @@ export class Dispatcher<A, B> {
   /** When it first joined the idle workers. */
   #beganMillis: number | undefined
   #isStopping = false
+  #willNotify = false
   /** The fiber that waits for a wake-up. */
   #waiter: Fiber.Fiber<unknown, unknown> | undefined
   /** Starts a fiber with the services of the worker. It outlives the rounds, for the grace. */
@@ -209,7 +205,7 @@ export class Dispatcher<A, B> {
     return {
       allowed,
       exists,
-      lost: succeeded.filter(({ job, result }) => !complete(tx, job, result) && !job.isCompleted)
+      lost: complete(tx, succeeded).filter(({ job }) => !job.isCompleted)
     }
   }
 
@@ -286,13 +282,17 @@ export class Dispatcher<A, B> {
         this.#endAlone(job, isByItself ? interruptedByItself : exit)
       }
       // Handlers that end in the same turn share the next round.
-      queueMicrotask(this.#notify)
+      if (!this.#willNotify) queueMicrotask(this.#notify)
+      this.#willNotify = true
     })
     // A handler may have stopped the worker while it started.
     if (this.#running.isGraceOver) fiber.interruptUnsafe()
   }
 
-  readonly #notify = (): void => void this.#changed.openUnsafe()
+  readonly #notify = (): void => {
+    this.#willNotify = false
+    this.#changed.openUnsafe()
+  }
 
   #endAlone(job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): void {
     const fiber = this.#fork(this.#queue.handlers.end(job, exit, this.#queue.end))

@@ -57,6 +57,12 @@ const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRec
   keepResult
 })
 
+/** An active job that is done. `result` has the fields of its result, if the queue has a Schema for it. */
+export interface Completion {
+  readonly job: StoredJob
+  readonly result: Partial<JobRecord> | undefined
+}
+
 export class JobStates extends JobCells {
   // Every change -----------------------------------------------------------------------------------------------------
 
@@ -94,8 +100,7 @@ export class JobStates extends JobCells {
       return this.replace(tx, job, { ...given, record: { ...record, state, ready, group, slot, position } })
     const time = moves ? record : { state: state === "delayed" ? state : ("waiting" as const), ready }
     // It leaves its group before it joins one, which may be the same.
-    this.erase(tx, job)
-    Groups.leave(tx, this, job.record)
+    Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
     this.#enter(tx, undefined, { ...given, record: { ...record, ...time } })
   }
 
@@ -107,7 +112,7 @@ export class JobStates extends JobCells {
   /** Changes the record of a job. A job that should wait is blocked instead, if its children or its group say so. */
   move(tx: TxView, job: StoredJob, record: JobRecord): void {
     if (isDecided(job.record) && record.state !== job.record.state) this.#endAsDecided(tx, job)
-    else if (isDone(record)) this.#end(tx, job, record, true)
+    else if (isDone(record)) JobStates.#tellParents(tx, this.#end(tx, job, record, true))
     else this.#enter(tx, job, { id: job.id, value: job.value, record })
   }
 
@@ -126,25 +131,27 @@ export class JobStates extends JobCells {
     this.replace(tx, before, record === after.record ? after : { ...after, record })
   }
 
-  /** Ends a job. Unless it `isKept`, it is removed at once. The next job with its id takes its place in any case. */
-  #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): void {
+  /**
+   * Ends a job. Unless it `isKept`, it is removed at once. The next job with its id takes its place in any case. Returns
+   * what `#tellParents` must get.
+   */
+  #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
     const stays = isKept && job.record.hasNext !== true
     const { parents, settled } = Flows.settle(tx, this, job, job.record.cancel === "removed" ? removed : record, stays)
-    const { position: _1, slot: _2, ...rest } = record
-    if (stays) this.replace(tx, job, { ...job, record: { ...rest, parents } })
-    else this.#discard(tx, job)
-    Groups.leave(tx, this, job.record)
+    Groups.leave(tx, this, job, (leaving) => {
+      if (!stays) return this.#discard(tx, leaving)
+      this.replace(tx, leaving, { ...job, record: { ...record, position: undefined, slot: undefined, parents } })
+    })
     if (!stays) this.#fillPlace(tx, job, record)
-    for (const each of settled) JobStates.#tellParent(tx, each)
+    return settled
   }
 
   /** Deletes a job, and the next one with its id. */
   delete(tx: TxView, job: StoredJob): void {
     const { settled } = Flows.settle(tx, this, job, removed, false)
     if (job.record.hasNext === true) tx.delete(this.next + encodePart(job.id))
-    this.#discard(tx, job)
-    Groups.leave(tx, this, job.record)
-    for (const each of settled) JobStates.#tellParent(tx, each)
+    Groups.leave(tx, this, job, (leaving) => this.#discard(tx, leaving))
+    JobStates.#tellParents(tx, settled)
   }
 
   #discard(tx: TxView, job: StoredJob): void {
@@ -166,23 +173,30 @@ export class JobStates extends JobCells {
     if (usedUntil(record) > tx.nowMillis()) this.replace(tx, undefined, { id: job.id, value: undefined, record })
   }
 
-  /** Kills a parent whose child has ended without a result, or starts it after its last child. */
-  static #tellParent(tx: TxView, { failure, id, queue }: Flows.Settled): void {
-    if (failure === undefined && Flows.hasPending(tx, { queue, id })) return
-    const states = new JobStates(queue)
-    const parent = states.getJob(tx, id)
-    if (parent === undefined || isDone(parent.record)) return
-    const { record } = parent
-    if (failure !== undefined) states.move(tx, parent, { ...record, state: "dead", failure, finished: tx.nowMillis() })
-    else if (record.state === "blocked" && record.position === undefined)
-      states.move(tx, parent, { ...record, state: "waiting", ready: tx.nowMillis() })
+  /** Kills the parents whose child has ended without a result, and starts those that wait for no child any more. */
+  static #tellParents(tx: TxView, settled: ReadonlyArray<Flows.Settled>): void {
+    for (const { failure, id, queue } of Flows.parentsToChange(tx, settled)) {
+      const states = new JobStates(queue)
+      const parent = states.getJob(tx, id)
+      if (parent === undefined || isDone(parent.record)) continue
+      const { record } = parent
+      const now = tx.nowMillis()
+      if (failure !== undefined) states.move(tx, parent, { ...record, state: "dead", failure, finished: now })
+      else if (record.state === "blocked" && record.position === undefined)
+        states.move(tx, parent, { ...record, state: "waiting", ready: now })
+    }
   }
 
-  /** Completes an active job. `result` has the fields of its result, if the queue has a Schema for it. */
-  complete(tx: TxView, job: StoredJob, result: Partial<JobRecord> | undefined, isKept: boolean): void {
-    if (isDecided(job.record)) return this.#endAsDecided(tx, job)
+  /** Completes active jobs. A parent of several of them is looked at once. */
+  complete(tx: TxView, completions: ReadonlyArray<Completion>, isKept: boolean): void {
     const finished = tx.nowMillis()
-    this.#end(tx, job, { ...job.record, state: "completed", session: undefined, finished, ...result }, isKept)
+    const settled: Array<Flows.Settled> = []
+    for (const { job, result } of completions) {
+      const record = { ...job.record, state: "completed", session: undefined, finished, ...result } as const
+      if (isDecided(job.record)) this.#endAsDecided(tx, job)
+      else settled.push(...this.#end(tx, job, record, isKept))
+    }
+    JobStates.#tellParents(tx, settled)
   }
 
   /** Deletes a job that is done, because it was kept long enough. */
@@ -238,7 +252,8 @@ export class JobStates extends JobCells {
     const now = tx.nowMillis()
     if (cancel !== undefined) {
       const { progress } = job.record
-      return this.#end(tx, job, { ...record, progress, state: "cancelled", finished: now }, cancel === "cancelled")
+      const ended: JobRecord = { ...record, progress, state: "cancelled", finished: now }
+      return JobStates.#tellParents(tx, this.#end(tx, job, ended, cancel === "cancelled"))
     }
     const ready = postponed!
     this.#enter(tx, job, { ...job, record: { ...record, state: ready > now ? "delayed" : "waiting", ready } })

@@ -22,7 +22,7 @@ import type { KeyOf } from "../schema/Key.ts"
 import { type ItemProvider, LeasedHandlers, type Prepared, type Unreadable } from "../leases/LeasedHandlers.ts"
 import { interruptedByItself } from "../leases/leasedRuns.ts"
 import { ClientLeases } from "../leases/ClientLeases.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
+import type { ActiveJob, Succeeded } from "./ActiveJob.ts"
 import { type Cancellations, CancelWatch } from "./control/CancelWatch.ts"
 import { queueControls } from "./control/controls.ts"
 import type { QueueControls } from "./control/ControlTypes.ts"
@@ -31,7 +31,7 @@ import { Dispatcher } from "./Dispatcher.ts"
 import { attemptsOf, isCopy, isDecided, isDone, listPositionOf, type StoredJob } from "./JobCells.ts"
 import * as Flows from "./flows.ts"
 import { states } from "./JobSchemas.ts"
-import type { JobStates } from "./JobStates.ts"
+import type { Completion, JobStates } from "./JobStates.ts"
 import type { JobLimits } from "./JobLimits.ts"
 import {
   type Child,
@@ -317,17 +317,23 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     return this.#base.operation("complete", (tx) => {
       job.entry = undefined
       if (isRunning && isDecided(this.#cells.activeJob(tx, job.key)?.record ?? job.record)) return false
-      return this.#completeIn(tx, job, result)
+      return this.#completeIn(tx, [{ job, result }]).length === 0
     })
   }
 
-  #completeIn(tx: TxView, job: ActiveJob<A>, result: B): boolean {
-    const encoded = this.#settings.result?.encode(result)
-    const stored = this.#cells.activeJob(tx, job.key)
-    // A new epoch may lack the commits of the handler, so the job must run again. The read may show that epoch.
-    if (stored === undefined || job.session.isOutdated()) return false
-    this.#cells.complete(tx, stored, encoded, this.#settings.keepMillis.completed > 0)
-    return true
+  /** Returns those that don't belong to their run any more. */
+  #completeIn(tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>): ReadonlyArray<Succeeded<A, B>> {
+    const completions: Array<Completion> = []
+    const lost = succeeded.filter(({ job, result }) => {
+      const encoded = this.#settings.result?.encode(result)
+      const stored = this.#cells.activeJob(tx, job.key)
+      // A new epoch may lack the commits of the handler, so the job must run again. The read may show that epoch.
+      if (stored === undefined || job.session.isOutdated()) return true
+      completions.push({ job: stored, result: encoded })
+      return false
+    })
+    this.#cells.complete(tx, completions, this.#settings.keepMillis.completed > 0)
+    return lost
   }
 
   /** Requeues a job after its handler has failed. */
@@ -408,7 +414,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
             slots,
             handler: handle,
             open: (tx, entries, session) => this.#open(tx, entries, session),
-            complete: (tx, job, result) => this.#completeIn(tx, job, result),
+            complete: (tx, succeeded) => this.#completeIn(tx, succeeded),
             end: this.#endRun
           },
           concurrency,

@@ -64,7 +64,7 @@ const childrenOf = ({ id, queue }: JobRef): Key => {
 }
 
 export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
-  childrenOf(parent) + encode([isSettled, index])
+  childrenOf(parent) + encodePart(isSettled) + encodePart(index)
 
 export const lastPending = (parent: JobRef, limit: number): Range => ({
   ...keysAfter(childrenOf(parent) + encodePart(false)),
@@ -74,14 +74,34 @@ export const lastPending = (parent: JobRef, limit: number): Range => ({
 
 export const hasPending = (tx: TxView, parent: JobRef): boolean => tx.range(lastPending(parent, 1)).length > 0
 
-/** What `settle` and `hasPending` read. After a write of its own, a transaction reads one entry more (`readMerged.ts`). */
+const byParent = <A extends JobRef>(links: ReadonlyArray<A>): Iterable<ReadonlyArray<A>> =>
+  Map.groupBy(links, childrenOf).values()
+
+/**
+ * What `settle` and `parentsToChange` read, unless a parent's last pending child is among these jobs. After a write of its
+ * own, a transaction reads one entry more (`readMerged.ts`).
+ */
 export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
   const links = records.flatMap(({ parents = [] }) => parents)
-  const parents = new Map(links.map((link) => [childrenOf(link), link]))
   return {
     keys: links.map((link) => childKey(link, false, link.index)),
-    ranges: Array.from(parents.values(), (parent) => lastPending(parent, 2))
+    ranges: Array.from(byParent(links), ([parent]) => lastPending(parent!, 2))
   }
+}
+
+/** Returns each parent once that must not start, or has no pending child left after these have ended. */
+export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): ReadonlyArray<Settled> => {
+  if (settled.length === 0) return settled
+  return Array.from(byParent(settled)).flatMap((ended) => {
+    const failed = ended.find(({ failure }) => failure !== undefined)
+    if (failed !== undefined) return [failed]
+    const parent = ended[0]!
+    const [last] = tx.peek(lastPending(parent, 2))
+    if (last === undefined || !tx.hasWritten(last.key)) return hasPending(tx, parent) ? [] : [parent]
+    // One read that gets past all these children. It comes with the parent, which may start now.
+    tx.prefetch([new JobCells(parent.queue).jobs + encodePart(parent.id)], [lastPending(parent, 2 * ended.length + 1)])
+    return tx.range(lastPending(parent, ended.length + 1)).length > 0 ? [] : [parent]
+  })
 }
 
 export const forgetChildren = (tx: TxView, { name }: JobCells, id: string): void => {

@@ -59,21 +59,31 @@ export const join = (tx: TxView, cells: JobCells, record: JobRecord): JobRecord 
   return { ...record, state: "blocked", position }
 }
 
-/** Gives slots to the next jobs of a group, after one with this record has left its slot or the wait queue. */
-export const leave = (tx: TxView, cells: JobCells, { group, position, slot: freed }: JobRecord): void => {
-  if (group === undefined || (freed === undefined && position === undefined)) return
+/**
+ * Lets a job leave its slot or the wait queue, and gives slots to the next jobs of its group. `remove` deletes or replaces
+ * the cells of the job that it is given.
+ */
+export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job: StoredJob) => void): void => {
+  const { group, position, slot: freed } = job.record
+  if (group === undefined) return remove(job)
   const first = (): StoredJob | undefined => cells.listJobs(tx, "blocked", firstOf(cells, group.key))[0]
-  const admit = (job: StoredJob, slot: number): void => {
-    const { position: _, ...record } = job.record
-    cells.replace(tx, job, { ...job, record: { ...record, state: "waiting", ready: startMillis(tx), slot } })
+  const admit = (next: StoredJob, slot: number): void =>
+    cells.replace(tx, next, {
+      ...next,
+      record: { ...next.record, state: "waiting", ready: startMillis(tx), position: undefined, slot }
+    })
+  const heir = freed === undefined ? undefined : first()
+  // Between jobs with the same limit, the slot changes hands, and its cell stays as it is.
+  if (freed !== undefined && heir?.record.group!.concurrency === group.concurrency) {
+    remove(withSlot(job, undefined))
+    return admit(withSlot(heir, freed), freed)
   }
-  let job = first()
-  // Between jobs with the same limit, the slot changes hands and nothing else changes.
-  if (job !== undefined && freed !== undefined && job.record.group!.concurrency === group.concurrency)
-    return admit(job, freed)
-  for (; job !== undefined; job = first()) {
-    const slot = freeSlot(tx, cells, job.record.group!)
+  remove(job)
+  for (let next = position === undefined ? heir : first(); next !== undefined; next = first()) {
+    const slot = freeSlot(tx, cells, next.record.group!)
     if (slot === undefined) return
-    admit(job, slot)
+    admit(next, slot)
   }
 }
+
+const withSlot = (job: StoredJob, slot: number | undefined): StoredJob => ({ ...job, record: { ...job.record, slot } })
