@@ -122,6 +122,8 @@ export const scheduleLaws: ReadonlyArray<Law> = [
       const jobs = make("law-schedule-input")
       for (const interval of [0, 0.5, Number.POSITIVE_INFINITY])
         yield* expectRefusal(jobs.repeat("a", interval, 1), "InvalidInput", /interval/)
+      // As a caller without types would.
+      yield* expectRefusal(jobs.repeat("a", "0 7 * * *" as "1 second", 1), "InvalidInput", /Cron\.parseUnsafe/)
       yield* expectRefusal(jobs.repeat("a", 1, 1, { start: "soon" }), "InvalidInput", /no date/)
       yield* expectRefusal(jobs.repeat("a", 1, 1, { start: 2, end: 1 }), "InvalidInput", /before it starts/)
     })

@@ -8,6 +8,7 @@ import type {
   CommitRequest,
   Committed,
   Conflict,
+  Entry,
   RangeCheck,
   ReadCheck,
   Refused,
@@ -187,12 +188,12 @@ export const readReplies = (
 
 const readTaken = (from: Reader): Committed => {
   const version = from.number()
-  const taken = Array.from({ length: from.array() }, () =>
-    Array.from({ length: from.array() / 2 }, () => ({
-      key: from.text(),
-      cell: { value: new Value(from.bytes()!), version }
-    }))
-  )
+  const taken = Array.from({ length: from.array() }, () => {
+    const moved: Array<Entry> = []
+    for (let left = from.array(); left > 0; left -= 2)
+      moved.push({ key: from.text(), cell: { value: new Value(from.bytes()!), version } })
+    return moved
+  })
   return { _tag: "Committed", version, taken }
 }
 

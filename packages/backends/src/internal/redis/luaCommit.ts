@@ -67,6 +67,11 @@ local replies = {}
 -- The conflict of a request, or nil. Its reads are BATCH[from] to BATCH[to], then come the number of its ranges and these.
 local function validate(from, to)
   local keys, changedRanges, dependsOn = nil, nil, -1
+  if to - from > 3 * HASH_COUNT then
+    local read = {}
+    for j = from, to, 3 do read[#read + 1] = BATCH[j] end
+    rangeFunctions().load(read)
+  end
   for j = from, to, 3 do
     local expected, after = BATCH[j + 1], BATCH[j + 2]
     if after >= 0 then

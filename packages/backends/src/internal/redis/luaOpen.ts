@@ -57,7 +57,8 @@ local function hashOf(k)
   local found = hashes[k]
   if not found then
     local a, b, c, d, e, f, g, h, i = byte(k, -9, -1)
-    local s = (a or 0) + (b or 0) + (c or 0) + (d or 0) + (e or 0) + (f or 0) + (g or 0) + (h or 0) + (i or 0)
+    local s = i and a + b + c + d + e + f + g + h + i
+      or (a or 0) + (b or 0) + (c or 0) + (d or 0) + (e or 0) + (f or 0) + (g or 0) + (h or 0)
     found = KEYS[7 + (s + (s - s % 16) / 16) % HASH_COUNT]
     hashes[k] = found
   end

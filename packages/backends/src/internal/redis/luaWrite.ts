@@ -30,32 +30,27 @@ if isNewHistory then
   call('XADD', TOUCHED, format('%.0f-1', versionBefore), '', mpack({}))
 end
 if version > versionBefore then
-  local sets, dels, addedKeys, removedKeys = {}, {}, {}, {}
+  local sets, dels, addedKeys, removedKeys, added, removed = {}, {}, {}, {}, 0, 0
   for j = 1, #changed do
     local k = changed[j]
-    local r = currentCells[k]
+    local r, h = currentCells[k], hashes[k] or hashOf(k)
     if r then
-      local h = hashOf(k)
       local list = sets[h]
       if not list then
         list = {}
         sets[h] = list
       end
-      list[#list + 1] = k
-      list[#list + 1] = r
-      if not cellsBefore[k] then
-        addedKeys[#addedKeys + 1] = 0
-        addedKeys[#addedKeys + 1] = k
-      end
+      local n = #list
+      list[n + 1], list[n + 2] = k, r
+      if not cellsBefore[k] then addedKeys[added + 1], addedKeys[added + 2], added = 0, k, added + 2 end
     elseif cellsBefore[k] then
-      local h = hashOf(k)
       local list = dels[h]
       if not list then
         list = {}
         dels[h] = list
       end
       list[#list + 1] = k
-      removedKeys[#removedKeys + 1] = k
+      removedKeys[removed + 1], removed = k, removed + 1
     end
   end
   local function callInParts(command, key, list)

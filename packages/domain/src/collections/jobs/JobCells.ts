@@ -20,6 +20,7 @@ import { encodeString } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Range } from "../../core/commits/Commit.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
 import { CancelledRuns } from "./control/CancelledRuns.ts"
 import { FailureLog } from "./failures/FailureLog.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
@@ -193,6 +194,12 @@ export class JobCells {
   activeJob(tx: TxView, key: Key): StoredJob | undefined {
     const entry = tx.get(key)
     return entry && this.jobOfEntry(tx, "active", { key, value: entry })
+  }
+
+  /** The same for a run of this process. It does not decode the key again if the entry is still the one that it took. */
+  activeJobOf(tx: TxView, { entry, id, key, record }: ActiveJob<unknown>): StoredJob | undefined {
+    const isSame = entry !== undefined && isCopy(entry.value) && tx.get(key) === entry.value
+    return isSame ? { id, value: decodeJob(entry.value).value, record } : this.activeJob(tx, key)
   }
 
   /** Returns the job of an entry. `undefined` if it is gone, which can't be if the transaction has read the entry. */

@@ -8,7 +8,7 @@ import * as Result from "effect/Result"
 import * as Struct from "effect/Struct"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell, Entry } from "../../core/commits/Commit.ts"
-import { successor } from "../../core/keys/Key.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { RequestId } from "../../sessions/ClientRequests.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
@@ -259,21 +259,23 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   /** Decodes the jobs that the store has made active. Those that were removed since are left out. */
   #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
     const cells = this.#cells
-    const found = entries.flatMap((entry) => {
+    const found: Array<{ readonly key: Key; readonly cell: Cell | undefined; readonly job: StoredJob }> = []
+    for (const entry of entries) {
       const cell = "cell" in entry ? entry.cell : undefined
       const job =
         cell !== undefined && isCopy(cell.value)
           ? cells.jobOfEntry(tx, "active", { key: entry.key, value: cell.value })
           : cells.activeJob(tx, entry.key)
-      return job === undefined ? [] : [{ key: entry.key, cell, job }]
-    })
+      if (job !== undefined) found.push({ key: entry.key, cell, job })
+    }
     const values = this.#base.convertAll(found, ({ job }) => this.#decode(tx, job))
-    return found.flatMap(({ cell, job, key }, i): ReadonlyArray<ActiveJob<A> | Unreadable> => {
+    const opened = found.map(({ cell, job, key }, i) => {
       const read = values[i]!
-      if (read._tag === "Success") return [this.#activeJob(tx, job, read.success, session, cell)]
+      if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
       const stored = cells.activeJob(tx, key)
-      return stored === undefined ? [] : [this.#leaveUnreadable(tx, stored, read.failure)]
+      return stored && this.#leaveUnreadable(tx, stored, read.failure)
     })
+    return opened.filter((each) => each !== undefined)
   }
 
   #leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
@@ -286,9 +288,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     { id, record }: StoredJob,
     value: A,
     session: Sessions.Session,
-    entry: Cell | undefined
+    entry: Cell | undefined,
+    key = this.#cells.listKey(id, record)
   ): ActiveJob<A> {
-    const key = this.#cells.listKey(id, record)
     return {
       id,
       label: labelOf(id),
@@ -326,7 +328,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     const completions: Array<Completion> = []
     const lost = succeeded.filter(({ job, result }) => {
       const encoded = this.#settings.result?.encode(result)
-      const stored = this.#cells.activeJob(tx, job.key)
+      const stored = this.#cells.activeJobOf(tx, job)
       // A new epoch may lack the commits of the handler, so the job must run again. The read may show that epoch.
       if (stored === undefined || job.session.isOutdated()) return true
       completions.push({ job: stored, result: encoded })

@@ -84,14 +84,17 @@ export const combineTakes = (takes: ReadonlyArray<Take>): Iterable<Take> => {
 export const resolveTakes = (writes: ReadonlyArray<Write>, taken: Taken | undefined): ReadonlyArray<Write> => {
   if (taken === undefined) return writes
   let count = 0
-  return writes.flatMap((write) =>
-    write._tag === "Take"
-      ? taken[count++]!.flatMap(({ cell, key }): ReadonlyArray<Write> => [
-          { _tag: "Delete", key: sourceOf(write, key) },
-          ...(write.to === undefined ? [] : [{ _tag: "Set" as const, key, value: cell.value }])
-        ])
-      : write
-  )
+  const resolved: Array<Write> = []
+  for (const write of writes) {
+    if (write._tag !== "Take") resolved.push(write)
+    else {
+      for (const { cell, key } of taken[count++]!) {
+        resolved.push({ _tag: "Delete", key: sourceOf(write, key) })
+        if (write.to !== undefined) resolved.push({ _tag: "Set", key, value: cell.value })
+      }
+    }
+  }
+  return resolved
 }
 
 /** Whether a commit changed a key of [start, end). */

@@ -345,11 +345,12 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   assume(key: Key, cell: Cell | undefined): void {
     const isFirstAttempt = this.parent === undefined && this.transaction.number === 1
-    if (!isFirstAttempt || this.engine.sync !== undefined || this.journal.find(key) !== undefined) return
-    const entry = new JournalEntry(key)
+    if (!isFirstAttempt || this.engine.sync !== undefined) return
+    // An operation that runs again after a fetch finds its entries, but they have forgotten their cells.
+    const entry = this.journal.find(key) ?? this.journal.addEntry(new JournalEntry(key))
+    if (entry.known || entry.kind !== WriteKind.none) return
     entry.base = cell
     entry.known = true
-    this.journal.addEntry(entry)
   }
 
   private ownValue(entry: JournalEntry): Value {

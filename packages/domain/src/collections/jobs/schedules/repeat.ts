@@ -15,7 +15,15 @@ import type { JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
 import { cronOf, storedCron } from "./StoredCron.ts"
 import { scheduledId, type StoredSchedule, timeAfter, timeAfterReplacing, unlessEnded } from "./StoredSchedule.ts"
 
+/** Five or six fields, which no duration has. */
+const cronPattern = /^\s*\S+(\s+\S+){4,5}\s*$/
+
 const intervalOf = (given: Duration.Input): number => {
+  // It can come from callers without types.
+  if (typeof given === "string" && cronPattern.test(given)) {
+    const text = JSON.stringify(given)
+    throw invalidInput(`A schedule takes a Cron or an interval, not the string ${text}. Use Cron.parseUnsafe(${text})`)
+  }
   const millis = millisOf("The interval of a schedule", given)
   if (Number.isSafeInteger(millis) && millis > 0) return millis
   throw invalidInput(`The interval of a schedule must be a whole number of milliseconds above 0, not ${millis}`)
