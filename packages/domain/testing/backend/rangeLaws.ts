@@ -144,6 +144,19 @@ export const rangeLaws: ReadonlyArray<Law> = [
   rangeCheckLaw("a key in it was deleted", "conflicts", deleteKey("cc")),
   rangeCheckLaw("a range over it was deleted", "conflicts", deleteRange("a", "z")),
   rangeCheckLaw("a key was appended in it", "conflicts", append("c", 0, "1")),
+  law("a checked range conflicts with a commit of many keys only if one of them is in it", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      const version = yield* writeKeys(client, ["a"])
+      yield* writeKeys(client, [...Array.from({ length: 10 }, (_, i) => `many${i}`), "zone5"])
+      const ranges = ["many0", "any", "zone", "zone6"].map((start) => ({ start, end: `${start}~`, version }))
+      const reply = expectConflict(yield* client.commitOne({ ranges, writes: [set("x", "1")] }))
+      assert.deepEqual(
+        reply.ranges.map(({ start }) => start),
+        ["many0", "zone"]
+      )
+    })
+  ),
   rangeCheckLaw("a key at its end was written", "is still valid", set("d", "1"), set("a", "1"), deleteKey("e")),
   rangeCheckLaw("nothing in it was written", "is still valid", set("y", "1")),
   rangeCheckLaw("an absent key of it was deleted", "is still valid", deleteKey("bb"), set("y", "1")),

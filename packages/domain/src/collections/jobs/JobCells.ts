@@ -19,8 +19,7 @@ import { fromCounter, Value } from "../../core/values/Value.ts"
 import { encodeString } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import type { Range } from "../../core/commits/Commit.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
+import type { Cell, Range } from "../../core/commits/Commit.ts"
 import { CancelledRuns } from "./control/CancelledRuns.ts"
 import { FailureLog } from "./failures/FailureLog.ts"
 import { IdleWorkers } from "./IdleWorkers.ts"
@@ -79,6 +78,14 @@ export const listPositionOf = (
 /** A job with its id. */
 export interface StoredJob extends JobContent {
   readonly id: string
+}
+
+/** What a process remembers of a take (`ActiveJob.ts`). */
+interface TakenJob {
+  readonly id: string
+  readonly record: JobRecord
+  readonly key: Key
+  readonly entry: Cell | undefined
 }
 
 interface JobPage {
@@ -197,7 +204,7 @@ export class JobCells {
   }
 
   /** The same for a run of this process. It does not decode the key again if the entry is still the one that it took. */
-  activeJobOf(tx: TxView, { entry, id, key, record }: ActiveJob<unknown>): StoredJob | undefined {
+  activeJobOf(tx: TxView, { entry, id, key, record }: TakenJob): StoredJob | undefined {
     const isSame = entry !== undefined && isCopy(entry.value) && tx.get(key) === entry.value
     return isSame ? { id, value: decodeJob(entry.value).value, record } : this.activeJob(tx, key)
   }
