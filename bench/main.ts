@@ -15,8 +15,8 @@ import { keep } from "./latest.ts"
 import type { Measure, Subject, Workload } from "./lib.ts"
 import { collect, passes, table, type Repetition, type Result } from "./report.ts"
 
-/** Time limit for one subject in seconds, including warm-up and preparation. */
-const MAX_SUBJECT_SECONDS = 180
+/** Time limit for one subject in seconds, including warm-up and preparation. Adding a million jobs takes minutes. */
+const MAX_SUBJECT_SECONDS = 600
 
 const { positionals, values: options } = parseArgs({
   options: {
