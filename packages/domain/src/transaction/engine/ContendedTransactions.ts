@@ -5,8 +5,9 @@ import type { Key } from "../../core/keys/Key.ts"
 /** A transaction that had conflicts. */
 export interface ContendedTransaction {
   readonly label: string
+  /** One more than its conflicts. Attempts that ended in a wait don't count. */
   readonly attempts: number
-  /** Time from its first conflict to its end. */
+  /** Time from its first conflict to its end, without the waits of `Tx.retry`. */
   readonly millis: number
   /** The first keys that others changed. At most {@link maxContendedKeys}. */
   readonly keys: ReadonlyArray<Key>

@@ -53,6 +53,11 @@ export interface Conflicts {
   local: number
   foreign: number
   readonly startMillis: number
+  /** Conflicts before the last wait. */
+  earlier: number
+  /** The time spent in waits that have ended, and when the present one began. Waiting is not slowness. */
+  waitedMillis: number
+  waitsSinceMillis: number | undefined
   /** The time of the first conflict with another process since the last wait. */
   foreignSinceMillis: number
   /** The state of the caller's retry policy. */
@@ -177,9 +182,19 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   forgetLosses(): void {
     const { conflicts } = this
     if (conflicts === undefined) return
+    conflicts.earlier += conflicts.local + conflicts.foreign
+    conflicts.waitsSinceMillis = this.clock().currentTimeMillisUnsafe()
     conflicts.local = conflicts.foreign = 0
     conflicts.policyStep = undefined
     this.footprint = undefined
+  }
+
+  /** Called after a wait, also after one that was interrupted. */
+  endWait(): void {
+    const { conflicts } = this
+    if (conflicts?.waitsSinceMillis === undefined) return
+    conflicts.waitedMillis += this.clock().currentTimeMillisUnsafe() - conflicts.waitsSinceMillis
+    conflicts.waitsSinceMillis = undefined
   }
 
   /** Lets the next transaction look for what this one has waited for. */

@@ -147,6 +147,9 @@ const makeConflicts = (transaction: RunningTransaction): Conflicts => ({
   local: 0,
   foreign: 0,
   startMillis: transaction.clock().currentTimeMillisUnsafe(),
+  earlier: 0,
+  waitedMillis: 0,
+  waitsSinceMillis: undefined,
   foreignSinceMillis: 0,
   policyStep: undefined
 })

@@ -193,12 +193,16 @@ const transactOn = (
   })
 }
 
-const reportConflicts = (transaction: RunningTransaction, { keys, startMillis }: Conflicts): void => {
-  const { engine, label = "a transaction without a name", number: attempts } = transaction
+const reportConflicts = (transaction: RunningTransaction, conflicts: Conflicts): void => {
+  transaction.endWait()
+  const { engine, label = "a transaction without a name" } = transaction
+  const { earlier, foreign, keys, local, startMillis, waitedMillis } = conflicts
+  const attempts = earlier + local + foreign + 1
   const first: Array<Key> = []
   for (const key of keys) if (first.push(key) === maxContendedKeys) break
   const endedMillis = transaction.clock().currentTimeMillisUnsafe()
-  engine.contended.add({ label, attempts, millis: endedMillis - startMillis, keys: first, endedMillis })
+  const millis = endedMillis - startMillis - waitedMillis
+  engine.contended.add({ label, attempts, millis, keys: first, endedMillis })
 }
 
 /** Requeues what a commit took whose caller was interrupted before the outcome arrived. */
@@ -309,6 +313,7 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
     return changed
   })
   return Effect.flatMap(announced, () => {
+    transaction.endWait()
     transaction.endAttempt()
     transaction.number++
     transaction.reason = "retry"
