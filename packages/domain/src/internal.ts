@@ -34,3 +34,7 @@ export { Backlog, burstFactor, defaultMaxQueueMillis } from "./backend/Backlog.t
 export { OnWait } from "./transaction/run/OnWait.ts"
 export type { JobsForClients } from "./collections/jobs/JobsImpl.ts"
 export type { QueueForClients } from "./collections/queue/QueueImpl.ts"
+export * as InspectCollections from "./inspect/collections.ts"
+export * as InspectMaps from "./inspect/maps.ts"
+export * as InspectProcesses from "./inspect/processes.ts"
+export * as InspectTopics from "./inspect/topics.ts"

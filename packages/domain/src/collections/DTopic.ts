@@ -30,7 +30,7 @@ import { liveItems } from "./Items.ts"
 import { inSmallSteps, nextPageLength } from "./scan.ts"
 import { encodeStamp, KeyOf } from "./schema/Key.ts"
 import type { Migration } from "./schema/SchemaRegistry.ts"
-import { type Cursor, cursorOf, cursorValue, positionOf, tagOf } from "./topic/Cursor.ts"
+import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf, tagOf } from "./topic/Cursor.ts"
 import { maxPageMessages, Retention } from "./topic/Retention.ts"
 
 export { migration, type Migration } from "./schema/SchemaRegistry.ts"
@@ -152,7 +152,7 @@ class Impl<A> implements DTopic<A, any> {
     this.name = base.name
     this.#base = base
     this.#names = new KeyOf(Schema.String, `the subscriptions of topic ${JSON.stringify(base.name)}`)
-    this.#subscriptionPrefix = base.index + encodePart("subscription")
+    this.#subscriptionPrefix = subscriptionPrefixOf(base.index)
     this.#committedEnd = base.items + placeholderStamp(0)
     this.#retention = new Retention(base)
     // Handles with different times to live sweep past different messages.

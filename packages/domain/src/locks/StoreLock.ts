@@ -9,6 +9,7 @@
  * conflicting ticket to go, without polling. A free lock on a path of depth d costs d range reads, d + 1 puts and d + 1
  * deletes.
  */
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
@@ -95,6 +96,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       Operation.make(this.store, `lock.${name}.status`, (tx) =>
         lockOps
           .list(tx, this.prefix)
+          .map(({ since: _, ...status }) => status)
           .toSorted((a, b) => Number(a.state === "waits") - Number(b.state === "waits") || a.stamp - b.stamp)
           .toSorted((a, b) => (pathText(a.path) < pathText(b.path) ? -1 : Number(pathText(a.path) > pathText(b.path))))
       )
@@ -268,7 +270,8 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
           const stampsOf = (held: ReadonlyArray<object>) => treeLocksOf(engine, held).map(({ stamp }) => stamp)
           const holding = requester.client === undefined ? stampsOf(Context.get(fiber.context, Lock.Holding)) : []
           const owner = options.owner ?? ownerOf(session, fiber)
-          const cleanup: Unlock = { kind: "unlock", tree: prefix, nodes, holding, owner, nonce }
+          const since = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
+          const cleanup: Unlock = { kind: "unlock", tree: prefix, nodes, holding, owner, since, nonce }
           // Only while it waits, a request also stores the locks of its scope or its client, because these may be many.
           const waiting: Unlock = { ...cleanup, holding: stampsOf(heldLocksOf(fiber)) }
           return ask({ tree: name, prefix, store, engine }, requester, cleanup, waiting)

@@ -27,7 +27,7 @@ export const Lease = Context.Reference<Duration.Input | undefined>("@weft/domain
   defaultValue: () => undefined
 })
 
-/** What `weft lock list` calls this process, such as `billing on host 3`. Default: a part of its session's id. */
+/** What the web page, `weft clients` and `weft lock list` call this process, such as `billing on host 3`. Default: a part of its session's id. */
 export const Owner = Context.Reference<string | undefined>("@weft/domain/Sessions/Owner", {
   defaultValue: () => undefined
 })

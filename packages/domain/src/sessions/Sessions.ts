@@ -36,7 +36,7 @@ import { Fences } from "../transaction/run/LockFences.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
 import { leaseOf, OfClient, type Session } from "./sessionContext.ts"
-import { Lease, newEpoch, SessionEnd } from "./SessionEnd.ts"
+import { Lease, newEpoch, Owner, SessionEnd } from "./SessionEnd.ts"
 import { cleanUpOrphans, type ForUser, orphanRanges, remove, runCleanup } from "./afterSession.ts"
 import * as sessionOps from "./sessionOps.ts"
 import { withDefaultPolicy } from "../transaction/engine/Policy.ts"
@@ -141,12 +141,13 @@ const openSession = <Id>(
     const { engine }: StoreShape = yield* store
     const leaseMillis = yield* leaseOf(lease ?? (yield* Lease), engine.backend.capabilities.failoverMillis)
     const id = givenId ?? Cells.ownPrefix(engine.user) + (yield* yield* SessionNames)
+    const name = yield* Owner
     const clock = yield* Clock.Clock
     const sentMillis = yield* monotonicMillis
     const origin = yield* Operation.make(store, "session.open", (tx) => {
       refuseDuringRestore(tx)
       const origin = sessionOps.tokenOrigin(tx, Number(clock.currentTimeNanosUnsafe() / 1000n))
-      sessionOps.open(tx, id, leaseMillis)
+      sessionOps.open(tx, id, leaseMillis, name)
       return origin
     })
     const session = new OpenSession(id, leaseMillis, engine, origin)

@@ -72,6 +72,7 @@ const kinds: Kinds = {
       nodes: Schema.Array(Schema.Struct({ node: StoredKey, mode: Schema.Literals([0, 1, 2, 3, 4]) })),
       holding: Keys,
       owner: Schema.String,
+      since: Schema.optional(Schema.Finite),
       nonce: Schema.String,
       upgrades: Schema.optional(StoredKey)
     }),

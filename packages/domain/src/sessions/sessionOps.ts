@@ -14,8 +14,8 @@ import { retry, type TxView } from "../transaction/run/TxView.ts"
 /** Returns whether the session still exists. Adds it to the read set. */
 export const exists = (tx: TxView, sid: string): boolean => tx.get(Cells.existsKey(sid)) !== undefined
 
-export const open = (tx: TxView, sid: string, leaseMillis?: number): void => {
-  tx.set(Cells.existsKey(sid), Cells.existsValue(leaseMillis))
+export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: string): void => {
+  tx.set(Cells.existsKey(sid), Cells.existsValue(leaseMillis, name))
   tx.set(Cells.heartbeatKey(sid), Cells.heartbeatValue(0))
 }
 

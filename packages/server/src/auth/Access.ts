@@ -152,8 +152,9 @@ export class Access {
     if (!this.#mayOpenSessions || !isCovered(this.#sessions, only(key))) return false
     if (key.startsWith(cleanup)) return this.mayLeave(key, value)
     const sid = sessionOf(key, exists) ?? sessionOf(key, heartbeat)
-    const isOfSession = sid !== undefined && (key === Cells.existsKey(sid) || key === Cells.heartbeatKey(sid))
-    return isOfSession && Number.isSafeInteger(toCounter(value))
+    if (sid === undefined) return false
+    if (key === Cells.existsKey(sid)) return Cells.existsOf(value) !== undefined
+    return key === Cells.heartbeatKey(sid) && Number.isSafeInteger(toCounter(value))
   }
 
   /** Whether the user may leave this cleanup action to others, because it may do the same itself. */

@@ -4,6 +4,7 @@
  * tag tells their messages apart: it has the time of publishing and some random bits. Imported messages have none. `""` is before all messages.
  */
 import { fromBytes, type Key, Stamp, toBytes } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom } from "../../core/keys/KeyDecode.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecBytes, headerBytes, withHeader } from "../../core/values/ValueCodec.ts"
@@ -13,6 +14,15 @@ export type Cursor = Key
 /** Makes the tag of a message. `random` is from 0 to 1. Tags compare as their times do. */
 export const tagOf = (nowMillis: number, random: number): number =>
   Math.max(0, Math.floor(nowMillis)) * 1024 + Math.floor(random * 1024)
+
+/** When the message of a cursor was published, by the clock of its publisher. Imported messages don't say. */
+export const publishedMillisOf = (cursor: Cursor): number | undefined => {
+  const { tag } = positionOf(cursor)
+  return tag === undefined ? undefined : Math.floor(tag / 1024)
+}
+
+/** The cursors of a topic's subscriptions are below this key. `index` is the key `(name, false)` of the topic. */
+export const subscriptionPrefixOf = (index: Key): Key => index + encodePart("subscription")
 
 /** Returns the position that readers get for the cursor of a message. */
 export const positionOf = (cursor: Cursor): Stamp => {

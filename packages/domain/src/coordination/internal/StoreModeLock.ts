@@ -6,6 +6,7 @@
  * earlier requests are granted and its compatibility function agrees. Each waiter watches the request before it. The
  * first waiter watches the holders. Nothing polls. A release is one commit and wakes at most two waiters.
  */
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type { ModeLock, ModeOptions, ModeStatus, NamedStatus } from "../CoordinationTypes.ts"
@@ -245,7 +246,8 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
                 : []
             )
           const named = owner ?? ownerOf(requester.session, fiber)
-          return ask(requester, { mode, weight, owner: named, holding })
+          const since = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
+          return ask(requester, { mode, weight, owner: named, since, holding })
         },
         (tx, { nonce, session, stamp }) => {
           const records = Cells.modesRecordPrefix(session.id)

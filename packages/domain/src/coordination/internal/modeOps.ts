@@ -29,7 +29,7 @@ export interface StoredRequest extends Cells.StoredModeRequest {
 }
 
 /** Fields of a request that the caller chooses. */
-export type RequestFields = Pick<Cells.StoredModeRequest, "mode" | "weight" | "owner" | "holding">
+export type RequestFields = Pick<Cells.StoredModeRequest, "mode" | "weight" | "owner" | "since" | "holding">
 
 const readRequest = (tx: TxView, queue: LockQueue, key: Key): Cells.StoredModeRequest | undefined => {
   const value = tx.get(key)
@@ -82,8 +82,8 @@ const append = (
   const index = tx.nextIndex()
   const cleanup: Ticket = { kind: "ticket", prefix: queue.prefix, nonce }
   tx.append(Cells.modesRecordPrefix(sid), index, "", cleanupValue(cleanup))
-  const { holding, mode, owner, weight } = fields
-  const value = { sid, mode, weight, granted, owner, holding, definition: queue.definition }
+  const { holding, mode, owner, since, weight } = fields
+  const value = { sid, mode, weight, granted, owner, since, holding, definition: queue.definition }
   tx.append(queue.prefix, index, "", Cells.toValue(value))
   return index
 }

@@ -43,6 +43,8 @@ export interface StoredModeRequest {
   readonly weight: number
   readonly granted: boolean
   readonly owner: string
+  /** When the request was made, by the clock of its process. Only people look at it. */
+  readonly since?: number | undefined
   readonly holding: ReadonlyArray<Key>
   /** Must be the same for all requests in the queue, except for a semaphore. */
   readonly definition: string

@@ -4,7 +4,7 @@
  *
  * | cell | key | use |
  * |---|---|---|
- * | exists | `(null, "session", false, sid)` | the lease, written once, deleted at the end. Every request under the session reads it |
+ * | exists | `(null, "session", false, sid)` | the lease and the name of the process, written once, deleted at the end. Every request under the session reads it |
  * | heartbeat | `(null, "session", true, sid)` | written every quarter of a lease. Only observers read it |
  * | cleanup action | `(null, "session", null, sid, ...)` | one for each thing to release when the session ends |
  *
@@ -98,10 +98,31 @@ export const trySidOf = (key: Key, prefix: Key): string | undefined => {
   }
 }
 
-/** A session that does not say how long its lease is has 1. */
-export const existsValue = (leaseMillis = 1): Value => fromCounter(Math.ceil(leaseMillis))
+/** Characters of a process's name that its session keeps. Every observer reads them. */
+const maxNameLength = 100
+
+/** A session that does not say how long its lease is has 1. `name` is for people who look at the store. */
+export const existsValue = (leaseMillis = 1, name?: string): Value =>
+  name === undefined
+    ? fromCounter(Math.ceil(leaseMillis))
+    : jsonValue([Math.ceil(leaseMillis), name.slice(0, maxNameLength)])
+
+/** Decodes an `exists` cell. `undefined` if it is malformed. */
+export const existsOf = (value: Value): { readonly leaseMillis: number; readonly name?: string } | undefined => {
+  const counter = toCounter(value)
+  if (counter !== undefined) return Number.isSafeInteger(counter) ? { leaseMillis: counter } : undefined
+  try {
+    // JSON has up to 6 bytes for a character.
+    const stored = value.size <= 8 * maxNameLength ? jsonOf(value) : undefined
+    const [leaseMillis, name] = Array.isArray(stored) ? stored : []
+    return Number.isSafeInteger(leaseMillis) && typeof name === "string" ? { leaseMillis, name } : undefined
+  } catch {
+    return undefined
+  }
+}
+
 export const leaseOf = (value: Value): number | undefined => {
-  const millis = toCounter(value) ?? 1
+  const millis = existsOf(value)?.leaseMillis ?? 1
   return millis > 1 ? millis : undefined
 }
 
@@ -153,6 +174,8 @@ export interface Unlock {
   readonly holding: ReadonlyArray<Key>
   /** Name to show in errors and in `status`. */
   readonly owner: string
+  /** When the request was made, by the clock of its process. Only people look at it. */
+  readonly since?: number | undefined
   /** Identifies the request until its stamp is known. */
   readonly nonce: string
   /** Stamp of the request that this one upgrades. */

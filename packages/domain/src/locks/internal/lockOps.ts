@@ -296,7 +296,10 @@ const blocksUpgrade = (
 /** Returns all tickets of a tree, for `status`. */
 export const list = (tx: TxView, tree: Key) => {
   // By stamp. A request may have thousands of tickets, and its state depends on all of them.
-  const known = new Map<Key, { readonly owner: string; readonly state: "holds" | "waits" }>()
+  const known = new Map<
+    Key,
+    { readonly owner: string; readonly since: number | undefined; readonly state: "holds" | "waits" }
+  >()
   return tx.range({ start: tree, end: prefixEnd(tree) }).map(({ key, value }) => {
     const { mode, node, stamp } = Cells.ticketOf(key, tree)
     if (!known.has(stamp)) {
@@ -304,6 +307,7 @@ export const list = (tx: TxView, tree: Key) => {
       const holds = request !== undefined && latestBlocker(tx, tree, request.cleanup.nodes, stamp) === undefined
       known.set(stamp, {
         owner: request?.cleanup.owner ?? "a session that has ended",
+        since: request?.cleanup.since,
         state: holds ? "holds" : "waits"
       })
     }
