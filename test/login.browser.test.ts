@@ -60,8 +60,8 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
     const [first, second, other] = await Promise.all([servePage("secret"), servePage("second"), serveOtherSite()])
     const page = await browser.newPage()
     page.setDefaultTimeout(120_000)
-    // The tiles show what has come over the WebSocket.
-    const awaitData = () => page.waitForSelector(".tile")
+    // This needs a response of the server.
+    const awaitData = () => page.getByText("Nothing is wrong").waitFor()
 
     await page.goto(first)
     expect(await submit(page, "wrong")).toBe(401)
@@ -72,7 +72,7 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
     await page.goto(second)
     expect(await submit(page, "second")).toBe(303)
     await awaitData()
-    expect(await (await page.goto(first))!.text()).not.toContain("/login")
+    expect(await (await page.goto(first))!.text()).not.toContain("password")
     await awaitData()
 
     // The other site has the same host, so the browser sends the cookie. With "no-referrer" it sends `Origin: null`.

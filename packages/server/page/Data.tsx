@@ -1,191 +1,207 @@
 /** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
-import { useState } from "preact/hooks"
-import type { CollectionStatus, Part, Row } from "../src/protocol/AdminRpcs.ts"
-import { call, usePoll } from "./client.ts"
-import { shortNumber, time } from "./format.ts"
+import { useEffect, useRef } from "preact/hooks"
+import type { By, Collection, Part, Row, Rows, Status } from "../src/protocol/AdminAnswers.ts"
+import { usePoll } from "./client.ts"
+import { EntryPanel } from "./EntryPanel.tsx"
+import { count, duration, isTime, text } from "./format.ts"
+import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Pages, Table, Tabs } from "./parts.tsx"
+import { go, link, type Params } from "./route.ts"
 
-const pageRows = 50
+export const Collections = ({ collections }: Pick<Status, "collections">) => (
+  <Table
+    rows={collections}
+    columns={[
+      { title: "collection", cell: ({ name }) => name },
+      {
+        title: "kind",
+        class: "wide",
+        cell: ({ kind, problem }) => (
+          <span class="muted">
+            {kind} {problem && `· ${problem}`}
+          </span>
+        )
+      },
+      { title: "size", class: "number", cell: ({ parts: [first] }) => first?.count !== undefined && count(first.count) }
+    ]}
+    keyOf={({ name }) => name}
+    linkOf={({ name }) => link("data", { name })}
+    empty="There is no collection that you may read. Each is here from its first write on."
+  />
+)
 
-export const Data = ({ name, part }: { readonly name: string | undefined; readonly part: string | undefined }) => {
-  const { problem, value: collections } = usePoll("collections", (admin) => admin["Admin.collections"]())
-  const [filter, setFilter] = useState("")
-  if (collections === undefined) return <p class="empty">{problem ?? "Loading…"}</p>
-  if (collections.length === 0)
-    return <p class="empty">The store has no collections yet. Each is here from its first write on.</p>
-  const shown = collections.filter((each) => each.name.toLowerCase().includes(filter.toLowerCase()))
-  const chosen = collections.find((each) => each.name === name)
-  return (
-    <div class="browser">
-      <nav class="card" aria-label="Collections">
-        <input
-          type="search"
-          placeholder="Filter"
-          aria-label="Filter collections"
-          value={filter}
-          onInput={(event) => setFilter(event.currentTarget.value)}
-        />
-        <ul>
-          {shown.map((each) => (
-            <li key={each.name}>
-              <a href={linkTo(each.name)} aria-current={each.name === name ? "page" : undefined}>
-                <span>{each.name}</span>{" "}
-                <small>
-                  {each.kind}
-                  {countOf(each)}
-                </small>
-              </a>
-            </li>
-          ))}
-        </ul>
-      </nav>
-      {chosen === undefined ? (
-        <p class="empty">Choose a collection.</p>
-      ) : (
-        <Collection key={chosen.name} collection={chosen} part={part} />
-      )}
-    </div>
-  )
-}
-
-const linkTo = (name: string, part?: string): string =>
-  `#data/${encodeURIComponent(name)}${part === undefined ? "" : `/${encodeURIComponent(part)}`}`
-
-/** How much the first part contains, and how many jobs are dead, because those need attention. */
-const countOf = ({ parts }: CollectionStatus): string => {
-  const count = parts[0]?.count
-  const dead = parts.find(({ name }) => name === "dead")?.count ?? 0
-  return (count === undefined ? "" : ` · ${shortNumber(count)}`) + (dead === 0 ? "" : ` · ${shortNumber(dead)} dead`)
-}
-
-const Collection = ({
-  collection,
-  part
-}: {
-  readonly collection: CollectionStatus
-  readonly part: string | undefined
-}) => {
-  const { name, parts, problem } = collection
-  const chosen = parts.find((each) => each.name === part) ?? parts[0]
-  return (
-    <section class="card">
-      <h2>{name}</h2>
-      {parts.length < 2 ? null : (
-        <nav class="tabs" aria-label="Parts">
-          {parts.map((each) => (
-            <a key={each.name} href={linkTo(name, each.name)} aria-current={each === chosen ? "page" : undefined}>
-              {each.name}
-              {each.count === undefined ? "" : ` ${shortNumber(each.count)}`}
-            </a>
-          ))}
-        </nav>
-      )}
-      {chosen === undefined ? (
-        <p class="empty">{problem}</p>
-      ) : (
-        <Rows key={chosen.name} collection={name} part={chosen} />
-      )}
-    </section>
-  )
-}
-
-const Rows = ({ collection, part }: { readonly collection: string; readonly part: Part }) => {
-  // The last row of each page before this one.
-  const [before, setBefore] = useState<ReadonlyArray<string>>([])
-  const [failed, setFailed] = useState<string>()
-  const after = before.at(-1)
-  const at = { collection, part: part.name }
-  const {
-    problem,
-    refresh,
-    value: rows
-  } = usePoll(`${collection} ${part.name} ${after}`, (admin) =>
-    admin["Admin.rows"]({ ...at, limit: pageRows, ...(after === undefined ? {} : { after }) })
-  )
-  if (rows === undefined) return <p class="empty">{problem ?? "Loading…"}</p>
-  const change = (id: string, action: "retry" | "remove") => {
-    if (action === "remove" && !confirm("Remove this row permanently?")) return
-    void call((admin) => admin["Admin.change"]({ ...at, id, action })).then((problem) => {
-      setFailed(problem)
-      refresh()
-    })
-  }
+export const Data = ({ params, status: { collections } }: { readonly status: Status; readonly params: Params }) => {
+  const chosen = collections.find(({ name }) => name === params.name)
+  if (chosen !== undefined) return <OneCollection key={chosen.name} collection={chosen} params={params} />
+  if (params.name !== undefined) return <Empty>There is no collection “{params.name}” that you may read.</Empty>
   return (
     <>
-      {(failed ?? problem) === undefined ? null : (
-        <p role="alert" class="problem">
-          {failed ?? problem}
-        </p>
-      )}
-      {rows.length === 0 ? (
-        <p class="empty">Nothing here.</p>
-      ) : (
-        <Table rows={rows} actions={part.actions} change={change} />
-      )}
-      <p class="pages">
-        <button type="button" disabled={before.length === 0} onClick={() => setBefore(before.slice(0, -1))}>
-          Back
-        </button>
-        <button type="button" disabled={rows.length < pageRows} onClick={() => setBefore([...before, rows.at(-1)!.id])}>
-          More
-        </button>
-      </p>
+      <Heading title="Data" />
+      <Card>
+        <Collections collections={collections} />
+      </Card>
     </>
   )
 }
 
-interface TableProps {
-  readonly rows: ReadonlyArray<Row>
-  readonly actions: Part["actions"]
-  readonly change: (id: string, action: "retry" | "remove") => void
-}
-
-/** Up to this length, words stay whole. */
-const maxWhole = 24
-
-const Table = ({ actions, change, rows }: TableProps) => {
-  const names = [...new Set(rows.flatMap(({ cells }) => Object.keys(cells)))]
+const OneCollection = ({ collection, params }: { readonly collection: Collection; readonly params: Params }) => {
+  const { kind, name, parts, problem } = collection
+  const part = parts.find((each) => each.name === params.part) ?? parts[0]
+  const here = { ...params, entry: undefined }
+  const tabs = parts.map((each) => ({
+    title: each.name,
+    to: link("data", { name, part: each.name }),
+    isCurrent: each === part,
+    count: each.count === undefined ? undefined : count(each.count)
+  }))
+  const size = parts.length === 1 && part?.count !== undefined ? ` · ${count(part.count)} ${part.name}` : ""
   return (
-    <div class="wide">
-      <table class="rows">
-        <thead>
-          <tr>
-            {names.map((name) => (
-              <th key={name}>{name}</th>
-            ))}
-            {actions.length === 0 ? null : <th />}
-          </tr>
-        </thead>
-        <tbody>
-          {rows.map(({ cells, id }) => (
-            <tr key={id}>
-              {names.map((name) => {
-                const shown = text(cells[name])
-                return (
-                  <td key={name} data-name={name}>
-                    <code class={shown.length > maxWhole ? "long" : undefined}>{shown}</code>
-                  </td>
-                )
-              })}
-              {actions.length === 0 ? null : (
-                <td class="actions">
-                  {actions.map((action) => (
-                    <button key={action} type="button" onClick={() => change(id, action)}>
-                      {action === "retry" ? "Retry" : "Remove"}
-                    </button>
-                  ))}
-                </td>
-              )}
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </div>
+    <>
+      <Heading title={name} note={kind + size} />
+      {kind === "DTopic" && part !== undefined && <Subscriptions collection={name} />}
+      <Card {...(kind === "DTopic" && { title: "Newest messages" })}>
+        {parts.length > 1 && <Tabs tabs={tabs} />}
+        {part === undefined ? <Empty>{problem}</Empty> : <Contents collection={collection} part={part} here={here} />}
+      </Card>
+      {params.entry !== undefined && part !== undefined && (
+        <EntryPanel key={params.entry} collection={name} part={part} id={params.entry} back={link("data", here)} />
+      )}
+    </>
   )
 }
 
-const isDate = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/
+/** In the address, an index has a prefix, because one may be called `key`. */
+const byText = (by: By | undefined) => (typeof by === "object" ? `index:${by.index}` : by)
+const byOf = (by: string | undefined): By | undefined =>
+  by?.startsWith("index:") === true ? { index: by.slice("index:".length) } : by === "key" ? by : undefined
 
-const text = (value: unknown): string => {
-  if (typeof value !== "string") return value === undefined ? "" : JSON.stringify(value)
-  return isDate.test(value) ? time(new Date(value)) : value
+const Search = ({ here, indexes }: { readonly here: Params; readonly indexes: ReadonlyArray<string> }) => {
+  const form = useRef<HTMLFormElement>(null)
+  const input = useRef<HTMLInputElement>(null)
+  // On a phone, the keyboard would hide the data.
+  useEffect(() => void (matchMedia("(pointer: fine)").matches && input.current!.focus()), [])
+  useEffect(() => void (input.current!.value = here.search ?? ""), [here.search])
+  const submit = (event: Event) => {
+    event.preventDefault()
+    const given = new FormData(form.current!)
+    const [search, by] = ["search", "by"].map((name) => String(given.get(name) ?? "") || undefined)
+    go(link("data", { name: here.name, search, by }))
+  }
+  return (
+    <form class="search" role="search" ref={form} onSubmit={submit}>
+      <input
+        ref={input}
+        type="search"
+        name="search"
+        aria-label="Find"
+        autocomplete="off"
+        autocapitalize="off"
+        placeholder={`Find by ${new Intl.ListFormat("en", { type: "disjunction" }).format(["key", ...indexes])}`}
+      />
+      {indexes.length > 0 && (
+        <select name="by" aria-label="Where to look" value={here.by ?? ""} onChange={submit}>
+          <option value="">anywhere</option>
+          <option value="key">key</option>
+          {indexes.map((index) => (
+            <option key={index} value={byText({ index })}>
+              {index}
+            </option>
+          ))}
+        </select>
+      )}
+      <button type="submit">Find</button>
+    </form>
+  )
 }
+
+const columnsOf = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): ReadonlyArray<Column<Row>> =>
+  [...new Set(rows.flatMap((row) => Object.keys(row[group])))].map((title) => {
+    const valueIn = (row: Row) => (Object.hasOwn(row[group], title) ? row[group][title] : undefined)
+    const isNumber = title !== "key" && rows.every((row) => ["number", "undefined"].includes(typeof valueIn(row)))
+    return {
+      title,
+      class: isNumber ? "number stored" : "value stored",
+      cell: (row) => {
+        const value = valueIn(row)
+        return isTime(value) ? <time title={value}>{text(value)}</time> : text(value) || (title === "key" && '""')
+      }
+    }
+  })
+
+const actionsOf = (collection: string, { actions, name: part }: Part): ReadonlyArray<Column<Row>> => {
+  const buttons = ({ id }: Row) =>
+    actions.map((action) => (
+      <Action
+        key={action}
+        confirm={action === "remove" ? "Remove it permanently?" : undefined}
+        run={(admin) => admin["Admin.change"]({ collection, part, id, action })}
+        done={(wasThere) => (!wasThere ? "It was gone already." : action === "retry" ? "Requeued." : "Removed.")}
+      >
+        {action === "retry" ? "Retry" : "Remove"}
+      </Action>
+    ))
+  return actions.length === 0 ? [] : [{ title: "", class: "number actions", cell: buttons }]
+}
+
+const Contents = ({ collection: { kind, name }, here, part }: { collection: Collection; part: Part; here: Params }) => {
+  const { cursor, search } = here
+  const question = { collection: name, part: part.name, cursor, search, by: byOf(here.by) }
+  const answer = usePoll(question, (admin) => admin["Admin.rows"](question))
+  const isMap = kind === "DMap"
+  const indexes = useRef<ReadonlyArray<string>>([])
+  indexes.current = answer.value?.indexes ?? indexes.current
+  const table = ({ by, next, rows, warning }: Rows) => (
+    <>
+      <Alert tone="warn">{warning}</Alert>
+      <Table
+        rows={rows}
+        columns={[...columnsOf(rows, "cells"), ...columnsOf(rows, "fields"), ...(isMap ? [] : actionsOf(name, part))]}
+        // An entry occurs once for each of its index keys.
+        keyOf={({ id }, i) => (isMap ? `${i} ${id}` : id)}
+        linkOf={isMap ? ({ id }) => link("data", { ...here, entry: id }) : undefined}
+        empty={search === undefined ? "Nothing here." : `Nothing begins with “${search}”. Capitals count.`}
+      />
+      <Pages
+        first={cursor && link("data", { ...here, cursor: undefined })}
+        next={next && link("data", { ...here, by: search === undefined ? here.by : byText(by), cursor: next })}
+      />
+    </>
+  )
+  return (
+    <>
+      {isMap && <Search here={here} indexes={indexes.current} />}
+      <Loaded answer={answer}>{table}</Loaded>
+    </>
+  )
+}
+
+const Subscriptions = ({ collection }: { readonly collection: string }) => (
+  <Card title="Subscribers">
+    <Loaded answer={usePoll(collection, (admin) => admin["Admin.subscriptions"]({ collection }))}>
+      {(subscriptions) => (
+        <Table
+          rows={subscriptions}
+          columns={[
+            { title: "subscription", class: "wide", cell: ({ name }) => name },
+            {
+              title: "unread",
+              class: "number",
+              cell: ({ hasMore, unread }) => `${count(unread)}${hasMore ? " or more" : ""}`
+            },
+            {
+              title: "behind by",
+              class: "number",
+              cell: ({ lagMillis, unread }) =>
+                lagMillis === undefined ? (
+                  <span class="muted">{unread === 0 ? "up to date" : "unknown"}</span>
+                ) : (
+                  duration(lagMillis)
+                )
+            }
+          ]}
+          keyOf={({ name }) => name}
+          empty="This topic has no subscription."
+        />
+      )}
+    </Loaded>
+  </Card>
+)

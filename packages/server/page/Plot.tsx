@@ -18,10 +18,13 @@ interface Props {
   readonly lines: ReadonlyArray<Line>
 }
 
-const height = 170
+const height = 140
 
 /** With fewer values, each is shown as a point. */
-const maxPoints = 10
+const maxPoints = 2
+
+/** The shortest time that a plot shows. */
+const minSeconds = 60
 
 const theme = matchMedia("(prefers-color-scheme: dark)")
 
@@ -31,6 +34,7 @@ const clock = (seconds: number): string => time(new Date(seconds * 1000)).slice(
 
 const optionsOf = (width: number, { lines, unit }: Props): UPlot.Options => {
   const axis = {
+    font: `11px ${getComputedStyle(document.documentElement).fontFamily}`,
     stroke: () => colorOf("--muted"),
     grid: { stroke: () => colorOf("--grid"), width: 1 },
     ticks: { show: false }
@@ -38,25 +42,35 @@ const optionsOf = (width: number, { lines, unit }: Props): UPlot.Options => {
   return {
     width,
     height,
-    legend: { live: true },
+    legend: { live: true, markers: { width: 0, fill: (_, i) => `var(${lines[i - 1]?.color})` } },
     cursor: { y: false },
-    scales: { y: { range: (_, __, max) => [0, Math.max(1, max) * 1.1] } },
+    padding: [8, 28, 0, 0],
+    scales: {
+      x: { range: (_, min, max) => (max === null ? [0, 1] : [Math.min(min, max - minSeconds), max]) },
+      y: { range: (_, __, max) => [0, Math.max(1, max) * 1.1] }
+    },
     axes: [
-      { ...axis, space: 80, size: 28, values: (_, ticks) => ticks.map((tick) => clock(tick)) },
-      { ...axis, size: 64, values: (_, ticks) => ticks.map((tick) => `${tick} ${unit}`.trim()) }
+      { ...axis, grid: { show: false }, space: 90, size: 26, values: (_, ticks) => ticks.map((tick) => clock(tick)) },
+      {
+        ...axis,
+        space: 28,
+        size: unit === "" ? 44 : 64,
+        values: (_, ticks) => ticks.map((tick) => `${tick} ${unit}`.trim())
+      }
     ],
     series: [
       { value: (_, seconds: number | null) => (seconds === null ? "" : clock(seconds)) },
       ...lines.map(({ color, label }) => ({
         label,
-        width: 2,
+        width: 1.5,
+        fill: () => `${colorOf(color)}1c`,
         stroke: () => colorOf(color),
         // A line needs two values, so a few values are shown as points.
         points: {
           show: (plot: UPlot, i: number) =>
             Array.from(plot.data[i]!).filter((value) => value !== null).length < maxPoints
         },
-        spanGaps: true,
+        spanGaps: unit !== "",
         value: (_: UPlot, value: number | null) =>
           value === null ? "–" : `${Math.round(value * 100) / 100} ${unit}`.trim()
       }))
@@ -86,12 +100,24 @@ export const Plot = (props: Props) => {
     const made = plot.current!
     made.setData(data)
     // The legend shows the latest values, until somebody points at others.
-    if (made.cursor.idx === null || made.cursor.idx === undefined) made.setLegend({ idx: props.times.length - 1 })
+    if (props.times.length > 0 && (made.cursor.idx ?? undefined) === undefined)
+      made.setLegend({ idx: props.times.length - 1 })
   }, [props.times])
   return (
-    <section class="card">
+    <section class={props.times.length === 0 ? "card plot unmeasured" : "card plot"}>
       <h2>{props.title}</h2>
       <div ref={box} role="img" aria-label={props.title} />
     </section>
+  )
+}
+
+/** A line without axes, for a row of a table. */
+export const Sparkline = ({ values }: { readonly values: ReadonlyArray<number> }) => {
+  const most = Math.max(1, ...values)
+  const points = values.map((value, i) => `${(60 * i) / Math.max(1, values.length - 1)},${15 - (14 * value) / most}`)
+  return (
+    <svg class="sparkline" viewBox="0 0 60 16" aria-hidden="true">
+      <polyline points={points.join(" ")} />
+    </svg>
   )
 }

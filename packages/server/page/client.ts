@@ -1,35 +1,38 @@
-/** Connects the web page to its server, and has hooks by which the views get their data. */
+/** Connects the web page to its server, and has the hook by which the views get their data. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Cause from "effect/Cause"
 import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import * as Schedule from "effect/Schedule"
-import * as Stream from "effect/Stream"
-import * as Context from "effect/Context"
+import * as FetchHttpClient from "effect/http/FetchHttpClient"
+import * as HttpClient from "effect/http/HttpClient"
 import * as RpcClient from "effect/rpc/RpcClient"
-import type { RpcClientError } from "effect/rpc/RpcClientError"
-import * as RpcSerialization from "effect/rpc/RpcSerialization"
+import { RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
-import * as Socket from "effect/socket/Socket"
+import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { useEffect, useState } from "preact/hooks"
+import { StoreError } from "@weft/domain/StoreError"
 import { AdminRpcs } from "../src/protocol/AdminRpcs.ts"
 
-/** The calls of `AdminRpcs`. */
-export class Admin extends Context.Service<
-  Admin,
-  RpcClient.RpcClient<RpcGroup.Rpcs<typeof AdminRpcs>, RpcClientError>
->()("@weft/server/page/Admin") {}
+class Admin extends Context.Service<Admin, RpcClient.RpcClient<RpcGroup.Rpcs<typeof AdminRpcs>, RpcClientError>>()(
+  "@weft/server/page/Admin"
+) {}
 
-const url = (): string => `${location.protocol === "https:" ? "wss" : "ws"}://${location.host}/rpc`
+export type Call<A> = (admin: Admin["Service"]) => Effect.Effect<A, StoreError | RpcClientError>
 
 const runtime = ManagedRuntime.make(
   Layer.effect(Admin, RpcClient.make(AdminRpcs)).pipe(
-    Layer.provide(RpcClient.layerProtocolSocket({ retryTransientErrors: true })),
-    Layer.provide(Socket.layerWebSocket(Effect.sync(url))),
-    Layer.provide(Socket.layerWebSocketConstructorGlobal),
-    Layer.provide(RpcSerialization.layerJson)
+    Layer.provide(
+      RpcClient.layerProtocolHttp({
+        url: new URL("rpc", location.href).href,
+        // The login has ended. The server answers this address with its form now.
+        transformClient: HttpClient.tap(({ status }) => Effect.sync(() => status === 401 && location.reload()))
+      })
+    ),
+    Layer.provide([FetchHttpClient.layer, RpcSerialization.layerJson])
   )
 )
 
@@ -41,54 +44,53 @@ export interface Answer<A> {
 
 const problemOf = (cause: Cause.Cause<unknown>): string => {
   const error = Cause.squash(cause)
-  return error instanceof Error ? error.message : String(error)
+  if (error instanceof StoreError) return error.reason.message
+  const isLost = error instanceof RpcClientError || Cause.isTimeoutError(error)
+  return isLost ? "The server does not answer" : error instanceof Error ? error.message : String(error)
 }
 
-/** Follows a stream for as long as the component is shown. Begins again a second after it has ended. */
-export const useStream = <A, E>(
-  make: (admin: Admin["Service"]) => Stream.Stream<A, E>,
-  onValue: (value: A) => void,
-  onProblem: (problem: string) => void
-): void =>
-  useEffect(() => {
-    const fiber = runtime.runFork(
-      Effect.flatMap(Admin, (admin) =>
-        Stream.runForEach(make(admin), (value) => Effect.sync(() => onValue(value))).pipe(
-          Effect.catchCause((cause) => Effect.sync(() => onProblem(problemOf(cause)))),
-          Effect.repeat(Schedule.spaced("1 second"))
-        )
-      )
-    )
-    return () => void runtime.runFork(Fiber.interrupt(fiber))
-  }, [])
+const changed = new EventTarget()
 
-/** Asks now and every two seconds. `key` names the question: a new one replaces the response. */
-export const usePoll = <A, E>(
-  key: string,
-  ask: (admin: Admin["Service"]) => Effect.Effect<A, E>
-): Answer<A> & { readonly refresh: () => void } => {
-  const [answer, setAnswer] = useState<Answer<A> & { readonly key: string }>({ key })
-  const [refreshCount, setRefreshCount] = useState(0)
+/**
+ * Asks now, every two seconds while the page is visible, and after each change that is made here. `key` names the
+ * question: a new one replaces the response.
+ */
+export const usePoll = <A>(key: unknown, ask: Call<A>): Answer<A> => {
+  const question = JSON.stringify(key)
+  const [answer, setAnswer] = useState<Answer<A> & { readonly question: string }>({ question })
   useEffect(() => {
     const show = Effect.flatMap(Admin, ask).pipe(
+      // Otherwise a server that hangs would look healthy.
+      Effect.timeout("20 seconds"),
       Effect.exit,
       Effect.map((exit) =>
         setAnswer((last) =>
           Exit.isSuccess(exit)
-            ? { key, value: exit.value }
-            : { key, value: last.key === key ? last.value : undefined, problem: problemOf(exit.cause) }
+            ? { question, value: exit.value }
+            : { question, value: last.question === question ? last.value : undefined, problem: problemOf(exit.cause) }
         )
       )
     )
-    const fiber = runtime.runFork(Effect.repeat(show, Schedule.spaced("2 seconds")))
-    return () => void runtime.runFork(Fiber.interrupt(fiber))
-  }, [key, refreshCount])
-  const refresh = () => setRefreshCount((count) => count + 1)
-  return answer.key === key ? { ...answer, refresh } : { refresh }
+    const again = Effect.suspend(() => (document.hidden ? Effect.void : show))
+    const start = () => runtime.runFork(Effect.andThen(show, Effect.schedule(again, Schedule.spaced("2 seconds"))))
+    let fiber = start()
+    const stop = () => void runtime.runFork(Fiber.interrupt(fiber))
+    const restart = () => {
+      stop()
+      fiber = start()
+    }
+    changed.addEventListener("change", restart)
+    return () => {
+      changed.removeEventListener("change", restart)
+      stop()
+    }
+  }, [question])
+  return answer.question === question ? answer : {}
 }
 
-/** Runs a call once, for a button. Returns why it failed, or `undefined`. */
-export const call = <A, E>(ask: (admin: Admin["Service"]) => Effect.Effect<A, E>): Promise<string | undefined> =>
-  runtime
-    .runPromiseExit(Effect.flatMap(Admin, ask))
-    .then((exit) => (Exit.isSuccess(exit) ? undefined : problemOf(exit.cause)))
+/** Runs a call once, for a button. Then all views ask again. */
+export const call = async <A>(ask: Call<A>): Promise<Answer<A>> => {
+  const exit = await runtime.runPromiseExit(Effect.flatMap(Admin, ask))
+  changed.dispatchEvent(new Event("change"))
+  return Exit.isSuccess(exit) ? { value: exit.value } : { problem: problemOf(exit.cause) }
+}

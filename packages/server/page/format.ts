@@ -15,9 +15,10 @@ export const shortNumber = (n: number): string => {
 export const bytes = (n: number): string =>
   n >= 1024 ** 3 ? `${(n / 1024 ** 3).toFixed(1)} GB` : `${Math.round(n / 1024 ** 2)} MB`
 
-/** `90 s`, `12 min`, `5.5 h`, `3.2 d`. */
+/** `250 ms`, `90 s`, `12 min`, `5.5 h`, `3.2 d`. */
 export const duration = (millis: number): string => {
   const seconds = millis / 1000
+  if (millis > 0 && millis < 1_000) return `${Math.round(millis)} ms`
   if (seconds < 100) return `${Math.round(seconds)} s`
   if (seconds < 6000) return `${Math.round(seconds / 60)} min`
   return seconds < 172_800 ? `${(seconds / 3600).toFixed(1)} h` : `${(seconds / 86_400).toFixed(1)} d`
@@ -36,3 +37,39 @@ export const time = (date: Date): string => {
   const [month, day, hour, minute, second] = rest.map((part) => String(part).padStart(2, "0"))
   return `${year}-${month}-${day} ${hour}:${minute}:${second}`
 }
+
+/** `1,234,567`. */
+export const count = (n: number): string => n.toLocaleString("en")
+
+/** `1 job`, `200 jobs`. */
+export const some = (n: number, noun: string): string => `${count(n)} ${noun}${n === 1 ? "" : "s"}`
+
+/** `5 min ago`, `in 3.2 d`. */
+export const relative = (millis: number): string => {
+  const ahead = millis - Date.now()
+  if (!Number.isFinite(ahead)) return "never"
+  if (Math.abs(ahead) < 1_000) return "now"
+  return ahead > 0 ? `in ${duration(ahead)}` : `${duration(-ahead)} ago`
+}
+
+const isoTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/
+
+export const isTime = (json: unknown): json is string =>
+  typeof json === "string" && isoTime.test(json) && !Number.isNaN(Date.parse(json))
+
+/** A value in one line. */
+export const text = (json: unknown): string => {
+  if (isTime(json)) return time(new Date(json))
+  return typeof json === "string" ? json : json === undefined ? "" : JSON.stringify(json)
+}
+
+export const isRecord = (json: unknown): json is Readonly<Record<string, unknown>> =>
+  typeof json === "object" && json !== null && !Array.isArray(json)
+
+/** `to: ada, subject: Hello` for a record, else as `text`. */
+export const summary = (json: unknown): string =>
+  isRecord(json)
+    ? Object.entries(json)
+        .map(([name, field]) => `${name}: ${text(field)}`)
+        .join(", ")
+    : text(json)

@@ -1,73 +1,125 @@
-/** The web page that a Weft server shows of its store. Has the header, and chooses the view by the page's address. */
-import { render } from "preact"
-import { useEffect, useState } from "preact/hooks"
-import { useStream } from "./client.ts"
+/** The web page of a Weft store. Has the navigation, and chooses the view by the page's address. */
+import { type ComponentChildren, render } from "preact"
+import type { Status } from "../src/protocol/AdminAnswers.ts"
+import { usePoll } from "./client.ts"
 import { Data } from "./Data.tsx"
-import { type History, Overview } from "./Overview.tsx"
-import { Locks, Spaces } from "./Waiting.tsx"
+import { shortNumber } from "./format.ts"
+import { Jobs } from "./Jobs.tsx"
+import { Load } from "./Load.tsx"
+import { Overview } from "./Overview.tsx"
+import { Alert, Badge, Empty, Notice } from "./parts.tsx"
+import { Clients, Locks, Spaces } from "./Processes.tsx"
+import { link, type Params, useRoute, type View } from "./route.ts"
 
-/** Seconds that the plots show. */
-const historySeconds = 300
+interface Props {
+  readonly status: Status
+  readonly view: string
+  readonly params: Params
+}
 
-const views = { overview: "Overview", data: "Data", locks: "Locks", tuples: "Tuples" } as const
+/** Queues, and collections, that the navigation names. Their views list all. */
+const maxListed = 12
 
-/** The view and its arguments, from the address: `#data/users/entries`. */
-const readRoute = () => location.hash.slice(1).split("/").map(decodeURIComponent)
+const Navigation = ({ params, status, view }: Props) => {
+  const { collections, hasSpaces, problems, queues, user } = status
+  const below = params.queue ?? params.name
+  const item = (to: View, title: string, badge?: ComponentChildren) => (
+    <a
+      href={link(to)}
+      class={view === to ? "within" : undefined}
+      aria-current={view === to && below === undefined ? "page" : undefined}
+    >
+      {title} {badge}
+    </a>
+  )
+  const child = (to: string, name: string, badge?: ComponentChildren) => (
+    <a key={to} class="child" href={to} aria-current={name === below ? "page" : undefined}>
+      <span>{name}</span> {badge}
+    </a>
+  )
+  const tone = problems[0]?.level === "error" ? "bad" : "warn"
+  return (
+    <nav aria-label="Views">
+      {item("overview", "Overview", problems.length > 0 && <Badge tone={tone}>{problems.length}</Badge>)}
+      {item("jobs", "Jobs")}
+      {queues
+        .slice(0, maxListed)
+        .map(({ counts: { dead }, name }) =>
+          child(link("jobs", { queue: name }), name, dead > 0 && <Badge tone="bad">{shortNumber(dead)}</Badge>)
+        )}
+      {item("data", "Data")}
+      {collections.slice(0, maxListed).map(({ name }) => child(link("data", { name }), name))}
+      {item("locks", "Locks")}
+      {hasSpaces && item("tuples", "Tuples")}
+      {item("clients", "Clients")}
+      {user === undefined && item("load", "Load")}
+    </nav>
+  )
+}
+
+const Content = ({ params, status, view }: Props) => {
+  switch (view) {
+    case "jobs":
+      return <Jobs status={status} params={params} />
+    case "data":
+      return <Data status={status} params={params} />
+    case "locks":
+      return <Locks />
+    case "tuples":
+      return <Spaces />
+    case "clients":
+      return <Clients />
+    case "load":
+      return <Load />
+    default:
+      return <Overview status={status} />
+  }
+}
 
 const App = () => {
-  const [route, setRoute] = useState(readRoute)
-  const [history, setHistory] = useState<History>([])
-  const [problem, setProblem] = useState<string>()
-  useEffect(() => {
-    const moved = () => setRoute(readRoute())
-    addEventListener("hashchange", moved)
-    return () => removeEventListener("hashchange", moved)
-  }, [])
-  useStream(
-    (admin) => admin["Admin.overview"]({ past: historySeconds }),
-    (state) => {
-      setProblem(undefined)
-      setHistory((last) => {
-        // The page shows only the newest list of slow transactions.
-        const past = last
-          .filter(({ atMillis }) => atMillis < state.atMillis)
-          .map((each) => ({ ...each, contended: [] }))
-        return [...past, state].slice(-historySeconds)
-      })
-    },
-    setProblem
-  )
-  const [view = "", name, part] = route
-  const now = history.at(-1)
+  const route = useRoute()
+  const { problem, value: status } = usePoll("status", (admin) => admin["Admin.status"]())
   return (
     <>
-      <header>
-        <h1>Weft</h1>
-        <nav aria-label="Views">
-          {Object.entries(views).map(([id, title]) => (
-            <a key={id} href={`#${id}`} aria-current={(view || "overview") === id ? "page" : undefined}>
-              {title}
-            </a>
-          ))}
-        </nav>
-        <p role="status">
-          <span class={problem === undefined && now !== undefined ? "dot good" : "dot bad"} />{" "}
-          {problem ?? (now === undefined ? "Connecting…" : `${now.store.name}, ${now.store.durability}`)}
-        </p>
-      </header>
-      <main>
-        {view === "data" ? <Data name={name} part={part} /> : null}
-        {view === "locks" ? <Locks /> : null}
-        {view === "tuples" ? <Spaces /> : null}
-        {view !== "" && view !== "overview" ? null : history.length < 2 ? (
-          <p class="empty">{problem ?? "Connecting…"}</p>
+      <aside>
+        <a class="brand" href={link("overview")}>
+          <svg viewBox="0 0 16 16" aria-hidden="true">
+            <path d="M1 5h14M1 11h14M5 1v14M11 1v14" />
+          </svg>
+          Weft
+        </a>
+        {status && <Navigation status={status} {...route} />}
+        {status && (
+          <p class="who">
+            <span class={problem === undefined ? "dot good" : "dot bad"} /> {status.store} ·{" "}
+            {status.user ?? "administrator"}
+            {status.mayWrite ? "" : " · reads only"}
+          </p>
+        )}
+      </aside>
+      <main class={problem === undefined ? undefined : "outdated"}>
+        <Alert>
+          {problem && `${problem}. ${status === undefined ? "Trying again…" : "What you see is outdated."}`}
+        </Alert>
+        {status === undefined ? (
+          problem === undefined && <Empty>Connecting…</Empty>
         ) : (
-          <Overview history={history} />
+          <Content status={status} {...route} />
         )}
       </main>
+      <Notice />
     </>
   )
 }
+
+// As on many sites, a slash leads to the search.
+addEventListener("keydown", (event) => {
+  const isTyping = event.target instanceof Element && event.target.matches("input, textarea, select")
+  const search = document.querySelector<HTMLInputElement>("input[type=search]")
+  if (event.key !== "/" || isTyping || search === null) return
+  event.preventDefault()
+  search.select()
+})
 
 const root = document.getElementById("app")!
 root.replaceChildren()

@@ -1,106 +1,96 @@
 /**
- * Shows the contents of any collection as tables of JSON for the admin web page, and changes single rows. It needs no
- * code of the applications that use the store, only the descriptions of collections that the store contains.
+ * Shows the contents of any collection as tables, and changes single rows. It needs no code of the applications that
+ * use the store, only the descriptions of collections that the store contains.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
-import type { Store } from "@weft/domain/Store"
 import type * as Catalog from "@weft/domain/Catalog"
-import type * as DJobs from "@weft/domain/DJobs"
 import type * as DQueue from "@weft/domain/DQueue"
+import { InspectTopics, toJsonBy } from "@weft/domain/internal"
 import { Stamp, type Part as KeyPart } from "@weft/domain/Key"
-import { JsonCodec, toJsonBy } from "@weft/domain/internal"
-import type { Row } from "../protocol/AdminRpcs.ts"
+import { type By, pageRows, type Row, type Rows } from "../protocol/AdminAnswers.ts"
+import { cut, dateOf, fieldsBy, fromId } from "./columns.ts"
+import { findEntries } from "./maps.ts"
+import type { EntryOf, Read } from "./Viewer.ts"
 
-type Read<A> = Effect.Effect<A, StoreError, Store>
-
-export interface Page {
-  /** The id of the last row that was shown. */
-  readonly after: string | undefined
-  readonly limit: number
+export interface Query {
+  /** `next` of the page before. */
+  readonly cursor?: string | undefined
+  readonly search?: string | undefined
+  readonly by?: By | undefined
 }
 
-/** A part of a collection, such as the entries of a map or the dead jobs of a queue. */
+/** A part of a collection, such as the entries of a map or the dead letters of a queue. */
 export interface Part {
   readonly name: string
   readonly count?: Read<number> | undefined
-  readonly rows: (page: Page) => Read<ReadonlyArray<Row>>
+  readonly rows: (query: Query) => Read<Rows>
   readonly retry?: ((id: string) => Read<boolean>) | undefined
   readonly remove?: ((id: string) => Read<boolean>) | undefined
 }
 
-/** Returns the parts of a collection, the most important one first. */
+const limit = pageRows
+
+/** One more row than a page tells whether it is the last one. */
+const pageOf = (rows: ReadonlyArray<Row>): Rows => ({
+  rows: rows.slice(0, limit),
+  next: rows.length > limit ? rows[limit - 1]!.id : undefined
+})
+
+const firstOf = (rows: ReadonlyArray<Row>): Rows => ({
+  rows: rows.slice(0, limit),
+  warning: rows.length > limit ? `These are the first ${limit}.` : undefined
+})
+
+// A stored key Schema encodes to parts, or it would not have been accepted.
+const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec<KeyPart, unknown>, id)
+
+const isAny = (count: number) => count > 0
+
+/** Returns the parts of a collection, the most important one first. `jobs.ts` shows job queues. */
 export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Part> => {
-  const value = { encode: entry.toJson }
-  const key = jsonOf(entry.key)
+  const fields = (value: unknown) => fieldsBy(entry)(Result.succeed(value))
+  const single = (value: Read<Row["fields"]>): ReadonlyArray<Part> => [
+    { name: "value", rows: () => Effect.map(value, (fields) => ({ rows: [{ id: "", cells: {}, fields }] })) }
+  ]
   switch (entry.kind) {
     case "DMap": {
       const { handle } = entry
-      const rows: Part["rows"] = ({ after, limit }) =>
-        Effect.map(
-          handle.results({ limit, ...(after === undefined ? {} : { after: key.decode(after) as KeyPart }) }),
-          (found) =>
-            found.map(([k, result]) => ({
-              id: JSON.stringify(key.encode(k)),
-              cells: {
-                key: key.encode(k),
-                value: Result.isSuccess(result) ? value.encode(result.success) : result.failure.reason.message
-              }
-            }))
-        )
-      const remove = (id: string) => Effect.map(handle.removeMany([key.decode(id) as KeyPart]), (count) => count > 0)
-      return [{ name: "entries", count: handle.size, rows, remove }]
+      const remove = (id: string) => Effect.flatMap(keyOf(entry, id), (key) => handle.removeMany([key]))
+      const rows = (query: Query) => findEntries(entry, query)
+      return [{ name: "entries", count: handle.size, rows, remove: (id) => Effect.map(remove(id), isAny) }]
     }
-    case "DSet": {
-      const { handle } = entry
-      const rows: Part["rows"] = ({ after, limit }) =>
-        Effect.map(
-          handle.values({ limit, ...(after === undefined ? {} : { after: key.decode(after) as KeyPart }) }),
-          (found) =>
-            found.map((each) => ({ id: JSON.stringify(key.encode(each)), cells: { element: key.encode(each) } }))
-        )
-      return [{ name: "elements", count: handle.size, rows, remove: (id) => handle.remove(key.decode(id) as KeyPart) }]
-    }
+    case "DSet":
+      return [setPart(entry)]
     case "DQueue":
     case "DPriorityQueue":
-      return queueParts(entry.handle, value)
+      return queueParts(entry.handle, fields)
     case "DJobs":
-      return jobStates.map((state) => jobPart(entry.handle, state, value))
+      return []
     case "DList": {
-      const { handle } = entry
-      const rows: Part["rows"] = ({ after, limit }) => {
-        const from = after === undefined ? 0 : Number(after) + 1
-        return Effect.map(handle.values({ from, until: from + limit }), (found) =>
-          found.map((each, i) => ({ id: String(from + i), cells: { index: from + i, value: value.encode(each) } }))
-        )
-      }
-      return [{ name: "items", count: handle.size, rows }]
+      const rows = Effect.fnUntraced(function* ({ cursor }: Query) {
+        const from = cursor === undefined ? 0 : (yield* fromId(Schema.Int, cursor)) + 1
+        const found = yield* entry.handle.values({ from, until: from + limit + 1 })
+        return pageOf(found.map((each, i) => ({ id: `${from + i}`, cells: { index: from + i }, fields: fields(each) })))
+      })
+      return [{ name: "items", count: entry.handle.size, rows }]
     }
-    case "DTopic": {
-      const { handle } = entry
-      const subscriptions = Effect.map(handle.subscriptions, (names) =>
-        names.map((name) => ({ id: name, cells: { name } }))
-      )
-      return [
-        { name: "messages", rows: ({ limit }) => Effect.map(handle.values(limit), toNumberedRows(value)) },
-        { name: "subscriptions", rows: () => subscriptions }
-      ]
-    }
+    case "DTopic":
+      return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }]
     case "DCounter":
     case "DDoc":
     case "DRef":
     case "DStruct": {
-      // The stores of these collections have one value. Its type depends on the kind.
+      // These collections have one value. Its type depends on the kind.
       const get: Read<unknown> = entry.handle.get
-      const shown = (found: unknown) =>
-        value.encode(entry.kind === "DStruct" ? fieldsThatAreSet(found) : (found ?? null))
-      return [{ name: "value", rows: () => Effect.map(get, (found) => [{ id: "", cells: { value: shown(found) } }]) }]
+      return single(
+        Effect.map(get, (found) => fields(entry.kind === "DStruct" ? fieldsThatAreSet(found) : (found ?? null)))
+      )
     }
     case "DBytes":
-      return [{ name: "size", rows: () => Effect.map(entry.handle.size, (bytes) => [{ id: "", cells: { bytes } }]) }]
+      return single(Effect.map(entry.handle.size, (bytes) => ({ bytes })))
   }
 }
 
@@ -108,99 +98,57 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Part> => {
 const fieldsThatAreSet = (record: unknown): object =>
   Object.fromEntries(Object.entries(record as object).filter(([, field]) => field !== undefined))
 
-const queueParts = (queue: DQueue.DQueue<unknown>, value: Pick<Json, "encode">): ReadonlyArray<Part> => {
-  const undelivered = (found: ReadonlyArray<DQueue.Undelivered<unknown>>): ReadonlyArray<Row> =>
-    found.map(({ deliveries, dueMillis, failure, stamp, value: item }) => ({
-      id: JSON.stringify([stamp.version, stamp.index]),
-      cells: {
-        value: Option.match(item, {
-          onNone: () => "(written by a newer version of the application)",
-          onSome: value.encode
-        }),
-        deliveries,
-        ...(failure === undefined ? {} : { error: failure }),
-        ...(dueMillis === undefined ? {} : { due: dateOf(dueMillis) })
-      }
+const setPart = (entry: EntryOf<"DSet">): Part => ({
+  name: "elements",
+  count: entry.handle.size,
+  rows: Effect.fnUntraced(function* ({ cursor }) {
+    const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
+    const found = (yield* entry.handle.values({ after, limit: limit + 1 })).map(toJsonBy(entry.key))
+    return pageOf(found.map((each) => ({ id: JSON.stringify(each), cells: { element: cut(each) }, fields: {} })))
+  }),
+  remove: (id) => Effect.flatMap(keyOf(entry, id), entry.handle.remove)
+})
+
+const newestMessages = (entry: EntryOf<"DTopic">, cursor: string | undefined): Read<Rows> =>
+  Effect.map(InspectTopics.newest(entry.handle, limit, cursor), ({ messages, next }) => ({
+    next,
+    rows: messages.map(({ publishedMillis, value }, i) => ({
+      id: String(i),
+      cells: publishedMillis === undefined ? {} : { published: dateOf(publishedMillis) },
+      fields: fieldsBy(entry)(value)
     }))
+  }))
+
+const stampOf = (id: string) =>
+  Effect.map(fromId(Schema.Tuple([Schema.Int, Schema.Int]), id), ([version, index]) => new Stamp(version, index))
+
+const queueParts = (queue: DQueue.DQueue<unknown>, fields: (value: unknown) => Row["fields"]): ReadonlyArray<Part> => {
+  const rowOf = ({ deliveries, dueMillis, failure, stamp, value }: DQueue.Undelivered<unknown>): Row => ({
+    id: JSON.stringify([stamp.version, stamp.index]),
+    cells: {
+      deliveries,
+      ...(failure === undefined ? {} : { error: failure }),
+      ...(dueMillis === undefined ? {} : { due: dateOf(dueMillis) })
+    },
+    fields: Option.match(value, {
+      onNone: () => ({ unreadable: "A newer version of the application has written it" }),
+      onSome: fields
+    })
+  })
+  const waiting = Effect.map(queue.values(limit + 1), (found) =>
+    firstOf(found.map((each, i) => ({ id: String(i), cells: { position: i + 1 }, fields: fields(each) })))
+  )
   return [
-    { name: "waiting", count: queue.size, rows: ({ limit }) => Effect.map(queue.values(limit), toNumberedRows(value)) },
-    { name: "delayed", rows: ({ limit }) => Effect.map(queue.delayed(limit), undelivered) },
+    { name: "waiting", count: queue.size, rows: () => waiting },
+    { name: "delayed", rows: () => Effect.map(queue.delayed(limit + 1), (found) => firstOf(found.map(rowOf))) },
     {
       name: "dead",
-      rows: ({ after, limit }) =>
-        Effect.map(
-          queue.deadLetters({ limit, ...(after === undefined ? {} : { after: stampOf(after) }) }),
-          undelivered
-        ),
-      retry: (id) => Effect.map(queue.reviveDeadLetters([stampOf(id)]), (count) => count > 0),
-      remove: (id) => Effect.map(queue.clearDeadLetters([stampOf(id)]), (count) => count > 0)
+      rows: Effect.fnUntraced(function* ({ cursor }) {
+        const after = cursor === undefined ? {} : { after: yield* stampOf(cursor) }
+        return pageOf((yield* queue.deadLetters({ limit: limit + 1, ...after })).map(rowOf))
+      }),
+      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.reviveDeadLetters([stamp]), isAny)),
+      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.clearDeadLetters([stamp]), isAny))
     }
   ]
 }
-
-const jobStates = ["waiting", "active", "delayed", "blocked", "dead", "cancelled", "completed"] as const
-
-const jobPart = (jobs: DJobs.DJobs<unknown, unknown>, state: DJobs.State, value: Pick<Json, "encode">): Part => ({
-  name: state,
-  count: Effect.map(jobs.counts, (counts) => counts[state]),
-  rows: ({ after, limit }) =>
-    Effect.gen(function* () {
-      const last = after === undefined ? undefined : Option.getOrUndefined(yield* jobs.get(after))
-      const found = yield* jobs.list(state, { limit, ...(last === undefined ? {} : { after: last }) })
-      return found.map((job) => ({
-        id: job.id,
-        cells: {
-          id: job.id,
-          value: Option.match(job.value, {
-            onNone: () => "(written by a newer version of the application)",
-            onSome: value.encode
-          }),
-          attempts: job.attempts,
-          ...(job.progress === undefined ? {} : { progress: job.progress }),
-          ...(job.failure === undefined ? {} : { error: job.failure }),
-          added: dateOf(job.addedMillis),
-          ...(job.finishedMillis === undefined ? {} : { finished: dateOf(job.finishedMillis) })
-        }
-      }))
-    }),
-  ...(state === "waiting" || state === "active" ? {} : { retry: jobs.retry }),
-  remove: jobs.remove
-})
-
-/** Rows of values that have no key. */
-const toNumberedRows = (value: Pick<Json, "encode">) => (found: ReadonlyArray<unknown>) =>
-  found.map((each, i): Row => ({ id: String(i), cells: { position: i + 1, value: value.encode(each) } }))
-
-/** Returns a time as a string. Times without an end, such as those of `Duration.infinity`, are no dates. */
-export const dateOf = (millis: number): string =>
-  Math.abs(millis) <= 8.64e15 ? new Date(Math.floor(millis)).toISOString() : "never"
-
-const stampOf = (id: string): Stamp => {
-  const [version, index] = parseId(id) as readonly [number, number]
-  return new Stamp(version, index)
-}
-
-interface Json {
-  readonly encode: (value: unknown) => Schema.Json
-  readonly decode: (text: string) => unknown
-}
-
-/** Converts keys to JSON, and rows' ids back to keys. */
-const jsonOf = (schema: Schema.Codec<unknown, unknown> = Schema.Unknown): Json => {
-  const decode = Schema.decodeUnknownOption(JsonCodec.of(schema))
-  return {
-    encode: toJsonBy(schema),
-    decode: (text) => Option.getOrThrowWith(decode(parseId(text)), () => invalidId(text))
-  }
-}
-
-const parseId = (text: string): unknown => {
-  try {
-    return JSON.parse(text)
-  } catch {
-    throw invalidId(text)
-  }
-}
-
-const invalidId = (id: string): StoreError =>
-  storeError(new InvalidInput({ message: `${JSON.stringify(id)} is not the id of a row. Nothing was changed` }))

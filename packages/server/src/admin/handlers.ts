@@ -1,151 +1,125 @@
-/** Serves the RPCs of the admin web page from the store of the context. */
+/**
+ * Serves the RPCs of the web page to one user. Collections are read and changed in the store of the context, which has
+ * only that user's rights. What no user may read comes from the server's own store, and is filtered here.
+ */
 import * as Effect from "effect/Effect"
-import type * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
-import * as PubSub from "effect/PubSub"
-import * as Result from "effect/Result"
-import * as Schedule from "effect/Schedule"
-import type * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import type * as Rpc from "effect/rpc/Rpc"
-import type * as RpcGroup from "effect/rpc/RpcGroup"
-import type { Backend } from "@weft/domain/Backend"
+import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
-import type { Store } from "@weft/domain/Store"
-import { InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
-import * as SpaceStatus from "@weft/tuplespace/SpaceStatus"
-import { AdminRpcs, type CollectionStatus, type Load, maxRows, type Overview } from "../protocol/AdminRpcs.ts"
-import { type Part, partsOf } from "./contents.ts"
-import { lockRequests } from "./lockRequests.ts"
-import { overviewOf } from "./overview.ts"
+import { Store } from "@weft/domain/Store"
+import type { Identity } from "../auth/Authenticator.ts"
+import { noRights } from "../auth/needs.ts"
+import { rights } from "../auth/Rights.ts"
+import { healthOf } from "../monitoring/health.ts"
+import { AdminRpcs, maxRows } from "../protocol/AdminRpcs.ts"
+import { partsOf } from "./contents.ts"
+import { diskProblems } from "./disk.ts"
+import { changeQueue, jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
+import { loadOf } from "./load.ts"
+import { editEntry, entryOf } from "./maps.ts"
+import { overviewOf, sampleEachSecond } from "./overview.ts"
+import { clients, lockRequests, processNames, spaces } from "./processes.ts"
+import { statusOf, subscriptionsOf } from "./status.ts"
+import { makeThroughput } from "./throughput.ts"
+import { denied, invalid, mayRead, mayWrite, ofKind, open, type Read, type Viewer, withoutPatterns } from "./Viewer.ts"
 
-/** `load` has what the server has measured. */
-export const layerHandlers = (
-  load: Effect.Effect<Load>
-): Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof AdminRpcs>>, never, Backend | Store> =>
-  AdminRpcs.toLayer(
-    Effect.gen(function* () {
-      const store = yield* Effect.context<Store>()
-      const overviews = yield* sampleEachSecond(yield* overviewOf(load))
-      const withStore = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provideContext(self, store)
-      return AdminRpcs.of({
-        "Admin.overview": ({ past }) => overviews(past),
-        "Admin.collections": () => withStore(collections),
-        "Admin.rows": ({ after, collection, limit, part }) =>
-          withStore(
-            Effect.flatMap(partOf(collection, part), ({ rows }) =>
-              catchThrown(() => rows({ after, limit: Math.min(limit, maxRows) }))
-            )
-          ),
-        "Admin.change": ({ action, collection, id, part }) =>
-          withStore(
-            Effect.flatMap(partOf(collection, part), (found) => {
-              const change = found[action]
-              return change === undefined ? Effect.fail(unsupportedAction(action, part)) : catchThrown(() => change(id))
-            })
-          ),
-        "Admin.locks": () => withStore(lockRequests),
-        "Admin.spaces": () => withStore(spaces)
-      })
-    })
-  )
-
-/** Seconds of which a server remembers the state, for pages that are opened later. */
-const maxPast = 300
-
-/** Reads the state each second. Returns streams that begin with past states. */
-const sampleEachSecond = Effect.fnUntraced(function* (overview: Effect.Effect<Overview, StoreError>) {
-  const samples = yield* PubSub.sliding<Result.Result<Overview, StoreError>>(16)
-  const pastOverviews: Array<Overview> = []
-  const sample = Effect.flatMap(Effect.result(overview), (result) => {
-    // Only the plots need the past.
-    if (Result.isSuccess(result)) pastOverviews.push({ ...result.success, contended: [] })
-    if (pastOverviews.length > maxPast) pastOverviews.shift()
-    return PubSub.publish(samples, result)
-  })
-  yield* Effect.forkScoped(Effect.repeat(sample, Schedule.spaced("1 second")))
-  return (past: number) =>
-    Stream.suspend(() =>
-      Stream.concat(
-        Stream.fromIterable(past > 0 ? pastOverviews.slice(-past) : []),
-        Stream.mapEffect(Stream.fromPubSub(samples), Effect.fromResult)
-      )
-    )
+/** Makes what all users share. The context has the server's own store. `file` is where it keeps its data. */
+export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
+  const store = yield* Store
+  return {
+    asServer: <A>(read: Read<A>) => Effect.provideService(read, Store, store),
+    storeName: (yield* Backend).capabilities.name,
+    storeProblems: Effect.zipWith(yield* healthOf, diskProblems(file), ({ problems }, ofDisk) => [
+      ...problems,
+      ...ofDisk
+    ]),
+    samples: yield* sampleEachSecond(yield* overviewOf(yield* loadOf)),
+    throughput: yield* makeThroughput
+  }
 })
 
-/** Some operations throw a `StoreError` at once, if an id is invalid. */
-const catchThrown = <A>(run: () => Effect.Effect<A, StoreError, Store>): Effect.Effect<A, StoreError, Store> =>
-  Effect.suspend(() => {
-    try {
-      return run()
-    } catch (error) {
-      if (error instanceof StoreError) return Effect.fail(error)
-      throw error
-    }
+type Shared = Effect.Success<ReturnType<typeof makeShared>>
+
+const status = Effect.fnUntraced(function* ({ asServer, storeName, storeProblems }: Shared, viewer: Viewer) {
+  const problems = yield* storeProblems
+  const names = (yield* asServer(Catalog.names)).filter((name) => mayRead(viewer, name))
+  const entries = yield* withoutPatterns(Effect.forEach(names, Catalog.get, { concurrency: 16 }))
+  // These messages name nodes and files.
+  const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
+  return { ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown)), store: storeName }
+})
+
+const hiddenProblem = "The store has a problem. An administrator can see what it is"
+
+const partOf = Effect.fnUntraced(function* (entry: Catalog.Entry, part: string) {
+  const found = partsOf(entry).find(({ name }) => name === part)
+  return found ?? (yield* invalid(`${JSON.stringify(entry.name)} has no part called ${JSON.stringify(part)}`))
+})
+
+/** The page leaves out the marks on the paths above a lock. */
+const locks = (viewer: Viewer) =>
+  Effect.map(lockRequests(viewer), (found) => {
+    const requests = found.filter(({ mode }) => mode !== "IS" && mode !== "IX")
+    const holdersFirst = requests.toSorted((a, b) => Number(a.state === "waits") - Number(b.state === "waits"))
+    const shown = new Set(holdersFirst.slice(0, maxRows))
+    return { requests: requests.filter((each) => shown.has(each)), total: requests.length }
   })
 
-/** A user may have stored a pattern that would block the server. The page only reads and removes, so it needs none. */
-const withoutPatterns = Effect.provideService(Catalog.StoredChecks, "bounded")
-
-const collections = Effect.flatMap(withoutPatterns(Catalog.list), (entries) =>
-  Effect.forEach(
-    entries.filter((entry) => !isSpace(entry)),
-    (entry): Effect.Effect<CollectionStatus, StoreError, Store> => {
-      if (entry.kind === "unreadable") {
-        return Effect.succeed({ name: entry.name, kind: "unknown", parts: [], problem: entry.reason })
-      }
-      const parts = Effect.forEach(partsOf(entry), ({ count, name, remove, retry }) =>
-        Effect.map(count ?? Effect.succeed(undefined), (number) => ({
-          name,
-          ...(number === undefined ? {} : { count: number }),
-          actions: [
-            ...(retry === undefined ? [] : ["retry" as const]),
-            ...(remove === undefined ? [] : ["remove" as const])
-          ]
+/** The rights are read for each call, so a right that was taken away ends at once. */
+export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: boolean) => {
+  const { asServer, samples, throughput } = shared
+  const viewer: Read<Viewer> =
+    identity === undefined
+      ? Effect.succeed({ user: undefined, isReadOnly })
+      : Effect.map(asServer(rights.get(identity)), (found) => ({
+          user: { name: identity, rights: Option.getOrElse(found, () => noRights) },
+          isReadOnly
         }))
-      )
-      return Effect.map(parts, (parts): CollectionStatus => ({ name: entry.name, kind: entry.kind, parts })).pipe(
-        // Corrupted data of one collection must not hide the others.
-        Effect.catchReason("StoreError", "Corrupt", ({ message }) =>
-          Effect.succeed({ name: entry.name, kind: entry.kind, parts: [], problem: message })
+  const any = (name: string, access: "read" | "write" = "read") => Effect.flatMap(viewer, (v) => open(v, name, access))
+  const jobs = (name: string, access?: "write") => Effect.flatMap(any(name, access), ofKind("DJobs"))
+  const map = (name: string, access?: "write") => Effect.flatMap(any(name, access), ofKind("DMap"))
+  const named = (name: string) => Effect.all([jobs(name), asServer(processNames)])
+  const onlyAdministrators =
+    identity === undefined ? Effect.void : Effect.fail(denied("Only administrators may see the load of the store"))
+  return AdminRpcs.toLayer({
+    "Admin.status": () => Effect.flatMap(viewer, (v) => status(shared, v)),
+    "Admin.throughput": ({ queues }) =>
+      Effect.flatMap(viewer, (v) =>
+        Effect.forEach(
+          queues.slice(0, maxRows).filter((name) => mayRead(v, name)),
+          throughput
         )
-      )
-    }
-  )
-)
-
-const partOf = (collection: string, part: string): Effect.Effect<Part, StoreError, Store> =>
-  Effect.flatMap(withoutPatterns(Catalog.get(collection)), (entry) => {
-    const parts = Option.isSome(entry) && entry.value.kind !== "unreadable" ? partsOf(entry.value) : []
-    const found = parts.find(({ name }) => name === part)
-    return found === undefined
-      ? Effect.fail(
-          storeError(
-            new InvalidInput({ message: `${JSON.stringify(collection)} has no readable part called "${part}"` })
-          )
-        )
-      : Effect.succeed(found)
+      ),
+    "Admin.jobs": ({ queue, ...page }) =>
+      Effect.flatMap(named(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)),
+    "Admin.job": ({ id, queue }) => Effect.flatMap(named(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)),
+    "Admin.schedules": ({ cursor, queue }) => Effect.flatMap(jobs(queue), (found) => schedulesOf(found, cursor)),
+    "Admin.changeJob": ({ action, id, queue }) =>
+      Effect.flatMap(jobs(queue, "write"), ({ handle }) => handle[action](id)),
+    "Admin.changeQueue": ({ action, queue }) =>
+      Effect.flatMap(jobs(queue, "write"), (found) => changeQueue(found, action)),
+    "Admin.rows": Effect.fnUntraced(function* ({ collection, part, ...query }) {
+      return yield* (yield* partOf(yield* any(collection), part)).rows(query)
+    }),
+    "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, part }) {
+      const change = (yield* partOf(yield* any(collection, "write"), part))[action]
+      return yield* change?.(id) ?? invalid(`Rows of ${JSON.stringify(part)} have no ${action}. Nothing was changed`)
+    }),
+    "Admin.entry": Effect.fnUntraced(function* ({ collection, id }) {
+      const entry = yield* entryOf(yield* map(collection), id)
+      return entry === null || mayWrite(yield* viewer, collection)
+        ? entry
+        : { ...entry, readOnly: "You may only read it" }
+    }),
+    "Admin.edit": ({ collection, id, value, version }) =>
+      Effect.flatMap(map(collection, "write"), (found) => editEntry(found, id, version, value)),
+    "Admin.subscriptions": ({ collection }) =>
+      Effect.flatMap(Effect.flatMap(any(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
+    "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),
+    "Admin.clients": () => Effect.flatMap(viewer, (v) => asServer(clients(v, maxRows))),
+    "Admin.spaces": () => Effect.flatMap(viewer, (v) => asServer(spaces(v))),
+    "Admin.history": ({ afterMillis }) => Effect.map(onlyAdministrators, () => samples.after(afterMillis)),
+    "Admin.overview": ({ past }) => Stream.unwrap(Effect.map(onlyAdministrators, () => samples.follow(past)))
   })
-
-const unsupportedAction = (action: string, part: string) =>
-  storeError(new InvalidInput({ message: `Rows of "${part}" have no ${action}. Nothing was changed` }))
-
-/** The stored kind of a tuple space also has the names of its predicates. */
-const isSpace = (entry: Catalog.Entry | Catalog.Unreadable): boolean =>
-  entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace(")
-
-const spaces = Effect.flatMap(withoutPatterns(Catalog.list), (entries) =>
-  Effect.forEach(entries.filter(isSpace), ({ name }) =>
-    Effect.map(SpaceStatus.get(name), ({ takers, tuples }) => ({
-      name,
-      tuples,
-      waiting: takers.slice(0, maxRows).map(({ stamp, template }) => ({ stamp, template: template.map(toJson) }))
-    }))
-  )
-)
-
-/** Converts one value of a template to JSON. */
-const toJson = (value: unknown): Schema.Json =>
-  value === null || typeof value === "boolean" || (typeof value === "number" && Number.isFinite(value))
-    ? value
-    : String(value)
+}

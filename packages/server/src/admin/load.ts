@@ -6,9 +6,6 @@ import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import type { Load } from "../protocol/AdminRpcs.ts"
 
-/** Keys of the heat map. */
-const maxKeys = 12
-
 type Snapshot = Metric.Metric.Snapshot
 
 const countOf = ({ state, type }: Snapshot): number =>
@@ -47,10 +44,7 @@ const conflictKeys = (metrics: ReadonlyArray<Snapshot>): Load["conflictKeys"] =>
     if (key === undefined || key.startsWith("(null") || !each.id.endsWith("conflicts_total")) continue
     counts.set(key, (counts.get(key) ?? 0) + countOf(each))
   }
-  return [...counts]
-    .map(([key, count]) => ({ key, count }))
-    .sort((a, b) => b.count - a.count)
-    .slice(0, maxKeys)
+  return [...counts].map(([key, count]) => ({ key, count }))
 }
 
 /** How many commits took at most so many milliseconds. */

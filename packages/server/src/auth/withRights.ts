@@ -18,6 +18,7 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
+import { outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
 import { Access } from "./Access.ts"
@@ -41,6 +42,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
   const rightsKey = encode([rights.name, true, user])
   let known = unknownRights(user)
 
+  // The web page reads from within its own transactions.
   const latest = Effect.map(rights.getVersioned(user), (found) => {
     const version = Option.isSome(found) ? found.value.version : 0
     if (version !== known.version) {
@@ -51,7 +53,7 @@ export const withRights = (backend: Backend["Service"], store: Store.Shape, user
       }
     }
     return known
-  }).pipe(Effect.provideService(Store, store))
+  }).pipe(Effect.provideService(Store, store), outsideTransactions)
 
   const read: Backend["Service"]["read"] = (request) =>
     Effect.gen(function* () {

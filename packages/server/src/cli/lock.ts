@@ -10,7 +10,9 @@ import * as Flag from "effect/cli/Flag"
 import * as ChildProcess from "effect/process/ChildProcess"
 import { ChildProcessSpawner, type ExitStatus } from "effect/process/ChildProcessSpawner"
 import * as Lock from "@weft/domain/Lock"
-import { lockRequests } from "../admin/lockRequests.ts"
+import { dateOf } from "../admin/columns.ts"
+import { lockRequests } from "../admin/processes.ts"
+import { administrator } from "../admin/Viewer.ts"
 import { duration, onStore, refuse, showStoreError, target } from "./common.ts"
 import { printRows, type Row } from "./output.ts"
 
@@ -73,13 +75,16 @@ const list = Command.make(
   "list",
   target,
   Effect.fnUntraced(function* ({ json, ...options }) {
-    const rows = (yield* onStore(options, lockRequests)).map(({ mode, owner, path, state, tree }): Row => ({
-      tree,
-      path: `/${path.join("/")}`,
-      state,
-      mode,
-      owner
-    }))
+    const rows = (yield* onStore(options, lockRequests(administrator))).map(
+      ({ mode, owner, path, sinceMillis, state, tree }): Row => ({
+        tree,
+        path: `/${path.join("/")}`,
+        state,
+        mode,
+        owner,
+        since: sinceMillis === undefined ? undefined : dateOf(sinceMillis)
+      })
+    )
     yield* printRows(json, rows)
   }, showStoreError)
 ).pipe(Command.withDescription("Shows who holds locks, and who waits for them"))

@@ -1,4 +1,4 @@
-/** The commands `weft get`, `set`, `delete`, `range`, `watch` and `indexes`. They work with maps. */
+/** The commands `weft get`, `set`, `delete`, `range`, `find`, `watch` and `indexes`. They work with maps. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -10,6 +10,7 @@ import * as Flag from "effect/cli/Flag"
 import { DMap } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import type { Part } from "@weft/domain/Key"
+import { findEntries } from "../admin/maps.ts"
 import { Entry, rights } from "../auth/Rights.ts"
 import { fromText, name, open, toJson, writable } from "./collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
@@ -184,3 +185,28 @@ export const indexes = Command.make(
     yield* printRows(json, rows)
   }, showStoreError)
 ).pipe(Command.withDescription("Lists the indexes of a map, or removes one"))
+
+export const find = Command.make(
+  "find",
+  {
+    ...target,
+    name,
+    search: Argument.String("text").pipe(Argument.withDescription("A key or an index key, or its beginning")),
+    index: Flag.String("index").pipe(
+      Flag.withDescription("Looks only in this index. Default: among the keys, then in each index"),
+      Flag.optional
+    )
+  },
+  Effect.fnUntraced(function* ({ index, json, name, search, ...options }) {
+    const by = Option.getOrUndefined(Option.map(index, (index) => ({ index })))
+    const read = Effect.flatMap(open(name, "DMap"), (map) => findEntries(map, { search, by }))
+    const { next, rows, warning } = yield* onStore(options, read)
+    if (warning !== undefined) yield* Console.error(warning)
+    if (rows.length === 0) return yield* new NothingThere({ message: `${name} has no entry for ${search}.` })
+    yield* printRows(
+      json,
+      rows.map(({ cells, fields }) => (json ? { ...cells, fields } : { ...cells, ...fields, ...cells }))
+    )
+    if (next !== undefined) yield* Console.error(`Stopped after ${rows.length}. A longer text finds fewer.`)
+  }, showStoreError)
+).pipe(Command.withDescription("Finds entries of a map by key or index. Long values are cut: `get` prints all of one"))

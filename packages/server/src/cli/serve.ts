@@ -10,6 +10,7 @@ import * as FileSystem from "effect/FileSystem"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
@@ -22,6 +23,7 @@ import * as Otlp from "effect/observability/Otlp"
 import * as OtlpSerialization from "effect/observability/OtlpSerialization"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as Backends from "@weft/backends/Backends"
+import { splitAddress } from "@weft/backends/Settings"
 import { Backend } from "@weft/domain/Backend"
 import { tokenProblem } from "../auth/safety.ts"
 import * as Monitoring from "../Monitoring.ts"
@@ -171,13 +173,16 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const members = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
   // `loadModule` has checked the members.
   const server = members === undefined ? StoreServer.layer(settings) : StoreServer.layerWith(members as {}, settings)
-  if (Option.isSome(httpPort)) yield* StoreServer.checkSafety({ host: httpHost, token, allowAnyone })
-  // Whoever can use the page can do everything. So it needs the token, unless that is true of the server, too.
-  const hasPage = token !== undefined || (users === undefined && admin === undefined && tls?.ca === undefined)
-  const pageTokens = updates.pipe(
-    Stream.filter((update) => token !== undefined && tokenProblem({ ...update, host: httpHost }) === undefined)
-  )
-  const page = hasPage ? Page.routes({ token, audit, updates: pageTokens }) : Layer.empty
+  if (Option.isSome(httpPort)) yield* StoreServer.checkSafety({ host: httpHost, token, users, allowAnyone })
+  // The page knows no certificates. Without tokens it would let in those whom the server refuses.
+  const hasPage = token !== undefined || users !== undefined || (admin === undefined && tls?.ca === undefined)
+  const pageTokens = updates.pipe(Stream.filter((update) => tokenProblem({ ...update, host: httpHost }) === undefined))
+  const collections = Object.values(members ?? {}).filter(Predicate.isObject)
+  const path = fileOf(store)?.path
+  const file = store.startsWith("raft:")
+    ? (new URLSearchParams(splitAddress(store).query).get("path") ?? undefined)
+    : path
+  const page = hasPage ? Page.routes({ token, users, audit, collections, file, updates: pageTokens }) : Layer.empty
   const monitoring = Option.match(httpPort, {
     onNone: () => Layer.empty,
     onSome: (port) =>
@@ -186,7 +191,6 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
         page
       )
   })
-  const path = fileOf(store)?.path
   const fs = yield* FileSystem.FileSystem
   const isNew = path !== undefined && !(yield* Effect.orElseSucceed(fs.exists(path), () => true))
   // A Raft node waits up to a minute for the others.

@@ -1,16 +1,38 @@
-/** The command `weft status`. It asks a server what it serves, and measures how fast it answers. */
+/** The commands `weft status`, `problems` and `clients`. They say what a server serves, what is wrong, and who is there. */
 import * as Clock from "effect/Clock"
 import * as Config from "effect/Config"
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
+import * as Runtime from "effect/Runtime"
 import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
+import { Store } from "@weft/domain/Store"
+import { diskProblems } from "../admin/disk.ts"
+import * as Processes from "../admin/processes.ts"
+import { statusOf } from "../admin/status.ts"
+import { administrator } from "../admin/Viewer.ts"
 import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
-import { connectionTo, credentials, inEnvironment, json, ownServer, showStoreError } from "./common.ts"
+import { readable } from "./collections.ts"
+import {
+  connectionTo,
+  credentials,
+  fileOf,
+  inEnvironment,
+  json,
+  limit,
+  noteLimit,
+  onStore,
+  ownServer,
+  Server,
+  showStoreError,
+  target
+} from "./common.ts"
+import { printRows } from "./output.ts"
 
 /** On the machine of a server, this may name the store that it serves. */
 const serverInEnvironment = Config.map(Config.String("WEFT_STORE"), (store) =>
@@ -30,7 +52,7 @@ const options = {
 }
 
 /** What a Raft node tells administrators. Other stores and other users get nothing. */
-const clusterAt = (connection: ReturnType<typeof connectionTo>) =>
+const clusterAt = (connection: RemoteStore.Options) =>
   Effect.flatMap(Members.make, ({ list }) => list).pipe(
     Effect.scoped,
     Effect.provide(RemoteStore.layerConnection(connection)),
@@ -72,3 +94,39 @@ export const status = Command.make(
       yield* Console.log(`${name.padEnd(13)}${value}`)
   }, showStoreError)
 ).pipe(Command.withDescription("Shows what a server serves, how fast it answers, and what is wrong"))
+
+/** Something is wrong. The exit code is 3, so that a script can tell this from a store that does not answer. */
+class HasProblems extends Schema.TaggedError<HasProblems>()("HasProblems", {}) {
+  override readonly [Runtime.errorExitCode] = 3
+  override readonly [Runtime.errorReported] = false
+}
+
+export const problems = Command.make(
+  "problems",
+  target,
+  Effect.fnUntraced(function* ({ json, ...options }) {
+    const read = Effect.gen(function* () {
+      const server = yield* Server
+      const isCluster = server !== undefined && (yield* Store).capabilities.name.startsWith("raft")
+      const cluster = isCluster ? yield* clusterAt(server) : undefined
+      const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
+      // The server checks the rights, so this process need not.
+      return yield* statusOf(administrator, yield* readable, cluster?.problems ?? ofDisk)
+    })
+    const found = (yield* onStore(options, read)).problems
+    if (found.length === 0) return yield* Console.error("Nothing is wrong.")
+    const rows = found.map(({ collection, detail, level, message }) => ({ level, collection, message, detail }))
+    yield* printRows(json, json ? found : rows)
+    if (found.some(({ level }) => level === "error")) return yield* new HasProblems()
+  }, showStoreError)
+).pipe(Command.withDescription("Prints dead and late jobs, late subscribers and lost members. Exit code 3 for errors"))
+
+export const clients = Command.make(
+  "clients",
+  { ...target, limit },
+  Effect.fnUntraced(function* ({ json, limit, ...options }) {
+    const found = yield* onStore(options, Processes.clients(administrator, limit))
+    yield* printRows(json, found.clients)
+    yield* noteLimit(limit, found.clients.length)
+  }, showStoreError)
+).pipe(Command.withDescription("Prints the processes that run jobs, take items or hold locks"))

@@ -4,9 +4,10 @@ import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { subscriptionsOf } from "../admin/status.ts"
 import { fromText, name, open, writable } from "./collections.ts"
 import { onStore, showStoreError, target } from "./common.ts"
-import { printLine } from "./output.ts"
+import { printLine, printRows } from "./output.ts"
 
 const publish = Command.make(
   "publish",
@@ -39,7 +40,16 @@ const watch = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Prints each message as it is published. Ctrl-C ends it"))
 
+const lag = Command.make(
+  "lag",
+  { ...target, name },
+  Effect.fnUntraced(function* ({ json, name, ...options }) {
+    const read = Effect.flatMap(open(name, "DTopic"), (entry) => subscriptionsOf(entry))
+    yield* printRows(json, yield* onStore(options, read))
+  }, showStoreError)
+).pipe(Command.withDescription("Prints how far each subscription is behind"))
+
 export const topic = Command.make("topic").pipe(
   Command.withDescription("Publishes and prints messages"),
-  Command.withSubcommands([publish, watch])
+  Command.withSubcommands([publish, watch, lag])
 )

@@ -13,13 +13,13 @@ import { check, compact } from "./file.ts"
 import { job } from "./jobs/job.ts"
 import { list } from "./list.ts"
 import { lock } from "./lock.ts"
-import { get, indexes, range, remove, set, watch } from "./map.ts"
+import { find, get, indexes, range, remove, set, watch } from "./map.ts"
 import { member, snapshot } from "./member.ts"
 import { escapingConsole } from "./output.ts"
 import { postgresSql } from "./postgresSql.ts"
 import { queue } from "./queue.ts"
 import { serve } from "./serve.ts"
-import { status } from "./status.ts"
+import { clients, problems, status } from "./status.ts"
 import { token } from "./token.ts"
 import { topic } from "./topic.ts"
 import { tuple } from "./tuple.ts"
@@ -27,8 +27,14 @@ import { tuple } from "./tuple.ts"
 export const weft = Command.make("weft").pipe(
   Command.withDescription("Transactional, distributed data for Effect programs"),
   Command.withSubcommands([
-    { group: "Servers", commands: [serve, status, token, member, snapshot, postgresSql, bench, chaos] },
-    { group: "Collections", commands: [list, get, set, remove, range, watch, indexes, queue, job, topic, tuple, drop] },
+    {
+      group: "Servers",
+      commands: [serve, status, problems, clients, token, member, snapshot, postgresSql, bench, chaos]
+    },
+    {
+      group: "Collections",
+      commands: [list, get, set, remove, range, find, watch, indexes, queue, job, topic, tuple, drop]
+    },
     { group: "Locks", commands: [lock] },
     { group: "Copies", commands: [exported, imported, backup, restore, check, compact] }
   ]),

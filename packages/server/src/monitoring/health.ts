@@ -68,7 +68,9 @@ export const healthOf: Effect.Effect<Effect.Effect<Health>, never, Backend> = Ef
     const refuses = now / 1000 - refusedSeconds < refusalSeconds
     const problems = [
       ...(isThere ? [] : [`The store does not answer: ${version}`]),
-      ...(isThere && refuses ? ["The store refuses commits. The log of the server says why"] : []),
+      ...(isThere && refuses
+        ? ["The store refuses commits, for example because its disk is full. The log of the server says why"]
+        : []),
       ...(node?.problems ?? [])
     ]
     const { durability, name } = backend.capabilities

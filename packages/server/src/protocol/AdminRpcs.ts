@@ -1,14 +1,17 @@
 /**
- * RPCs for people who look after a store: its load, the members of its cluster, its collections and their contents, who
- * holds and waits for locks, and who waits for tuples. The web page of a server uses them.
+ * RPCs for people who look after a store: what is wrong, its jobs and its data, who holds locks, and its load. The web
+ * page uses them. `AdminAnswers.ts` has the responses about the contents of a store.
  *
  * Values are shown as JSON. The store has a description of their Schemas, so the server can decode them without the
- * code of the applications that wrote them.
+ * code of the applications that wrote them. A call that the caller's rights don't allow fails with `Denied`.
  */
 import * as Schema from "effect/Schema"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { StoreError } from "@weft/domain/StoreError"
+import * as Answers from "./AdminAnswers.ts"
+
+export * from "./AdminAnswers.ts"
 
 /** A node of a Raft cluster, as one node sees it. */
 export const Member = Schema.Struct({
@@ -47,6 +50,7 @@ export const ConflictCount = Schema.Struct({ key: Schema.String, count: Schema.N
 export const Contended = Schema.Struct({
   label: Schema.String,
   attempts: Schema.Number,
+  /** From its first conflict to its end, without the time in which it waited by `Tx.retry`. */
   millis: Schema.Number,
   keys: Schema.Array(Schema.String),
   endedMillis: Schema.Number
@@ -82,79 +86,65 @@ export const Overview = Schema.Struct({
 })
 export type Overview = typeof Overview.Type
 
-/** A part of a collection that can be looked at: the entries of a map, or the dead jobs of a queue. */
-export const Part = Schema.Struct({
-  name: Schema.String,
-  /** `undefined` if counting would have to read everything. */
-  count: Schema.optionalKey(Schema.Number),
-  /** What can be done with a row. */
-  actions: Schema.Array(Schema.Literals(["retry", "remove"]))
-})
-export type Part = typeof Part.Type
+const call = <const Tag extends string, Payload extends Schema.Struct.Fields, Success extends Schema.Top>(
+  tag: Tag,
+  payload: Payload,
+  success: Success
+) => Rpc.make(tag, { payload: Schema.Struct(payload), success, error: StoreError })
 
-export const CollectionStatus = Schema.Struct({
-  name: Schema.String,
-  kind: Schema.String,
-  parts: Schema.Array(Part),
-  /** Why its contents cannot be shown. */
-  problem: Schema.optionalKey(Schema.String)
-})
-export type CollectionStatus = typeof CollectionStatus.Type
+const ask = <const Tag extends string, Success extends Schema.Top>(tag: Tag, success: Success) =>
+  Rpc.make(tag, { success, error: StoreError })
 
-/** A row of a table. */
-export const Row = Schema.Struct({
-  /** Identifies the row in its part, for actions and for the next page. */
-  id: Schema.String,
-  cells: Schema.Record(Schema.String, Schema.Json)
-})
-export type Row = typeof Row.Type
-
-/** Most rows of one response. */
-export const maxRows = 200
-
-export const LockRequest = Schema.Struct({
-  tree: Schema.String,
-  path: Schema.Array(Schema.String),
-  mode: Schema.String,
-  owner: Schema.String,
-  state: Schema.Literals(["holds", "waits"]),
-  /** Position in the queue. Smaller is earlier. */
-  stamp: Schema.Number
-})
-export type LockRequest = typeof LockRequest.Type
-
-export const Space = Schema.Struct({
-  name: Schema.String,
-  /** A space with many tuples counts only the first 1,000. */
-  tuples: Schema.Number,
-  /** The templates that takers wait with, in the order of their arrival (`stamp`). At most `maxRows`. */
-  waiting: Schema.Array(Schema.Struct({ template: Schema.Json, stamp: Schema.Number }))
-})
-export type Space = typeof Space.Type
-
-const partAddress = { collection: Schema.String, part: Schema.String }
+const collection = Schema.String
+const queue = Schema.String
+const id = Schema.String
+/** `next` of the page before. */
+const cursor = Schema.optional(Schema.String)
 
 export class AdminRpcs extends RpcGroup.make(
-  /** The states of the last `past` seconds, as far as the server has them, then one each second. */
+  /** What is wrong, and all queues and collections that the caller may read. */
+  ask("Admin.status", Answers.Status),
+
+  /** Jobs that have ended in each queue, as seen since the first of these calls. */
+  call("Admin.throughput", { queues: Schema.Array(queue) }, Schema.Array(Answers.Throughput)),
+  call("Admin.jobs", { queue, state: Answers.JobState, cursor }, Answers.Jobs),
+  call("Admin.job", { queue, id }, Schema.NullOr(Answers.JobDetail)),
+  call("Admin.schedules", { queue, cursor }, Answers.Schedules),
+  /** Returns whether there was such a job. */
+  call("Admin.changeJob", { queue, id, action: Answers.JobAction }, Schema.Boolean),
+  /** Returns the number of jobs that were retried or removed. */
+  call("Admin.changeQueue", { queue, action: Answers.QueueAction }, Schema.Number),
+
+  /** A page of a part. `search` is the beginning of a map's key, or of an index key. `by` names where to look. */
+  call(
+    "Admin.rows",
+    {
+      collection,
+      part: Schema.String,
+      cursor,
+      search: Schema.optional(Schema.String),
+      by: Schema.optional(Answers.By)
+    },
+    Answers.Rows
+  ),
+  /** Returns whether there was such a row. */
+  call("Admin.change", { collection, part: Schema.String, id, action: Answers.RowAction }, Schema.Boolean),
+  call("Admin.entry", { collection, id }, Schema.NullOr(Answers.Entry)),
+  /** Replaces the value of a map's entry. Fails with `InvalidInput` if it does not fit, or `version` is outdated. */
+  call("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
+  call("Admin.subscriptions", { collection }, Schema.Array(Answers.Subscription)),
+
+  ask("Admin.locks", Answers.Locks),
+  ask("Admin.clients", Answers.Clients),
+  ask("Admin.spaces", Schema.Array(Answers.Space)),
+
+  /** For administrators: the states of the last 5 minutes that are newer than `afterMillis`, oldest first. */
+  call("Admin.history", { afterMillis: Schema.Number }, Schema.Array(Overview)),
+  /** For administrators: the states of the last `past` seconds, as far as the server has them, then one each second. */
   Rpc.make("Admin.overview", {
     payload: { past: Schema.Number },
     success: Overview,
     error: StoreError,
     stream: true
-  }),
-  Rpc.make("Admin.collections", { success: Schema.Array(CollectionStatus), error: StoreError }),
-  /** Rows of a part, after the row `after`. Some parts show only their first rows. */
-  Rpc.make("Admin.rows", {
-    payload: { ...partAddress, after: Schema.optionalKey(Schema.String), limit: Schema.Number },
-    success: Schema.Array(Row),
-    error: StoreError
-  }),
-  /** Retries or removes a row. Returns `false` if it is not there any more. */
-  Rpc.make("Admin.change", {
-    payload: { ...partAddress, id: Schema.String, action: Schema.Literals(["retry", "remove"]) },
-    success: Schema.Boolean,
-    error: StoreError
-  }),
-  Rpc.make("Admin.locks", { success: Schema.Array(LockRequest), error: StoreError }),
-  Rpc.make("Admin.spaces", { success: Schema.Array(Space), error: StoreError })
+  })
 ) {}

@@ -7,14 +7,12 @@ import { Backend, DRef, Store } from "@weft/domain"
 import * as Backup from "@weft/domain/Backup"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { overviewOf } from "../../src/admin/overview.ts"
-import type { Load } from "../../src/protocol/AdminRpcs.ts"
 
 const price = DRef.make("price", { value: Schema.Int, initial: 0 })
 
 it.live("the page counts commits, and not the versions that a new epoch skips", () =>
   Effect.gen(function* () {
-    // The overview only passes the load on.
-    const overview = yield* overviewOf(Effect.succeed({} as Load))
+    const overview = yield* overviewOf(Effect.succeed({ reads: 0, conflicts: 0, connections: 0, conflictKeys: [] }))
     yield* price.set(1)
     const before = yield* overview
     yield* Effect.andThen(Backup.raiseEpoch(), overview)

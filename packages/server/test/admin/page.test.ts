@@ -1,6 +1,4 @@
 /** The web page: its files, who may use it, and the calls behind it, over a real HTTP server. */
-import { createServer } from "node:http"
-import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { assert, describe, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -11,11 +9,6 @@ import * as Redacted from "effect/Redacted"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import * as HttpRouter from "effect/http/HttpRouter"
-import { HttpServer } from "effect/http/HttpServer"
-import * as RpcClient from "effect/rpc/RpcClient"
-import * as RpcSerialization from "effect/rpc/RpcSerialization"
-import * as Socket from "effect/socket/Socket"
 import { Backend, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
@@ -23,18 +16,10 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
-import { AdminRpcs } from "../../src/protocol/AdminRpcs.ts"
-import * as Page from "../../src/Page.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { audit } from "../../src/auth/Rights.ts"
 import { serve } from "../support/served.ts"
-
-const served = (options?: Page.Options, store = MemoryBackend.layer()): Layer.Layer<HttpServer | Backend> =>
-  HttpRouter.serve(Page.routes(options), { disableLogger: true, disableListenLog: true }).pipe(
-    Layer.provideMerge(NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 })),
-    Layer.provideMerge(store),
-    Layer.orDie
-  )
+import { ask, client, served, socketClient } from "./servedPage.ts"
 
 /** A store in which single cells of the queue `inbox` are corrupted. */
 const corrupted = Layer.sync(Backend, () => {
@@ -50,22 +35,6 @@ const corrupted = Layer.sync(Backend, () => {
         ? Effect.fail(StoreError.make(new StoreError.Corrupt({ message: "the item is corrupted" })))
         : read(request)
   })
-})
-
-const port = Effect.map(HttpServer, ({ address }) => ("port" in address ? address.port : 0))
-
-const ask = (path: string, init: RequestInit = {}) =>
-  Effect.flatMap(port, (port) =>
-    Effect.promise(() => fetch(`http://127.0.0.1:${port}${path}`, { redirect: "manual", ...init }))
-  )
-
-const client = Effect.gen(function* () {
-  const protocol = RpcClient.layerProtocolSocket().pipe(
-    Layer.provide(Socket.layerWebSocket(`ws://127.0.0.1:${yield* port}/rpc`)),
-    Layer.provide(Socket.layerWebSocketConstructorGlobal),
-    Layer.provide(RpcSerialization.layerJson)
-  )
-  return yield* Effect.provideContext(RpcClient.make(AdminRpcs), yield* Layer.build(protocol))
 })
 
 const people = DMap.make("people", { key: Schema.String, value: Schema.Struct({ age: Schema.Int }) })
@@ -86,22 +55,25 @@ describe("the page", () => {
         yield* Effect.forkScoped(desk.take(["job", TupleSpace.any]))
         yield* Lock.write("/reports/2026").scoped
       })
-      const found = yield* admin["Admin.collections"]()
+      const { collections: found, queues } = yield* admin["Admin.status"]()
+      assert.deepStrictEqual(
+        queues.map(({ counts, name }) => [name, counts.waiting]),
+        [["mails", 1]]
+      )
       assert.deepStrictEqual(
         found.map(({ kind, name, parts }) => [name, kind, parts[0]?.count]),
         [
           ["inbox", "DQueue", 0],
-          ["mails", "DJobs", 1],
           ["people", "DMap", 1]
         ]
       )
-      const rows = yield* admin["Admin.rows"]({ collection: "people", part: "entries", limit: 10 })
-      assert.deepStrictEqual(rows, [{ id: '"ada"', cells: { key: "ada", value: { age: 36 } } }])
-      const [dead] = yield* admin["Admin.rows"]({ collection: "inbox", part: "dead", limit: 10 })
+      const { rows } = yield* admin["Admin.rows"]({ collection: "people", part: "entries" })
+      assert.deepStrictEqual(rows, [{ id: '"ada"', cells: { key: "ada" }, fields: { age: 36 } }])
+      const [dead] = (yield* admin["Admin.rows"]({ collection: "inbox", part: "dead" })).rows
       assert.include(String(dead?.cells["error"]), "no such address")
       assert.isTrue(yield* admin["Admin.change"]({ collection: "inbox", part: "dead", id: dead!.id, action: "retry" }))
-      assert.lengthOf(yield* admin["Admin.rows"]({ collection: "inbox", part: "waiting", limit: 10 }), 1)
-      const locks = yield* admin["Admin.locks"]()
+      assert.lengthOf((yield* admin["Admin.rows"]({ collection: "inbox", part: "waiting" })).rows, 1)
+      const { requests: locks } = yield* admin["Admin.locks"]()
       assert.isTrue(
         locks.some(({ mode, path, state }) => mode === "X" && path.join("/") === "reports/2026" && state === "holds")
       )
@@ -110,9 +82,9 @@ describe("the page", () => {
         until: ([space]) => space?.waiting.length === 1,
         schedule: Schedule.spaced(5)
       })
-      const overview = yield* Stream.runHead(admin["Admin.overview"]({ past: 1 }))
+      const overview = yield* Stream.runHead((yield* socketClient)["Admin.overview"]({ past: 1 }))
       assert.strictEqual(overview._tag, "Some")
-    }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served())))
+    }).pipe(Effect.scoped, Effect.provide(served()))
   )
 
   it.live("runs no pattern of a stored Schema", () =>
@@ -125,13 +97,13 @@ describe("the page", () => {
       })
       const admin = yield* client
       const where = { collection: "codes", part: "entries" }
-      const [row] = yield* admin["Admin.rows"]({ ...where, limit: 10 })
-      assert.deepStrictEqual(row?.cells, { key: "stored-a", value: { code: "stored-b" } })
+      const [row] = (yield* admin["Admin.rows"](where)).rows
+      assert.deepStrictEqual([row?.cells, row?.fields], [{ key: "stored-a" }, { code: "stored-b" }])
       assert.isTrue(yield* admin["Admin.change"]({ ...where, id: row!.id, action: "remove" }))
       // Other processes, such as the command line, still check what they write.
       const isValid = Schema.is(Option.getOrThrow(yield* Catalog.get("codes")).value!)
       assert.deepStrictEqual([isValid({ code: "other" }), isValid({ code: "stored-b" })], [true, false])
-    }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served())))
+    }).pipe(Effect.scoped, Effect.provide(served()))
   )
 
   it.live("shows which transactions of clients had conflicts", () =>
@@ -149,39 +121,34 @@ describe("the page", () => {
       const running = yield* Effect.forkScoped(birthday)
       yield* Effect.andThen(hasRead.await, people.set("ada", { age: 36 }))
       yield* hasChanged.open
-      const [found] = yield* admin["Admin.overview"]({ past: 0 }).pipe(
-        Stream.map(({ contended }) => contended.filter(({ label }) => label === "birthday")),
-        Stream.filter(({ length }) => length > 0),
-        Stream.runHead,
-        Effect.map(Option.getOrThrow)
+      const found = yield* admin["Admin.history"]({ afterMillis: 0 }).pipe(
+        Effect.map((states) => states.at(-1)?.contended.find(({ label }) => label === "birthday")),
+        Effect.repeat({ until: (each) => each !== undefined, schedule: Schedule.spaced(100) })
       )
       assert.strictEqual(found?.attempts, 2)
-      assert.deepStrictEqual(found?.keys, ['("people", true, "ada")'])
+      assert.deepStrictEqual(found?.keys, ["people: ada"])
       yield* Fiber.join(running)
-    }).pipe(Effect.scoped, Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served())))
+    }).pipe(Effect.scoped, Effect.provide(served()))
   )
 
   it.live("records what people change in the audit of the server", () =>
     Effect.gen(function* () {
       const admin = yield* client
       yield* mails.add("hello", { id: "m1" })
-      const job = { collection: "mails", part: "waiting", id: "m1" }
-      assert.isTrue(yield* admin["Admin.change"]({ ...job, action: "remove" }))
+      const job = { queue: "mails", id: "m1" }
+      assert.isTrue(yield* admin["Admin.changeJob"]({ ...job, action: "remove" }))
       const found = yield* audit.values()
       assert.deepStrictEqual(
         found.map(({ collections, user }) => [user, collections]),
         [[undefined, ["mails"]]]
       )
-    }).pipe(
-      Effect.scoped,
-      Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served({ audit: true })))
-    )
+    }).pipe(Effect.scoped, Effect.provide(served({ audit: true })))
   )
 
   it.live("shows the other collections if one is corrupted", () =>
     Effect.gen(function* () {
       yield* Effect.andThen(inbox.offer("hello"), people.set("ada", { age: 36 }))
-      const found = yield* (yield* client)["Admin.collections"]()
+      const { collections: found } = yield* (yield* client)["Admin.status"]()
       assert.deepStrictEqual(
         found.map(({ name, problem }) => [name, problem]),
         [
@@ -189,10 +156,7 @@ describe("the page", () => {
           ["people", undefined]
         ]
       )
-    }).pipe(
-      Effect.scoped,
-      Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), served({}, corrupted)))
-    )
+    }).pipe(Effect.scoped, Effect.provide(served({}, corrupted)))
   )
 
   it.live("refuses requests that other web sites make", () =>

@@ -53,8 +53,8 @@ it("a server ends when its store has stopped, so that its clients go to another 
   const { errors, exitCode, printed } = await weft("serve", "--port", "0", "--http-port", "0", "--users", tokens)
   expect(errors).toContain("its file was removed or replaced")
   expect(exitCode).toBe(1)
-  // Without an administrator's token, there is no page.
-  expect(printed).toContain("metrics on http://127.0.0.1:")
+  // Users have a page, also without an administrator's token.
+  expect(printed).toContain("a web page on http://127.0.0.1:")
 })
 
 it("a server that is told to end has not failed, so that systemd does not report it", async () => {

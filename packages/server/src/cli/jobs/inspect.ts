@@ -1,4 +1,4 @@
-/** The commands `weft job show` and `weft job watch`. They print why a job has failed, and what happens to jobs. */
+/** The commands `weft job queues`, `show` and `watch`. They print all queues, why a job has failed, and what happens to jobs. */
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -8,10 +8,32 @@ import * as Command from "effect/cli/Command"
 import type * as Changes from "@weft/domain/Changes"
 import type * as DJobs from "@weft/domain/DJobs"
 import * as Tx from "@weft/domain/Tx"
-import { dateOf } from "../../admin/contents.ts"
-import { name, open } from "../collections.ts"
+import { dateOf } from "../../admin/columns.ts"
+import { summaryOf } from "../../admin/jobs.ts"
+import { administrator } from "../../admin/Viewer.ts"
+import { name, open, readable } from "../collections.ts"
 import { NothingThere, onStore, showStoreError, target } from "../common.ts"
-import { printValue, textOf } from "../output.ts"
+import { printRows, printValue, textOf } from "../output.ts"
+
+export const queues = Command.make(
+  "queues",
+  target,
+  Effect.fnUntraced(function* ({ json, ...options }) {
+    const read = Effect.flatMap(readable, (entries) =>
+      Effect.forEach(
+        entries.filter((entry) => entry.kind === "DJobs"),
+        (entry) => summaryOf(administrator, entry)
+      )
+    )
+    const rows = (yield* onStore(options, read)).map(({ counts, isPaused, name, oldestAgeMillis }) => ({
+      name,
+      ...counts,
+      oldestAgeMillis,
+      paused: isPaused
+    }))
+    yield* printRows(json, rows)
+  }, showStoreError)
+).pipe(Command.withDescription("Prints all job queues, with the number of jobs in each state"))
 
 export const show = Command.make(
   "show",

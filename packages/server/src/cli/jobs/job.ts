@@ -10,12 +10,12 @@ import { type Controls, JobSchemas, type QueueControls } from "@weft/domain/inte
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { dateOf } from "../../admin/contents.ts"
+import { dateOf } from "../../admin/columns.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { duration, limit, noteLimit, NothingThere, onStore, showStoreError, target } from "../common.ts"
 import { printRows, printValue, type Row } from "../output.ts"
 import { removeAll, result, retryAll } from "./finished.ts"
-import { show, watch } from "./inspect.ts"
+import { queues, show, watch } from "./inspect.ts"
 import { repeat, schedules } from "./schedules.ts"
 
 /** Without a slash, the job is in `queue`. An id may have further slashes. */
@@ -217,6 +217,7 @@ const limits = Command.make(
 export const job = Command.make("job").pipe(
   Command.withDescription("Adds, lists, retries, cancels and removes jobs"),
   Command.withSubcommands([
+    queues,
     add,
     list,
     show,

@@ -1,7 +1,6 @@
 /** The commands `weft job repeat` and `weft job schedules`. */
 import * as Cron from "effect/Cron"
-import * as DateTime from "effect/DateTime"
-import * as Duration from "effect/Duration"
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -11,7 +10,8 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { JobSchemas } from "@weft/domain/internal/client"
 import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
-import { dateOf } from "../../admin/contents.ts"
+import { dateOf } from "../../admin/columns.ts"
+import { textOfTimes } from "../../admin/jobs.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { limit, noteLimit, onStore, showStoreError, target } from "../common.ts"
 import { printRows, type Row } from "../output.ts"
@@ -58,11 +58,6 @@ export const repeat = Command.make(
     return showStoreError(onStore(options, write))
   }
 ).pipe(Command.withDescription("Sets a schedule, which adds a job at each of its times. `remove` ends it"))
-
-const textOfTimes = (times: Cron.Cron | number): string =>
-  typeof times === "number"
-    ? `every ${Duration.format(Duration.millis(times))}`
-    : [Cron.format(times), ...Option.toArray(Option.map(times.tz, DateTime.zoneToString))].join(" ")
 
 export const schedules = Command.make(
   "schedules",

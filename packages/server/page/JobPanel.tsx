@@ -1,0 +1,155 @@
+/** One job on the web page: its value, its flow, and why each attempt has failed. */
+import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/AdminAnswers.ts"
+import { type Call, usePoll } from "./client.ts"
+import { count, duration, relative, time } from "./format.ts"
+import { Action, Badge, Empty, Facts, Loaded, Panel, Table, type Tone } from "./parts.tsx"
+import { link } from "./route.ts"
+
+const toneOf = (state: string): Tone =>
+  state === "dead" ? "bad" : ["completed", "active"].includes(state) ? "good" : "plain"
+
+const moment = (millis: number | undefined) =>
+  millis === undefined
+    ? undefined
+    : Number.isFinite(millis)
+      ? `${time(new Date(millis))} (${relative(millis)})`
+      : "never"
+
+const Json = ({ title, value }: { readonly title: string; readonly value: unknown }) =>
+  value === undefined || value === null ? null : (
+    <>
+      <h3>{title}</h3>
+      <pre>{JSON.stringify(value, undefined, 2)}</pre>
+    </>
+  )
+
+const Buttons = ({ job: { id, isSchedule, state }, queue }: { readonly job: JobDetail; readonly queue: string }) => {
+  const isDone = ["completed", "dead", "cancelled"].includes(state)
+  const change =
+    (action: JobAction): Call<boolean> =>
+    (admin) =>
+      admin["Admin.changeJob"]({ queue, id, action })
+  const props = (action: JobAction, done: string) => ({
+    run: change(action),
+    done: (isChanged: boolean) => (isChanged ? done : "The job has moved on meanwhile. Nothing was changed.")
+  })
+  return (
+    <p class="buttons">
+      {(isDone || state === "delayed") && (
+        <Action
+          class="primary"
+          confirm={state === "completed" ? "Run it a second time?" : undefined}
+          {...props("retry", "The job starts as soon as it can.")}
+        >
+          {isDone ? "Retry" : "Run now"}
+        </Action>
+      )}
+      {!isDone && !isSchedule && (
+        <Action confirm="Cancel this job?" {...props("cancel", "Cancelled.")}>
+          Cancel job
+        </Action>
+      )}
+      <Action class="danger" confirm="Remove it permanently?" {...props("remove", "Removed.")}>
+        Remove
+      </Action>
+    </p>
+  )
+}
+
+const Failure = ({ failure, isOpen }: { readonly failure: Attempt; readonly isOpen: boolean }) => (
+  <details open={isOpen}>
+    <summary>
+      <strong>Attempt {failure.attempt}</strong> {failure.isCrash ? "crashed" : "failed"} after{" "}
+      {duration(Math.max(0, failure.finishedMillis - failure.startedMillis))} in {failure.worker},{" "}
+      <span class="muted">{time(new Date(failure.finishedMillis))}</span>
+    </summary>
+    <pre class="stack">{failure.cause || failure.message}</pre>
+  </details>
+)
+
+const Flow = ({ job: { childCount, children, parents } }: { readonly job: JobDetail }) => {
+  const relatives = [
+    ...parents.map((parent) => ({ ...parent, role: "parent", state: undefined, failure: undefined })),
+    ...children.map((child) => ({ ...child, role: "child" }))
+  ]
+  return relatives.length === 0 ? null : (
+    <>
+      <h3>Flow{children.length < childCount && `: ${count(children.length)} of ${count(childCount)} children`}</h3>
+      <Table
+        rows={relatives}
+        columns={[
+          { title: "job", cell: ({ id, queue }) => `${queue}: ${id}` },
+          { title: "relation", cell: ({ role }) => role },
+          {
+            title: "state",
+            class: "wide",
+            cell: ({ failure, state }) =>
+              state && (
+                <>
+                  <Badge tone={toneOf(state)}>{state}</Badge> {failure}
+                </>
+              )
+          }
+        ]}
+        keyOf={(_, i) => i}
+        linkOf={({ id, queue }) => link("jobs", { queue, job: id })}
+        empty=""
+      />
+    </>
+  )
+}
+
+const Details = ({ job, queue }: { readonly job: JobDetail; readonly queue: Queue }) => (
+  <>
+    <Facts
+      facts={{
+        State: (
+          <Badge tone={toneOf(job.state)}>
+            {job.isCancelling ? "cancelling" : job.isSchedule ? "schedule" : job.state}
+          </Badge>
+        ),
+        Worker: job.worker,
+        Attempts: `${job.attempts}${job.maxAttempts === undefined ? "" : ` of ${job.maxAttempts}`}`,
+        Priority: job.priority !== 0 && job.priority,
+        Group: job.group,
+        Added: moment(job.addedMillis),
+        Starts: job.state === "delayed" && moment(job.readyMillis),
+        Started: job.state === "active" && moment(job.startedMillis),
+        Ended: moment(job.finishedMillis),
+        // A parent that has lost a child is dead without an attempt.
+        Error: job.failures.length === 0 && job.failure
+      }}
+    />
+    {queue.mayWrite && <Buttons job={job} queue={queue.name} />}
+    {job.failures.length > 0 && <h3>Failed attempts</h3>}
+    {job.failures.map((failure, i) => (
+      <Failure key={`${failure.startedMillis} ${failure.attempt}`} failure={failure} isOpen={i === 0} />
+    ))}
+    <Json title="Value" value={job.value} />
+    <Json title="Progress" value={job.progress} />
+    <Json title="Result" value={job.result} />
+    <Flow job={job} />
+  </>
+)
+
+export const JobPanel = ({
+  back,
+  id,
+  queue
+}: {
+  readonly queue: Queue
+  readonly id: string
+  readonly back: string
+}) => (
+  <Panel title={`${queue.name}: job ${id}`} back={back}>
+    <Loaded answer={usePoll([queue.name, id], (admin) => admin["Admin.job"]({ queue: queue.name, id }))}>
+      {(job) =>
+        job === null ? (
+          <Empty>There is no such job. It may have completed, or was removed.</Empty>
+        ) : (
+          <Details job={job} queue={queue} />
+        )
+      }
+    </Loaded>
+  </Panel>
+)

@@ -1,0 +1,141 @@
+/** The views "Locks", "Clients" and "Tuples" of the web page. They show who holds what, and who waits. */
+import type { LockRequest } from "../src/protocol/AdminAnswers.ts"
+import { usePoll } from "./client.ts"
+import { count, duration } from "./format.ts"
+import { Alert, Badge, Card, Empty, Heading, Loaded, Table, When } from "./parts.tsx"
+import { link } from "./route.ts"
+
+const modeNames = new Map([
+  ["X", "write"],
+  ["S", "read"],
+  ["SIX", "read, and write further down"]
+])
+
+const toolNames = new Map([
+  ["coordination", "mutex"],
+  ["elections", "election"],
+  ["semaphore", "semaphore"],
+  ["lock with modes", "lock with modes"]
+])
+
+const nameOf = ({ path, tree }: LockRequest): string =>
+  toolNames.has(tree) ? path.join("/") : `${tree === "default" ? "" : `${tree}: `}/${path.join("/")}`
+
+const Part = ({ shown, total }: { readonly shown: number; readonly total: number }) => (
+  <Alert tone="warn">{shown < total ? `These are ${count(shown)} of ${count(total)}.` : undefined}</Alert>
+)
+
+export const Locks = () => (
+  <>
+    <Heading title="Locks" note="and semaphores, mutexes and elections" />
+    <Card>
+      <Loaded answer={usePoll("locks", (admin) => admin["Admin.locks"]())}>
+        {({ requests, total }) => (
+          <>
+            <Part shown={requests.length} total={total} />
+            <Table
+              rows={requests}
+              columns={[
+                { title: "lock", class: "value", cell: (request) => <strong>{nameOf(request)}</strong> },
+                {
+                  title: "kind",
+                  class: "extra",
+                  cell: ({ mode, tree }) => (
+                    <span class="muted">
+                      {tree === "elections"
+                        ? "election"
+                        : `${toolNames.get(tree) ?? "path"} · ${modeNames.get(mode) ?? mode}`}
+                    </span>
+                  )
+                },
+                {
+                  title: "state",
+                  cell: ({ state }) => <Badge tone={state === "holds" ? "good" : "plain"}>{state}</Badge>
+                },
+                {
+                  title: "client",
+                  class: "wide",
+                  cell: ({ owner }) => <span title={owner}>{owner.replace(/ fiber \d+$/, "")}</span>
+                },
+                { title: "asked", class: "number", cell: ({ sinceMillis }) => <When millis={sinceMillis} /> }
+              ]}
+              keyOf={(_, i) => i}
+              empty="Nobody holds a lock that you may see."
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  </>
+)
+
+export const Clients = () => (
+  <>
+    <Heading title="Clients" note="that run jobs, take items or hold locks" />
+    <Card>
+      <Loaded answer={usePoll("clients", (admin) => admin["Admin.clients"]())}>
+        {({ clients, total }) => (
+          <>
+            <Part shown={clients.length} total={total} />
+            <Table
+              rows={clients}
+              columns={[
+                { title: "client", cell: ({ name, session }) => <strong title={`Session ${session}`}>{name}</strong> },
+                { title: "user", class: "extra", cell: ({ user }) => user ?? <span class="muted">administrator</span> },
+                {
+                  title: "works for",
+                  class: "wide",
+                  cell: ({ queues }) =>
+                    queues.map((queue, i) => [
+                      i > 0 && ", ",
+                      <a key={queue} href={link("jobs", { queue, state: "active" })}>
+                        {queue}
+                      </a>
+                    ])
+                },
+                { title: "locks", class: "number", cell: ({ locks }) => locks },
+                { title: "items", class: "number extra", cell: ({ items }) => items },
+                {
+                  title: "lease",
+                  class: "number extra",
+                  cell: ({ leaseMillis }) => leaseMillis !== undefined && duration(leaseMillis)
+                }
+              ]}
+              keyOf={({ session }) => session}
+              empty="No process that you may see has a session."
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
+    <p class="muted">
+      To name a process, provide <code>Sessions.Owner</code> to it.
+    </p>
+  </>
+)
+
+export const Spaces = () => (
+  <>
+    <Heading title="Tuples" />
+    <Loaded answer={usePoll("spaces", (admin) => admin["Admin.spaces"]())}>
+      {(spaces) =>
+        spaces.length === 0 ? (
+          <Empty>There is no tuple space that you may read.</Empty>
+        ) : (
+          spaces.map(({ name, tuples, waiting }) => (
+            <Card key={name} title={`${name}: ${count(tuples)}${tuples >= 1000 ? " or more" : ""} stored`}>
+              <Table
+                rows={waiting}
+                columns={[
+                  { title: "takers wait for", cell: ({ template }) => <code>{JSON.stringify(template)}</code> }
+                ]}
+                keyOf={(_, i) => i}
+                empty="No taker waits."
+              />
+            </Card>
+          ))
+        )
+      }
+    </Loaded>
+  </>
+)

@@ -1,0 +1,56 @@
+/** Who looks at a store, and which collections they can open. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Catalog from "@weft/domain/Catalog"
+import type { Store } from "@weft/domain/Store"
+import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { covers, missingRight, type Need, type Rights } from "../auth/needs.ts"
+
+export type Read<A> = Effect.Effect<A, StoreError, Store>
+
+export interface Viewer {
+  /** `undefined` for an administrator. */
+  readonly user: { readonly name: string; readonly rights: Rights } | undefined
+  /** Whether it may change nothing, whatever its rights. */
+  readonly isReadOnly: boolean
+}
+
+export const administrator: Viewer = { user: undefined, isReadOnly: false }
+
+export const may = ({ user }: Viewer, need: Need): boolean => user === undefined || covers(user.rights, need)
+
+export const mayRead = (viewer: Viewer, name: string): boolean =>
+  may(viewer, { kind: "collection", name, isWrite: false })
+
+export const mayWrite = (viewer: Viewer, name: string): boolean =>
+  !viewer.isReadOnly && may(viewer, { kind: "collection", name, isWrite: true })
+
+export const invalid = (message: string): StoreError => storeError(new InvalidInput({ message }))
+
+export const denied = (message: string): StoreError => storeError(new Denied({ message }))
+
+/** A user may have stored a pattern that would block the server. So collections with patterns are only read. */
+export const withoutPatterns = Effect.provideService(Catalog.StoredChecks, "bounded")
+
+export type EntryOf<K extends Catalog.Entry["kind"]> = Extract<Catalog.Entry, { readonly kind: K }>
+
+/** Opens a collection. The rights come first, so the error does not tell a user whether it exists. */
+export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, access: "read" | "write") {
+  const need: Need = { kind: "collection", name, isWrite: access === "write" }
+  if (viewer.user !== undefined && !may(viewer, need)) return yield* denied(missingRight(viewer.user.name, need))
+  if (need.isWrite && viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
+  const entry = Option.getOrUndefined(yield* withoutPatterns(Catalog.get(name)))
+  if (entry === undefined) return yield* invalid(`The store has no collection ${JSON.stringify(name)}`)
+  if (entry.kind !== "unreadable") return entry
+  return yield* invalid(`Only its applications can read ${JSON.stringify(name)}: ${entry.reason}`)
+})
+
+/** Fails unless a collection is of this kind. */
+export const ofKind =
+  <K extends Catalog.Entry["kind"]>(kind: K) =>
+  (entry: Catalog.Entry): Effect.Effect<EntryOf<K>, StoreError> => {
+    const isOfKind = (each: Catalog.Entry): each is EntryOf<K> => each.kind === kind
+    return isOfKind(entry)
+      ? Effect.succeed(entry)
+      : Effect.fail(invalid(`${JSON.stringify(entry.name)} is a ${entry.kind}, not a ${kind}`))
+  }

@@ -1,0 +1,69 @@
+/** Turns stored values into the columns of a table, and the ids of rows back into keys. */
+import * as Effect from "effect/Effect"
+import * as Predicate from "effect/Predicate"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import type * as Catalog from "@weft/domain/Catalog"
+import type { Shape } from "@weft/domain/core/values/Shape"
+import { Description, JsonCodec } from "@weft/domain/internal"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { Row } from "../protocol/AdminAnswers.ts"
+import { invalid } from "./Viewer.ts"
+
+/** Characters of a value that a table gets. */
+const maxCellLength = 200
+
+/** Fields of a value that get a column. A value with more is rather a dictionary, and gets one. */
+const maxColumns = 24
+
+/** Returns a time as a string. Times without an end, such as those of `Duration.infinity`, are no dates. */
+export const dateOf = (millis: number): string =>
+  Math.abs(millis) <= 8.64e15 ? new Date(Math.floor(millis)).toISOString() : "never"
+
+/** Returns a value, or the beginning of its text if it is long. */
+export const cut = (json: Schema.Json): Schema.Json => {
+  const text = typeof json === "string" ? json : JSON.stringify(json)
+  return text.length <= maxCellLength ? json : `${text.slice(0, maxCellLength)}…`
+}
+
+const isRecord = (json: Schema.Json): json is Schema.JsonObject => Predicate.isObject(json)
+
+const isAbsence = (shape: Shape): boolean => shape.t === "leaf" && ["Undefined", "Null"].includes(shape.kind)
+
+/** Whether the application sees a time where the store has a number. */
+export const isTime = (shape: Shape | undefined): boolean =>
+  shape?.t === "union"
+    ? shape.of.every((each) => isAbsence(each) || isTime(each))
+    : shape?.t === "coded" && shape.type.t === "declared" && /^effect\/schema\/Date(TimeUtc)?$/.test(shape.type.id)
+
+const timeFieldsIn = (shape: Shape | undefined): ReadonlyArray<string> => {
+  if (shape?.t === "coded") return timeFieldsIn(shape.encoded)
+  if (shape?.t === "union") return shape.of.flatMap(timeFieldsIn)
+  return shape?.t === "struct" ? Object.keys(shape.fields).filter((name) => isTime(shape.fields[name]!.shape)) : []
+}
+
+const shapeOf = ({ handle }: Catalog.Entry) => Description.of(handle)!.base.registration.description.value
+
+/** The fields of a collection's values that are times, although their JSON is a number. */
+export const timeFieldsOf = (entry: Catalog.Entry): ReadonlyArray<string> => timeFieldsIn(shapeOf(entry))
+
+export const cellOf = (json: Schema.Json, isOfTime: boolean): Schema.Json =>
+  isOfTime && typeof json === "number" ? dateOf(json) : cut(json)
+
+/** Returns a function that makes the columns of a value, or of the reason why it can't be read. */
+export const fieldsBy = (entry: Catalog.Entry) => {
+  const times = timeFieldsOf(entry)
+  return (value: Result.Result<unknown, StoreError>): Row["fields"] => {
+    if (Result.isFailure(value)) return { unreadable: value.failure.reason.message }
+    const json = entry.toJson(value.success)
+    const fields = isRecord(json) && !("$weft" in json) ? Object.entries(json) : []
+    if (fields.length === 0 || fields.length > maxColumns) return { value: cellOf(json, isTime(shapeOf(entry))) }
+    return Object.fromEntries(fields.map(([name, field]) => [name, cellOf(field, times.includes(name))]))
+  }
+}
+
+/** Decodes the id of a row, or a cursor: the JSON of a value. */
+export const fromId = <A>(schema: Schema.Codec<A, unknown>, id: string): Effect.Effect<A, StoreError> =>
+  Effect.mapError(Schema.decodeEffect(Schema.fromJsonString(JsonCodec.of(schema)))(id), () =>
+    invalid(`${JSON.stringify(id)} names no row. Nothing was read or changed`)
+  )

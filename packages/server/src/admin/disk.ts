@@ -1,0 +1,21 @@
+/** Warns of a disk that is nearly full, before the store refuses commits. */
+import { statfs } from "node:fs/promises"
+import * as Effect from "effect/Effect"
+
+/** A disk is nearly full if less than this is free, and also less than a twentieth of it. */
+const minFreeBytes = 1024 ** 3
+
+export const diskProblem = (file: string, freeBytes: number, totalBytes: number): string | undefined =>
+  freeBytes < Math.min(minFreeBytes, totalBytes / 20)
+    ? `The disk of ${file} has only ${Math.floor(freeBytes / 1024 ** 2)} MB free. When it is full, the store refuses commits`
+    : undefined
+
+/** What is wrong with the disk of a store's file. Nothing if there is no file, or the system does not tell. */
+export const diskProblems = (file: string | undefined): Effect.Effect<ReadonlyArray<string>> =>
+  file === undefined
+    ? Effect.succeed([])
+    : Effect.tryPromise(() => statfs(file)).pipe(
+        Effect.map(({ bavail, blocks, bsize }) => diskProblem(file, bavail * bsize, blocks * bsize)),
+        Effect.orElseSucceed(() => undefined),
+        Effect.map((problem) => (problem === undefined ? [] : [problem]))
+      )

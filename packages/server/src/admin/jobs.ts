@@ -1,0 +1,114 @@
+/** Shows job queues, their jobs and schedules. Each answer reads one page, however many jobs there are. */
+import * as Cron from "effect/Cron"
+import * as DateTime from "effect/DateTime"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Struct from "effect/Struct"
+import type * as DJobs from "@weft/domain/DJobs"
+import { InspectCollections, toJsonBy } from "@weft/domain/internal"
+import { JobSchemas } from "@weft/domain/internal/client"
+import * as Tx from "@weft/domain/Tx"
+import type * as Answers from "../protocol/AdminAnswers.ts"
+import { maxRows, pageRows } from "../protocol/AdminAnswers.ts"
+import { cut, fromId } from "./columns.ts"
+import type { NameOf } from "./processes.ts"
+import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
+
+type Queue = EntryOf<"DJobs">
+
+/** Returns the counts and controls of a queue. */
+export const summaryOf = (viewer: Viewer, { handle, name }: Queue): Read<Answers.Queue> =>
+  Effect.map(
+    Effect.all([handle.counts, handle.oldestAgeMillis, handle.controls], { concurrency: 3 }),
+    ([counts, oldestAgeMillis, { heldUntilMillis, isPaused }]) => ({
+      name,
+      counts,
+      oldestAgeMillis,
+      isPaused,
+      heldUntilMillis,
+      mayWrite: mayWrite(viewer, name)
+    })
+  )
+
+const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Answers.Job => ({
+  ...Struct.pick(job, ["id", "state", "attempts", "failure", "addedMillis", "readyMillis"]),
+  ...Struct.pick(job, ["startedMillis", "finishedMillis"]),
+  value: Option.match(job.value, {
+    onNone: () => "(only a newer version of the application can read it)",
+    onSome: toJson
+  }),
+  isSchedule: job.repeats,
+  worker: job.state === "active" && job.session !== undefined ? nameOf(job.session) : undefined
+})
+
+/** A cursor is the last job without its contents. Its id would not do: the job may have moved, or be gone. */
+const Position = JobSchemas.jobOf(Schema.Never, Schema.Never)
+
+const cursorOf = (job: DJobs.Job<unknown>): string => {
+  const none = Option.none()
+  const position = { ...job, value: none, result: none, failure: undefined, progress: undefined, parents: [] }
+  return JSON.stringify(toJsonBy(Position)(position))
+}
+
+export const jobsIn = Effect.fnUntraced(function* (
+  queue: Queue,
+  { cursor, state }: { readonly state: Answers.JobState; readonly cursor?: string | undefined },
+  nameOf: NameOf
+) {
+  const after = cursor === undefined ? undefined : yield* fromId(Position, cursor)
+  const found = yield* queue.handle.list(state, { after, limit: pageRows + 1 })
+  const jobs = found
+    .slice(0, pageRows)
+    .map((job) => rowOf(queue, job, nameOf))
+    .map((row) => ({ ...row, value: cut(row.value) }))
+  return { jobs, next: found.length > pageRows ? cursorOf(found[pageRows - 1]!) : undefined } satisfies Answers.Jobs
+})
+
+/** Returns a job with its failed attempts and its flow, all of one moment. */
+export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, nameOf: NameOf) {
+  const { handle } = queue
+  const [found, failures, children] = yield* Tx.transact(
+    Effect.all([handle.get(id), handle.failures(id), InspectCollections.childrenOf(handle.ref(id))])
+  )
+  if (Option.isNone(found)) return null
+  const job = found.value
+  return {
+    ...rowOf(queue, job, nameOf),
+    ...Struct.pick(job, ["priority", "maxAttempts", "isCancelling", "progress", "parents"]),
+    group: job.group?.key,
+    result: Option.getOrUndefined(Option.map(job.result, toJsonBy())),
+    failures: failures.toReversed().map(({ error: _, session, worker, ...attempt }) => ({
+      ...attempt,
+      worker: worker ?? nameOf(session)
+    })),
+    childCount: job.children,
+    children: children
+      .toSorted((a, b) => Number(a.state === "completed") - Number(b.state === "completed"))
+      .slice(0, maxRows)
+      .map(({ failure, id, queue, state }) => ({ queue, id, state, failure }))
+  } satisfies Answers.JobDetail
+})
+
+/** The times of a schedule, in words. */
+export const textOfTimes = (times: Cron.Cron | number): string =>
+  typeof times === "number"
+    ? `every ${Duration.format(Duration.millis(times))}`
+    : [Cron.format(times), ...Option.toArray(Option.map(times.tz, DateTime.zoneToString))].join(" ")
+
+export const schedulesOf = ({ handle, toJson }: Queue, after: string | undefined): Read<Answers.Schedules> =>
+  Effect.map(handle.schedules({ after, limit: pageRows + 1 }), (found) => ({
+    schedules: found.slice(0, pageRows).map((each) => ({
+      ...Struct.pick(each, ["id", "nextMillis", "lastJob", "skipped"]),
+      times: textOfTimes(each.times),
+      value: Option.getOrUndefined(Option.map(each.value, (value) => cut(toJson(value))))
+    })),
+    next: found.length > pageRows ? found[pageRows - 1]!.id : undefined
+  }))
+
+/** Returns the number of jobs that it has changed. */
+export const changeQueue = ({ handle }: Queue, action: Answers.QueueAction): Read<number> => {
+  if (action === "retryDead") return handle.retryAll("dead")
+  return action === "removeDead" ? handle.removeAll("dead") : Effect.as(handle[action], 0)
+}

@@ -1,0 +1,136 @@
+/** Lets people into the web page by a token, and keeps other web sites out. */
+import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
+import { IncomingMessage } from "node:http"
+import { isIP } from "node:net"
+import * as ByteSize from "effect/ByteSize"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as HttpIncomingMessage from "effect/http/HttpIncomingMessage"
+import type { HttpServerRequest } from "effect/http/HttpServerRequest"
+import * as HttpServerResponse from "effect/http/HttpServerResponse"
+import * as UrlParams from "effect/http/UrlParams"
+import type { Authenticator, Identity } from "../auth/Authenticator.ts"
+import { hashOf, presented } from "../protocol/tokenProof.ts"
+import { refusals } from "../serve/refusals.ts"
+
+type Response = HttpServerResponse.HttpServerResponse
+
+/** Longest form that is read from somebody who has not sent the token yet. */
+const maxFormBytes = ByteSize.kibibytes(4)
+
+const digest = (text: string) => createHash("sha256").update(text).digest()
+
+/** Takes the same time for all strings of a length. */
+const isEqualText = (a: string, b: string): boolean => timingSafeEqual(digest(a), digest(b))
+
+/** A link that a colleague has shared leads to its view after the login, because a redirect keeps the fragment. */
+const keepFragment = "document.forms[0].action+=location.hash"
+
+/** Of all files of the page. */
+export const headers = {
+  "content-security-policy": `default-src 'self'; script-src 'self' 'sha256-${digest(keepFragment).toString("base64")}'; img-src data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'; form-action 'self'; base-uri 'none'`,
+  "cache-control": "no-cache",
+  // With "no-referrer", browsers post the login form with `Origin: null`, as sandboxed frames of other sites do.
+  "referrer-policy": "same-origin",
+  "x-content-type-options": "nosniff"
+}
+
+const loginPage = (status: number, problem = "") =>
+  HttpServerResponse.text(
+    `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>Weft</title>
+<style>:root{color-scheme:light dark;font:16px Inter,system-ui,sans-serif}form{max-width:20em;margin:20vh auto;display:grid;gap:12px}h1{margin:0}input,button{font:inherit;padding:9px 12px;border:1px solid #8886;border-radius:7px}button{background:#17706b;color:#fff;border:0}p{color:light-dark(#b93226,#f28b7d)}</style>
+<form method="post" action="login"><h1>Weft</h1><label for="token">Your token</label>
+<input id="token" name="token" type="password" autocomplete="current-password" autofocus required>
+<button>Open</button><p role="alert">${problem}</p></form><script>${keepFragment}</script></html>`,
+    { status, contentType: "text/html; charset=utf-8", headers }
+  )
+
+const crossSiteMessage =
+  "This request may come from another web site, so it was refused. Open the page by the server's IP address or localhost, or add its name to the option `names`"
+
+/**
+ * Whether the request comes from this page. Another site's script can send requests here, and can even let its own name
+ * point to this address. But a browser always tells the site in `Origin`, and the name in `Host`.
+ */
+const isFromThisPage = ({ headers }: HttpServerRequest, names: ReadonlyArray<string> = []): boolean => {
+  const host = headers["host"] ?? ""
+  if (!URL.canParse(`http://${host}`)) return false
+  const { hostname } = new URL(`http://${host}`)
+  const isAddress = isIP(hostname.replace(/^\[|\]$/g, "")) !== 0
+  if (!isAddress && hostname !== "localhost" && !names.includes(hostname)) return false
+  const origin = headers["origin"]
+  return origin === undefined || origin === `http://${host}` || origin === `https://${host}`
+}
+
+/** Browsers share cookies between the ports of a host. Without the port, a login would end that at another server. */
+const cookieName = ({ headers }: HttpServerRequest): string => `weft-page-${new URL(`http://${headers["host"]}`).port}`
+
+/** Without a path, a cookie is for the folder of the login, whatever prefix a proxy adds. With `strict`, a link from a chat would ask for the token again. */
+const cookieOptions = ({ headers }: HttpServerRequest) =>
+  ({ httpOnly: true, sameSite: "lax", secure: headers["origin"]?.startsWith("https:") === true }) as const
+
+const addressOf = ({ remoteAddress }: HttpServerRequest) => Option.getOrUndefined(remoteAddress)
+
+const toPage = HttpServerResponse.redirect("./", { status: 303 })
+
+export interface LoginOptions {
+  /** Names under which browsers reach the server. Its IP addresses and `localhost` always work. */
+  readonly names?: ReadonlyArray<string> | undefined
+  /**
+   * Signs the logins. Give all processes behind one address the same long random string, so that each accepts the logins
+   * of the others. Default: a new one, so logins end with the process.
+   */
+  readonly secret?: Redacted.Redacted | undefined
+}
+
+/** Returns the handlers of the login, and a guard for all others. */
+export const makeLogin = (authenticator: Authenticator, { names, secret }: LoginOptions) => {
+  const refused = refusals()
+  const key = (secret && Redacted.value(secret)) || randomBytes(32)
+  const cookieOf = (hash: Buffer) => createHmac("sha256", key).update(hash).digest("base64url")
+
+  const fromThisPage =
+    <E, R>(answer: (request: HttpServerRequest) => Effect.Effect<Response, E, R>) =>
+    (request: HttpServerRequest): Effect.Effect<Response, E, R> =>
+      isFromThisPage(request, names)
+        ? answer(request)
+        : Effect.as(
+            refused({ what: "client", reason: "CrossSite", who: addressOf(request), message: crossSiteMessage }),
+            HttpServerResponse.text(crossSiteMessage, { status: 403 })
+          )
+
+  /** Others get the form of the login, with this status. */
+  const guard = <E, R>(
+    status: number,
+    answer: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>
+  ) =>
+    fromThisPage((request) => {
+      const cookie = request.cookies[cookieName(request)] ?? ""
+      const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
+      // Only a WebSocket must be closed when its token is revoked. A proxy may use other connections for several people.
+      const lasting = request.headers["upgrade"] === undefined ? undefined : socket
+      return Effect.matchEffect(
+        authenticator.identify(lasting, (hash) => isEqualText(cookie, cookieOf(hash))),
+        { onFailure: () => Effect.succeed(loginPage(status)), onSuccess: (identity) => answer(request, identity) }
+      )
+    })
+
+  /** Gives a cookie to whoever sends a token. It is valid until that token is revoked, or the secret changes. */
+  const login = Effect.fnUntraced(function* (request: HttpServerRequest) {
+    const form = yield* request.urlParamsBody.pipe(
+      Effect.provideService(HttpIncomingMessage.MaxBodySize, maxFormBytes),
+      Effect.orElseSucceed(() => UrlParams.empty)
+    )
+    const [given = ""] = UrlParams.getAll(form, "token")
+    const token = Redacted.make(given)
+    if (given === "" || (yield* Effect.isFailure(authenticator.identify(undefined, presented(token))))) {
+      yield* refused({ what: "login", reason: "Denied", who: addressOf(request), message: "a wrong token" })
+      return loginPage(401, "This is not the token.")
+    }
+    const cookie = cookieOf(hashOf(token))
+    return HttpServerResponse.setCookieUnsafe(toPage, cookieName(request), cookie, cookieOptions(request))
+  })
+
+  return { guard, login: fromThisPage(login) }
+}

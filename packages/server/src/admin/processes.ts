@@ -1,0 +1,93 @@
+/**
+ * Lists the processes that use a store, and who holds and waits for locks and tuples. No user may read these cells. So
+ * the store must be that of an administrator, and these functions leave out what the viewer has no right to.
+ */
+import * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
+import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
+import { InspectCollections, InspectProcesses } from "@weft/domain/internal"
+import * as SpaceStatus from "@weft/tuplespace/SpaceStatus"
+import { type Client, type LockRequest, maxRows, type Space } from "../protocol/AdminAnswers.ts"
+import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
+
+const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
+  const isTool = !isTree || tree === mutexTree || tree === electionTree
+  if (isTool && path.length > 0 && may(viewer, { kind: "coordination", name: String(path[0]) })) return true
+  return isTree && may(viewer, { kind: "lock", tree, path })
+}
+
+/** The requests for all kinds of locks that the viewer could take itself. Reads each request. */
+export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =>
+  Effect.map(InspectProcesses.lockRequests, (found) =>
+    found
+      .filter((request) => maySee(viewer, request))
+      .map(({ mode, owner, path, since, stamp, state, tree }) => ({
+        tree,
+        path: path.map(String),
+        mode,
+        owner,
+        state,
+        stamp,
+        // A user may have stored anything.
+        sinceMillis: Number.isFinite(since) ? since : undefined
+      }))
+      .sort((a, b) => compare(`${a.tree}/${a.path.join("/")}`, `${b.tree}/${b.path.join("/")}`) || a.stamp - b.stamp)
+  )
+
+const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))
+
+/** Names the process of a session. */
+export type NameOf = (session: string) => string
+
+/** As in the names of the holders of locks. */
+const shortId = (session: string): string => session.slice(0, session.search(/[/:]/) + 7)
+
+/** Reads one cell for each session. */
+export const processNames: Read<NameOf> = Effect.map(InspectProcesses.sessions, (sessions) => {
+  const names = new Map(sessions.map(({ name, session }) => [session, name]))
+  return (session) => names.get(session) ?? shortId(session)
+})
+
+const userOfSession = (session: string) => userOf(session) ?? clientUserOf(session)
+
+const clientOf = ({ leaseMillis, name, session }: InspectProcesses.Process): Read<Client> =>
+  Effect.map(InspectProcesses.holdingsOf(session, maxRows), (held) => ({
+    name: name ?? shortId(session),
+    user: userOfSession(session),
+    session,
+    leaseMillis,
+    queues: held.flatMap((action) => (action.kind === "jobs" ? [action.name] : [])),
+    locks: held.filter(({ kind }) => kind === "unlock" || kind === "ticket").length,
+    items: held.filter(({ kind }) => kind === "giveBack" || kind === "restore").length
+  }))
+
+/** The first `limit` processes by name. A user sees only its own. */
+export const clients = Effect.fnUntraced(function* ({ user }: Viewer, limit: number) {
+  const all = (yield* InspectProcesses.sessions)
+    .filter(({ session }) => user === undefined || userOfSession(session) === user.name)
+    .sort((a, b) => compare(a.name ?? `~${a.session}`, b.name ?? `~${b.session}`))
+  return { clients: yield* Effect.forEach(all.slice(0, limit), clientOf, { concurrency: 16 }), total: all.length }
+})
+
+/** The stored kind of a tuple space also has the names of its predicates. */
+export const isSpace = (storedKind: string): boolean => storedKind.startsWith("TupleSpace(")
+
+export const spaces = (viewer: Viewer): Read<ReadonlyArray<Space>> =>
+  Effect.flatMap(InspectCollections.kinds, (kinds) =>
+    Effect.forEach(
+      [...kinds].filter(([name, kind]) => isSpace(kind) && mayRead(viewer, name)),
+      ([name]) =>
+        Effect.map(SpaceStatus.get(name), ({ takers, tuples }) => ({
+          name,
+          tuples,
+          waiting: takers.slice(0, maxRows).map(({ stamp, template }) => ({ stamp, template: template.map(toJson) }))
+        }))
+    )
+  )
+
+/** Converts one value of a template to JSON. */
+const toJson = (value: unknown): Schema.Json =>
+  value === null || typeof value === "boolean" || (typeof value === "number" && Number.isFinite(value))
+    ? value
+    : String(value)

@@ -1,0 +1,147 @@
+/** Answers the first question of the person on call: is anything wrong? It costs a few reads for each collection. */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import type * as Catalog from "@weft/domain/Catalog"
+import { InspectTopics } from "@weft/domain/internal"
+import type { Collection, Status, Subscription } from "../protocol/AdminAnswers.ts"
+import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
+import { partsOf } from "./contents.ts"
+import { summaryOf } from "./jobs.ts"
+import { isSpace } from "./processes.ts"
+import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
+
+/** A job that could start, or a message, is late once it has waited for this long. */
+const lateMillis = 60_000
+
+/** Unread messages that are counted for each subscription. Each is read. */
+const maxUnread = 500
+
+/** Returns how far the first `maxRows` subscriptions of a topic are behind. */
+export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread): Read<ReadonlyArray<Subscription>> =>
+  Effect.zipWith(InspectTopics.lags(handle, maxRows, most), Clock.currentTimeMillis, (lags, now) =>
+    lags.map(({ hasMore, oldestMillis, subscription, unread }) => ({
+      name: subscription,
+      unread,
+      hasMore,
+      lagMillis: oldestMillis === undefined ? undefined : Math.max(0, now - oldestMillis)
+    }))
+  )
+
+const some = (count: number, noun: string) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`
+
+const minutes = (millis: number) => Duration.format(Duration.minutes(Math.floor(millis / 60_000)))
+
+interface Findings {
+  readonly problems: ReadonlyArray<Problem>
+  readonly queue?: Queue
+  readonly collection?: Collection
+}
+
+const checkJobs = Effect.fnUntraced(function* (viewer: Viewer, entry: EntryOf<"DJobs">) {
+  const queue = yield* summaryOf(viewer, entry)
+  const { counts, heldUntilMillis = 0, isPaused, name: collection, oldestAgeMillis } = queue
+  const problems: Array<Problem> = []
+  if (counts.dead > 0) {
+    const [first] = yield* entry.handle.list("dead", { limit: 1 })
+    const message = some(counts.dead, "dead job")
+    problems.push({ kind: "deadJobs", level: "error", collection, message, detail: first?.failure })
+  }
+  if (isPaused || heldUntilMillis > (yield* Clock.currentTimeMillis)) {
+    const message = `${isPaused ? "paused" : "on hold"}, with ${some(counts.waiting, "job")} waiting`
+    problems.push({ kind: "pausedQueue", level: "warning", collection, message })
+  } else if (oldestAgeMillis >= lateMillis) {
+    const isIdle = counts.active === 0
+    problems.push({
+      kind: "lateJobs",
+      level: isIdle ? "error" : "warning",
+      collection,
+      message: `jobs are ${minutes(oldestAgeMillis)} late`,
+      detail: isIdle ? "No job runs. Check that a worker runs, and the limits of the queue" : undefined
+    })
+  }
+  return { queue, problems } satisfies Findings
+})
+
+const problemsOf = (entry: Catalog.Entry): Read<ReadonlyArray<Problem>> => {
+  const { name: collection } = entry
+  if (entry.kind === "DTopic") {
+    return Effect.map(subscriptionsOf(entry, 1), (found) =>
+      found.flatMap(({ lagMillis = 0, name }) => {
+        const message = `subscriber ${JSON.stringify(name)} is ${minutes(lagMillis)} behind`
+        return lagMillis < lateMillis ? [] : [{ kind: "lateSubscription", level: "warning", collection, message }]
+      })
+    )
+  }
+  if (entry.kind !== "DQueue" && entry.kind !== "DPriorityQueue") return Effect.succeed([])
+  return Effect.map(entry.handle.deadLetters({ limit: pageRows }), (dead) => {
+    const message = `${dead.length === pageRows ? "at least " : ""}${some(dead.length, "dead letter")}`
+    return dead.length === 0
+      ? []
+      : [{ kind: "deadLetters", level: "error", collection, message, detail: dead[0]!.failure }]
+  })
+}
+
+const checkData = Effect.fnUntraced(function* (viewer: Viewer, entry: Catalog.Entry) {
+  const { kind, name } = entry
+  const actions = mayWrite(viewer, name) ? (["retry", "remove"] as const) : []
+  const parts = yield* Effect.forEach(partsOf(entry), (part) =>
+    Effect.map(part.count ?? Effect.undefined, (count) => ({
+      name: part.name,
+      count,
+      actions: actions.filter((action) => part[action] !== undefined)
+    }))
+  )
+  return { collection: { name, kind, parts }, problems: yield* problemsOf(entry) } satisfies Findings
+})
+
+/** A user who may write a collection can store anything in its cells. */
+const validate = Schema.decodeUnknownEffect(
+  Schema.Struct({ problems: Schema.Array(Problem), queue: Schema.optional(Queue) })
+)
+
+const check = (viewer: Viewer, entry: Catalog.Entry | Catalog.Unreadable): Read<Findings> => {
+  const { name } = entry
+  const unreadable = (kind: string, problem: string, isFault: boolean): Findings => ({
+    collection: { name, kind, parts: [], problem },
+    problems: isFault
+      ? [{ kind: "unreadable", level: "error", collection: name, message: "can't be read", detail: problem }]
+      : []
+  })
+  // A Schema with a type of the application's own is no fault. But then nobody here sees its dead jobs.
+  if (entry.kind === "unreadable")
+    return Effect.succeed(unreadable(entry.storedKind, entry.reason, ["", "DJobs"].includes(entry.storedKind)))
+  const checked: Read<Findings> = entry.kind === "DJobs" ? checkJobs(viewer, entry) : checkData(viewer, entry)
+  // What is wrong with one collection must not hide the others.
+  return checked.pipe(
+    Effect.tap(({ problems, queue }) => Effect.orDie(validate({ problems, queue }))),
+    Effect.catchIf(
+      ({ reason }) => reason._tag !== "Unavailable" && reason._tag !== "Overloaded",
+      ({ reason }) => Effect.succeed(unreadable(entry.kind, reason.message, true))
+    ),
+    Effect.catchDefect((defect) => Effect.succeed(unreadable(entry.kind, String(defect), true)))
+  )
+}
+
+/** Checks the given collections. `ofStore`: what is wrong with the store itself, in words. */
+export const statusOf = Effect.fnUntraced(function* (
+  viewer: Viewer,
+  entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
+  ofStore: ReadonlyArray<string>
+) {
+  const others = entries.filter((entry) => entry.kind !== "unreadable" || !isSpace(entry.storedKind))
+  const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry), { concurrency: 16 })
+  const problems = [
+    ...ofStore.map((message): Problem => ({ kind: "store", level: "error", message })),
+    ...findings.flatMap((each) => each.problems)
+  ]
+  return {
+    user: viewer.user?.name,
+    mayWrite: !viewer.isReadOnly && (viewer.user === undefined || entries.some(({ name }) => mayWrite(viewer, name))),
+    problems: problems.sort((a, b) => Number(a.level === "warning") - Number(b.level === "warning")),
+    queues: findings.flatMap(({ queue }) => queue ?? []),
+    collections: findings.flatMap(({ collection }) => collection ?? []),
+    hasSpaces: others.length < entries.length
+  } satisfies Omit<Status, "store">
+})

@@ -1,0 +1,246 @@
+/**
+ * What `AdminRpcs` and the command line tell about the contents of a store. A time is in milliseconds since 1970, by
+ * the clock of the process that has written it.
+ */
+import * as Schema from "effect/Schema"
+
+const { Array: List, Boolean: Flag, Json, Literals, Number: Num, optional, String: Text, Struct } = Schema
+
+/** Most rows of one page. */
+export const pageRows = 50
+
+/** Most rows of a list that has no pages. */
+export const maxRows = 200
+
+// What is wrong ------------------------------------------------------------------------------------------------------
+
+export const Problem = Struct({
+  kind: Literals(["store", "unreadable", "deadJobs", "lateJobs", "pausedQueue", "deadLetters", "lateSubscription"]),
+  /** `warning`: it may be intended, or pass by itself. */
+  level: Literals(["error", "warning"]),
+  collection: optional(Text),
+  message: Text,
+  /** The latest error, or what to do. */
+  detail: optional(Text)
+})
+export type Problem = typeof Problem.Type
+
+export const JobState = Literals(["waiting", "active", "delayed", "blocked", "completed", "dead", "cancelled"])
+export type JobState = typeof JobState.Type
+
+export const Queue = Struct({
+  name: Text,
+  counts: Schema.Record(JobState, Num),
+  /** For how long the oldest job has waited that could start. */
+  oldestAgeMillis: Num,
+  isPaused: Flag,
+  heldUntilMillis: optional(Num),
+  mayWrite: Flag
+})
+export type Queue = typeof Queue.Type
+
+export const RowAction = Literals(["retry", "remove"])
+export type RowAction = typeof RowAction.Type
+
+/** A part of a collection that can be looked at: the entries of a map, or the dead letters of a queue. */
+export const Part = Struct({
+  name: Text,
+  /** `undefined` if counting would have to read everything. */
+  count: optional(Num),
+  /** What the caller may do with a row. */
+  actions: List(RowAction)
+})
+export type Part = typeof Part.Type
+
+export const Collection = Struct({ name: Text, kind: Text, parts: List(Part), problem: optional(Text) })
+export type Collection = typeof Collection.Type
+
+export const Status = Struct({
+  /** `undefined` for an administrator. */
+  user: optional(Text),
+  /** Whether the caller may change anything that it sees. */
+  mayWrite: Flag,
+  store: Text,
+  /** Errors first. */
+  problems: List(Problem),
+  queues: List(Queue),
+  /** All but job queues and tuple spaces. */
+  collections: List(Collection),
+  hasSpaces: Flag
+})
+export type Status = typeof Status.Type
+
+// Jobs ---------------------------------------------------------------------------------------------------------------
+
+/** What has ended in each step of time, in all processes. `null`: the store had forgotten some commits. */
+export const Throughput = Struct({
+  queue: Text,
+  /** When the first step began, by the server's clock. The step that has not ended yet is left out. */
+  startMillis: Num,
+  stepMillis: Num,
+  completed: List(Schema.NullOr(Num)),
+  /** Attempts, also those that are retried. */
+  failed: List(Schema.NullOr(Num))
+})
+export type Throughput = typeof Throughput.Type
+
+export const Job = Struct({
+  id: Text,
+  state: JobState,
+  /** A list shows only its beginning. */
+  value: Json,
+  attempts: Num,
+  failure: optional(Text),
+  isSchedule: Flag,
+  addedMillis: Num,
+  /** Since when it can start, or when it will. */
+  readyMillis: Num,
+  startedMillis: optional(Num),
+  finishedMillis: optional(Num),
+  /** The process that runs it. */
+  worker: optional(Text)
+})
+export type Job = typeof Job.Type
+
+export const Jobs = Struct({ jobs: List(Job), next: optional(Text) })
+export type Jobs = typeof Jobs.Type
+
+export const Attempt = Struct({
+  attempt: Num,
+  isCrash: Flag,
+  startedMillis: Num,
+  finishedMillis: Num,
+  worker: Text,
+  message: Text,
+  /** The whole cause, with stacks. */
+  cause: Text
+})
+export type Attempt = typeof Attempt.Type
+
+const jobRef = { queue: Text, id: Text }
+
+export const JobDetail = Struct({
+  ...Job.fields,
+  priority: Num,
+  maxAttempts: optional(Num),
+  isCancelling: Flag,
+  group: optional(Text),
+  progress: optional(Json),
+  result: optional(Json),
+  /** The attempts that have failed, the latest first. */
+  failures: List(Attempt),
+  parents: List(Struct(jobRef)),
+  childCount: Num,
+  /** At most `maxRows`. Those that have not completed come first. */
+  children: List(Struct({ ...jobRef, state: Text, failure: optional(Text) }))
+})
+export type JobDetail = typeof JobDetail.Type
+
+export const Schedules = Struct({
+  schedules: List(
+    Struct({ id: Text, times: Text, nextMillis: Num, lastJob: optional(Text), skipped: Num, value: optional(Json) })
+  ),
+  next: optional(Text)
+})
+export type Schedules = typeof Schedules.Type
+
+export const JobAction = Literals(["retry", "cancel", "remove"])
+export type JobAction = typeof JobAction.Type
+
+export const QueueAction = Literals(["pause", "resume", "retryDead", "removeDead"])
+export type QueueAction = typeof QueueAction.Type
+
+// Data ---------------------------------------------------------------------------------------------------------------
+
+/** A row of a table. Times are ISO 8601 strings, and long values are cut. */
+export const Row = Struct({
+  /** Identifies the row in its part. */
+  id: Text,
+  /** The columns of the row itself, such as `key`. */
+  cells: Schema.Record(Text, Json),
+  /** A column for each field of its value, or the one column `value`. */
+  fields: Schema.Record(Text, Json)
+})
+export type Row = typeof Row.Type
+
+/** Where a search looks: among the keys of a map, or in one of its indexes. */
+export const By = Schema.Union([Schema.Literal("key"), Struct({ index: Text })])
+export type By = typeof By.Type
+
+export const Rows = Struct({
+  rows: List(Row),
+  next: optional(Text),
+  /** The names of a map's indexes. */
+  indexes: optional(List(Text)),
+  /** Where a search has found the rows. Pass it with `next`. */
+  by: optional(By),
+  /** Why rows may be missing. */
+  warning: optional(Text)
+})
+export type Rows = typeof Rows.Type
+
+/** One entry of a map, in full. */
+export const Entry = Struct({
+  value: Json,
+  version: Num,
+  /** The fields whose numbers are times. */
+  timeFields: List(Text),
+  /** Why the caller can't edit it. */
+  readOnly: optional(Text)
+})
+export type Entry = typeof Entry.Type
+
+export const Subscription = Struct({
+  name: Text,
+  unread: Num,
+  /** Whether there may be more unread messages than were counted. */
+  hasMore: Flag,
+  /** For how long the oldest of them has waited. */
+  lagMillis: optional(Num)
+})
+export type Subscription = typeof Subscription.Type
+
+// Processes ----------------------------------------------------------------------------------------------------------
+
+export const LockRequest = Struct({
+  tree: Text,
+  path: List(Text),
+  mode: Text,
+  owner: Text,
+  state: Literals(["holds", "waits"]),
+  /** Position in the queue. Smaller is earlier. */
+  stamp: Num,
+  /** When its process asked for it. */
+  sinceMillis: optional(Num)
+})
+export type LockRequest = typeof LockRequest.Type
+
+/** At most `maxRows` of `total`. Holders come first. */
+export const Locks = Struct({ requests: List(LockRequest), total: Num })
+
+/** A process that has a session: it runs jobs, takes items or holds locks. */
+export const Client = Struct({
+  name: Text,
+  /** `undefined` for an administrator. */
+  user: optional(Text),
+  session: Text,
+  leaseMillis: optional(Num),
+  /** The job queues for which it works. */
+  queues: List(Text),
+  /** Requests for locks, and items in progress. Of all that a process holds, the first `maxRows` count. */
+  locks: Num,
+  items: Num
+})
+export type Client = typeof Client.Type
+
+/** At most `maxRows` of `total`. */
+export const Clients = Struct({ clients: List(Client), total: Num })
+
+export const Space = Struct({
+  name: Text,
+  /** A space with many tuples counts only the first 1,000. */
+  tuples: Num,
+  /** The templates that takers wait with, in the order of their arrival (`stamp`). At most `maxRows`. */
+  waiting: List(Struct({ template: Json, stamp: Num }))
+})
+export type Space = typeof Space.Type

@@ -1,0 +1,245 @@
+/** What the web page answers about jobs, data and processes, and what it costs. */
+import { assert, describe, it } from "@effect/vitest"
+import { Array, Clock, DateTime, Effect, Layer, Logger, Option, Schedule, Schema } from "effect"
+import { Backend, DJobs, DMap, DTopic, Migrations, Sessions, Store } from "@weft/domain"
+import * as Catalog from "@weft/domain/Catalog"
+import * as Coordination from "@weft/domain/Coordination"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { format } from "@weft/domain/core/keys/KeyDecode"
+import * as Lock from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import type { StoreError } from "@weft/domain/StoreError"
+import type { RpcClientError } from "effect/rpc/RpcClientError"
+import { TestClock } from "effect/testing"
+import { diskProblem } from "../../src/admin/disk.ts"
+import { keyInWords } from "../../src/admin/keyNames.ts"
+import { statusOf } from "../../src/admin/status.ts"
+import { administrator } from "../../src/admin/Viewer.ts"
+import { client, served } from "./servedPage.ts"
+
+const mails = DJobs.make("mails", { value: Schema.String })
+const news = DTopic.make("news", { value: Schema.String })
+const Person = Schema.Struct({ email: Schema.String, age: Schema.Int, since: Schema.DateTimeUtcFromMillis })
+const indexed = (unique: boolean) =>
+  DMap.indexed("people", {
+    key: Schema.Int,
+    value: Person,
+    indexes: { email: { key: Schema.String, of: ({ email }) => [email], unique } }
+  })
+const person = (id: number) => [id, { email: `p${id}@example.org`, age: 30, since: DateTime.makeUnsafe(0) }] as const
+
+const failOne = Effect.provide(Effect.ignore(mails.process(() => Effect.fail("mailbox full"))), Logger.layer([]))
+const addDead = (id: string) => Effect.andThen(mails.add("hello", { id, maxAttempts: 1, priority: -1 }), failOne)
+
+const whyNot = <A, E, R>(call: Effect.Effect<A, E, R>) =>
+  Effect.map(Effect.flip(call), (error) => (error as StoreError).reason.message)
+
+describe("what is wrong", () => {
+  it.effect("is dead and late jobs and late subscribers, and a pause is not lateness", () =>
+    Effect.gen(function* () {
+      const status = Effect.flatMap(Catalog.list, (entries) => statusOf(administrator, entries, []))
+      const problems = Effect.map(status, (each) => each.problems.map(({ level, message }) => `${level}: ${message}`))
+      const reader = yield* news.subscribe("archive")
+      yield* Effect.all([mails.add("now"), mails.add("later", { delay: "1 day" }), news.publish("hello")])
+      assert.deepStrictEqual(yield* problems, [])
+      yield* TestClock.adjust("2 minutes")
+      assert.deepStrictEqual(yield* problems, ["error: jobs are 2m late", 'warning: subscriber "archive" is 2m behind'])
+      yield* Effect.all([addDead("m1"), mails.pause, reader.process(() => Effect.void)])
+      assert.deepStrictEqual(yield* problems, ["error: 1 dead job", "warning: paused, with 1 job waiting"])
+    }).pipe(Effect.provide(Store.layerMemory))
+  )
+
+  it("is a disk with little space, unless it is small anyway", () => {
+    const megabytes = (free: number, total: number) => diskProblem("shop.weft", free * 2 ** 20, total * 2 ** 20)
+    assert.include(megabytes(100, 50_000), "shop.weft has only 100 MB free")
+    assert.deepStrictEqual([megabytes(2_000, 500_000), megabytes(100, 500)], [undefined, undefined])
+  })
+})
+
+describe("jobs", () => {
+  it.live("have their attempts, worker and flow, and a page goes on after a job that is gone", () =>
+    Effect.gen(function* () {
+      const admin = yield* client
+      yield* Effect.provideService(addDead("m1"), Sessions.Owner, "mailer 3")
+      yield* mails.add("parent", { id: "parent", children: [mails.ref("m1")] })
+      const dead = yield* admin["Admin.job"]({ queue: "mails", id: "m1" })
+      assert.deepInclude(dead?.failures[0], { worker: "mailer 3", message: "mailbox full" })
+      assert.deepStrictEqual(dead?.parents, [{ queue: "mails", id: "parent" }])
+      assert.deepInclude((yield* admin["Admin.job"]({ queue: "mails", id: "parent" }))?.children[0], { id: "m1" })
+
+      yield* mails.addAll(Array.range(1, 52).map((n) => ({ id: `w${n}`, value: "x".repeat(1_000) })))
+      const first = yield* admin["Admin.jobs"]({ queue: "mails", state: "waiting" })
+      assert.isBelow(String(first.jobs[0]!.value).length, 300)
+      yield* mails.remove("w50")
+      const second = yield* admin["Admin.jobs"]({ queue: "mails", state: "waiting", cursor: first.next })
+      assert.deepStrictEqual([second.jobs.map(({ id }) => id), second.next], [["w51", "w52"], undefined])
+    }).pipe(Effect.scoped, Effect.provide(served()))
+  )
+
+  it.live("of other processes are counted, although none is kept", () =>
+    Effect.gen(function* () {
+      const admin = yield* client
+      yield* mails.addAll(Array.range(1, 5).map((n) => ({ value: `${n}` })))
+      const sums = Effect.map(admin["Admin.throughput"]({ queues: ["mails"] }), ([queue]) =>
+        [queue!.completed, queue!.failed].map((steps) => steps.reduce<number>((sum, n) => sum + n!, 0))
+      )
+      yield* sums
+      yield* Effect.replicateEffect(
+        mails.process(() => Effect.void),
+        4
+      )
+      yield* failOne
+      const counted = yield* Effect.repeat(sums, { until: ([, failed]) => failed! > 0, schedule: Schedule.spaced(100) })
+      assert.deepStrictEqual(counted, [4, 1])
+    }).pipe(Effect.scoped, Effect.provide(served()))
+  )
+})
+
+describe("an entry", () => {
+  const entries = { collection: "people", part: "entries" }
+  const seven = { collection: "people", id: "7" }
+
+  for (const isOwn of [false, true]) {
+    it.live(`is found by key and index, and edited, ${isOwn ? "with" : "without"} its application's handle`, () => {
+      const people = indexed(isOwn)
+      return Effect.gen(function* () {
+        const admin = yield* client
+        yield* people.setMany(Array.range(1, 60).map(person))
+        const find = (search: string) => admin["Admin.rows"]({ ...entries, search })
+        const fields = { email: "p7@example.org", age: 30, since: "1970-01-01T00:00:00.000Z" }
+        for (const search of ["7", "p7@"])
+          assert.deepStrictEqual(
+            (yield* find(search)).rows.map((row) => row.fields),
+            [fields]
+          )
+        const { by, next: cursor } = yield* find("p")
+        assert.lengthOf((yield* admin["Admin.rows"]({ ...entries, search: "p", by, cursor })).rows, 10)
+
+        const { version } = (yield* admin["Admin.entry"](seven))!
+        const edit = (change: object) =>
+          admin["Admin.edit"]({ ...seven, version, value: { ...fields, since: 0, ...change } })
+        assert.include(yield* whyNot(edit({ age: 1.5 })), "does not fit its Schema")
+        assert.include(yield* whyNot(edit({ agee: 1 })), "does not fit its Schema")
+        if (isOwn) assert.include(yield* whyNot(edit({ email: "p8@example.org" })), "has the same email")
+        yield* edit({ email: "new@example.org" })
+        assert.include(yield* whyNot(edit({ age: 31 })), "changed since you opened it")
+        assert.strictEqual((yield* find("new")).warning === undefined, isOwn)
+        assert.deepStrictEqual(
+          (yield* people.by.email.get("new@example.org")).map(([id, { age }]) => [id, age]),
+          [[7, 30]]
+        )
+        assert.isEmpty(yield* people.by.email.get("p7@example.org"))
+      }).pipe(Effect.scoped, Effect.provide(served({ collections: isOwn ? [people] : [] })))
+    })
+  }
+
+  it.live("is not edited past a unique index or a migration", () =>
+    Effect.gen(function* () {
+      const admin = yield* client
+      const edit = Effect.fnUntraced(function* (address: typeof seven) {
+        const { value, version } = (yield* admin["Admin.entry"](address))!
+        yield* admin["Admin.edit"]({ ...address, version, value })
+      })
+      yield* indexed(true).set(...person(7))
+      assert.include(yield* whyNot(edit(seven)), 'unique index "email"')
+
+      // The old value fits the new Schema, but means something else.
+      const Euros = Schema.Struct({ price: Schema.Int })
+      const Cents = Schema.Struct({ price: Schema.Int, currency: Schema.optionalKey(Schema.String) })
+      yield* DMap.make("prices", { key: Schema.Int, value: Euros }).set(1, { price: 5 })
+      const migrations = [Migrations.migration(Euros, ({ price }) => ({ price: 100 * price }))]
+      const prices = DMap.make("prices", { key: Schema.Int, value: Cents, migrations })
+      yield* prices.set(2, { price: 700 })
+      assert.include(yield* whyNot(edit({ collection: "prices", id: "1" })), "can migrate it")
+      yield* edit({ collection: "prices", id: "2" })
+      assert.deepStrictEqual(yield* prices.get(1), Option.some({ price: 500 }))
+    }).pipe(Effect.scoped, Effect.provide(served()))
+  )
+})
+
+it.live("processes have names, and locks a holder and an age", () =>
+  Effect.gen(function* () {
+    const admin = yield* client
+    const before = yield* Clock.currentTimeMillis
+    yield* Effect.all([
+      Lock.write("/reports/2026").scoped,
+      Coordination.semaphore("bank", { permits: 2 }).take(1).scoped
+    ])
+    const { requests } = yield* admin["Admin.locks"]()
+    assert.deepStrictEqual(
+      requests.map(({ owner, path }) => [path.join("/"), owner.split(" fiber")[0]]),
+      [
+        ["reports/2026", "billing 1"],
+        ["bank", "billing 1"]
+      ]
+    )
+    assert.isTrue(requests.every(({ sinceMillis }) => sinceMillis! >= before - 1_000))
+    assert.deepInclude((yield* admin["Admin.clients"]()).clients[0], { name: "billing 1", locks: 2 })
+  }).pipe(Effect.provideService(Sessions.Owner, "billing 1"), Effect.scoped, Effect.provide(served()))
+)
+
+it("keys are named in the user's terms", () => {
+  const kinds = new Map([
+    ["mails", "DJobs"],
+    ["people", "DMap"],
+    ["news", "DTopic"]
+  ])
+  const named = [
+    [encode(["mails", true, "42"]), "mails: job 42"],
+    [encode(["mails", false, "waiting"]), "mails: waiting jobs"],
+    [prefixEnd(encode(["mails", null, "idle"])), "mails: its workers"],
+    [encode(["people", true, ["a, b", 2]]), "people: a, b, 2"],
+    [encode(["people", null, "by", "email", 1, "x"]), "people: index email"],
+    [encode(["news", false, "subscription", "archive"]), "news: subscriber archive"],
+    [encode([null, "session", true, "abc"]), "Weft: sessions of processes"],
+    ["\xff", "a range of keys"]
+  ] as const
+  for (const [key, words] of named) assert.strictEqual(keyInWords(format(key), kinds), words)
+})
+
+it.live("no view reads more cells of a larger store", () => {
+  let cells = 0
+  const counted = Layer.sync(Backend, () => {
+    const { capabilities, changes, commit, outcome, read } = MemoryBackend.make()
+    const count = (reply: Effect.Success<ReturnType<typeof read>>) =>
+      void (cells += reply.ranges.flat().length + reply.cells.length)
+    return Backend.of({
+      capabilities,
+      changes,
+      commit,
+      outcome,
+      read: (request) => Effect.tap(read(request), (reply) => Effect.sync(() => count(reply)))
+    })
+  })
+  const size = process.env["WEFT_SCALE"] === "full" ? 100_000 : 2_000
+  return Effect.gen(function* () {
+    const admin = yield* client
+    const people = indexed(true)
+    yield* news.subscribe("archive")
+    for (const ids of Array.chunksOf(Array.range(1, size), 1_000)) {
+      yield* people.setMany(ids.map(person))
+      yield* mails.addAll(ids.map((id) => ({ id: `${id}`, value: "hello" })))
+      yield* news.publishAll(ids.map(String))
+    }
+    const views: ReadonlyArray<Effect.Effect<unknown, StoreError | RpcClientError>> = [
+      admin["Admin.status"](),
+      admin["Admin.jobs"]({ queue: "mails", state: "waiting" }),
+      admin["Admin.job"]({ queue: "mails", id: "7" }),
+      admin["Admin.schedules"]({ queue: "mails" }),
+      admin["Admin.rows"]({ collection: "people", part: "entries" }),
+      admin["Admin.rows"]({ collection: "people", part: "entries", search: "p1" }),
+      admin["Admin.entry"]({ collection: "people", id: "7" }),
+      admin["Admin.rows"]({ collection: "news", part: "messages" }),
+      admin["Admin.subscriptions"]({ collection: "news" })
+    ]
+    for (const [i, view] of views.entries()) {
+      cells = 0
+      yield* Effect.orDie(view)
+      assert.isTrue(cells > 0 && cells < 1_000, `view ${i} has read ${cells} cells`)
+    }
+    const { rows } = yield* admin["Admin.rows"]({ collection: "news", part: "messages" })
+    assert.deepStrictEqual(rows[0]?.fields, { value: `${size}` })
+    assert.deepInclude((yield* admin["Admin.subscriptions"]({ collection: "news" }))[0], { unread: 500, hasMore: true })
+  }).pipe(Effect.scoped, Effect.provide(served({}, counted)))
+})

@@ -1,0 +1,57 @@
+/** The commands that answer the questions of the web page, for an administrator and for a user who may only read. */
+import { Effect, Layer, Logger, Redacted, Schema } from "effect"
+import { expect, it } from "vitest"
+import { Backend, DJobs, DMap, DTopic, Sessions, Store } from "@weft/domain"
+import * as Lock from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { rights } from "../../src/auth/Rights.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import { runWeft } from "../support/runWeft.ts"
+import { run, serve } from "../support/served.ts"
+
+const mails = DJobs.make("mails", { value: Schema.String })
+const news = DTopic.make("news", { value: Schema.String })
+const people = DMap.indexed("people", {
+  key: Schema.Int,
+  value: Schema.Struct({ email: Schema.String }),
+  indexes: { email: { key: Schema.String, of: ({ email }) => [email] } }
+})
+
+const work = Effect.gen(function* () {
+  yield* Effect.all([people.set(7, { email: "ada@example.org" }), news.subscribe("archive"), news.publish("hello")])
+  yield* Effect.andThen(mails.add("hi", { maxAttempts: 1 }), Effect.flip(mails.process(() => Effect.fail("full"))))
+  yield* Lock.write("/reports").scoped
+}).pipe(Effect.provideService(Sessions.Owner, "billing 1"), Effect.provideService(Sessions.Lease, "10 minutes"))
+
+it("the command line says what is wrong, finds entries, and names the process of a user", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeed(Backend, MemoryBackend.make())
+      const users = { billing: Redacted.make("billing"), reader: Redacted.make("reader") }
+      const url = `weft://127.0.0.1:${yield* serve({ token: Redacted.make("root"), users }, backend)}`
+      const allow = rights.setMany([
+        ["billing", { write: ["*"], locks: [{ path: "/" }] }],
+        ["reader", { read: ["people", "news"] }]
+      ])
+      yield* Effect.provide(allow, Store.layer(backend))
+      const store = Store.layer(RemoteStore.layer({ url, token: users.billing }))
+      yield* Effect.provideContext(work, yield* Layer.build(Layer.merge(store, Logger.layer([]))))
+      const weft = (token: string, ...args: ReadonlyArray<string>) =>
+        Effect.map(
+          Effect.promise(() => runWeft({ WEFT_STORE: url, WEFT_TOKEN: token })(...args, "--json")),
+          ({ exitCode, printed }) => [
+            exitCode,
+            ...printed.split("\n").flatMap((line) => (line ? [JSON.parse(line)] : []))
+          ]
+        )
+      expect((yield* weft("root", "problems")).slice(0, 2)).toMatchObject([3, { kind: "deadJobs", detail: "full" }])
+      expect(yield* weft("reader", "problems")).not.toContainEqual(expect.objectContaining({ collection: "mails" }))
+      expect(yield* weft("root", "job", "queues")).toMatchObject([0, { name: "mails", dead: 1, paused: false }])
+      expect(yield* weft("reader", "find", "people", "ada@")).toMatchObject([0, { key: 7 }])
+      expect(yield* weft("reader", "find", "people", "bob", "--index", "email")).toEqual([2])
+      expect(yield* weft("reader", "topic", "lag", "news")).toMatchObject([0, { name: "archive", unread: 1 }])
+      const client = expect.objectContaining({ name: "billing 1", user: "billing", locks: 1 })
+      expect(yield* weft("root", "clients")).toContainEqual(client)
+      expect(yield* weft("reader", "clients")).toEqual([1])
+    })
+  ))

@@ -1,0 +1,121 @@
+/** Who may see and change what on the web page, and the page in another HTTP server. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer, Redacted, Schema, Stream } from "effect"
+import * as HttpRouter from "effect/http/HttpRouter"
+import { DJobs, DMap, DQueue, Sessions } from "@weft/domain"
+import * as Lock from "@weft/domain/Lock"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { StoreError } from "@weft/domain/StoreError"
+import { audit, rights } from "../../src/auth/Rights.ts"
+import * as Page from "../../src/Page.ts"
+import { loggedIn, served } from "./servedPage.ts"
+
+const mails = DJobs.make("mails", { value: Schema.String })
+const notes = DMap.make("notes", { key: Schema.String, value: Schema.String })
+const secretJobs = DJobs.make("secret jobs", { value: Schema.String })
+const secretItems = DQueue.make("secret items", { value: Schema.String })
+
+const token = Redacted.make("root")
+const users = { ada: Redacted.make("ada") }
+
+const fill = Effect.gen(function* () {
+  yield* Effect.all([mails.add("hello", { id: "m1" }), notes.set("a", "text"), secretItems.offer("secret")])
+  yield* Effect.all([secretJobs.add("secret", { id: "s1" }), secretJobs.pause, Lock.write("/secret").scoped])
+}).pipe(Effect.provideService(Sessions.Owner, "secret process"))
+
+type Admin = Effect.Success<ReturnType<typeof loggedIn>>
+type Call = Effect.Effect<unknown, Effect.Error<ReturnType<Admin["Admin.status"]>>>
+
+const changes = (admin: Admin, version: number): ReadonlyArray<Call> => [
+  admin["Admin.edit"]({ collection: "notes", id: '"a"', version, value: "changed" }),
+  admin["Admin.change"]({ collection: "notes", part: "entries", id: '"a"', action: "remove" }),
+  admin["Admin.changeJob"]({ queue: "mails", id: "m1", action: "cancel" }),
+  admin["Admin.changeQueue"]({ queue: "mails", action: "pause" })
+]
+
+const assertDenied = (calls: ReadonlyArray<Call>) =>
+  Effect.forEach(calls, (call, i) =>
+    Effect.map(Effect.flip(call), (error) =>
+      assert.strictEqual(error instanceof StoreError && error.reason._tag, "Denied", `call ${i}`)
+    )
+  )
+
+const note = (admin: Admin) => Effect.map(admin["Admin.entry"]({ collection: "notes", id: '"a"' }), (entry) => entry!)
+
+it.live("a user sees and changes on the page only what its rights allow", () =>
+  Effect.gen(function* () {
+    yield* Effect.andThen(fill, rights.set("ada", { read: ["mails", "notes"] }))
+    const [root, ada] = yield* Effect.all([loggedIn("root"), loggedIn("ada")])
+    const everything = (admin: Admin) =>
+      Effect.all([
+        admin["Admin.status"](),
+        admin["Admin.throughput"]({ queues: ["mails", "secret jobs"] }),
+        admin["Admin.locks"](),
+        admin["Admin.clients"]()
+      ])
+    for (const answer of yield* everything(root)) assert.include(JSON.stringify(answer), "secret")
+    const seen = yield* everything(ada)
+    assert.notInclude(JSON.stringify(seen), "secret")
+    const [{ collections, mayWrite, queues }, , locks, clients] = seen
+    assert.deepStrictEqual([mayWrite, queues[0]!.mayWrite, collections[0]!.parts[0]!.actions], [false, false, []])
+    assert.deepStrictEqual([locks.total, clients.total], [0, 0])
+    const { readOnly, version } = yield* note(ada)
+    assert.isDefined(readOnly)
+    yield* assertDenied([
+      ...changes(ada, version),
+      ...["secret items", "missing", rights.name].map((collection) =>
+        ada["Admin.rows"]({ collection, part: "waiting" })
+      ),
+      ada["Admin.job"]({ queue: "secret jobs", id: "s1" }),
+      ada["Admin.jobs"]({ queue: "secret jobs", state: "waiting" }),
+      ada["Admin.history"]({ afterMillis: 0 }),
+      Stream.runHead(ada["Admin.overview"]({ past: 1 }))
+    ])
+
+    yield* rights.set("ada", { write: ["mails", "notes"], locks: [{ path: "/secret" }] })
+    yield* Effect.all(changes(ada, version))
+    assert.strictEqual((yield* ada["Admin.locks"]()).total, 1)
+    assert.deepStrictEqual(
+      (yield* audit.values()).map(({ user }) => user),
+      ["ada", "ada", "ada", "ada"]
+    )
+    yield* rights.remove("ada")
+    yield* assertDenied([note(ada)])
+  }).pipe(Effect.scoped, Effect.provide(served({ token, users, audit: true })))
+)
+
+it.live("a page that only reads lets not even an administrator write", () =>
+  Effect.gen(function* () {
+    const root = yield* Effect.andThen(fill, loggedIn("root"))
+    assert.isFalse((yield* root["Admin.status"]()).mayWrite)
+    yield* assertDenied(changes(root, (yield* note(root)).version))
+  }).pipe(Effect.scoped, Effect.provide(served({ token, readOnly: true })))
+)
+
+it("the page works below a path, as a web handler, and in several processes with one secret", async ({
+  onTestFinished
+}) => {
+  const start = (secret: string) => {
+    const page = Page.routes({ path: "/ops/weft", token, secret: Redacted.make(secret), names: ["shop.example"] })
+    const { dispose, handler } = HttpRouter.toWebHandler(Layer.provide(page, MemoryBackend.layer()), {
+      disableLogger: true
+    })
+    onTestFinished(dispose)
+    return (path: string, cookie = "", body?: string | URLSearchParams) =>
+      handler(
+        new Request(`https://shop.example${path}`, {
+          headers: { host: "shop.example", cookie },
+          ...(body && { method: "POST", body })
+        })
+      )
+  }
+  const [first, second, other] = [start("shared"), start("shared"), start("other")]
+  assert.strictEqual((await first("/ops/weft")).headers.get("location"), "./weft/")
+  assert.include(await (await first("/ops/weft/")).text(), 'action="login"')
+  assert.strictEqual((await first("/page.js")).status, 404)
+  const entered = await first("/ops/weft/login", "", new URLSearchParams({ token: "root" }))
+  const cookie = entered.headers.getSetCookie()[0]!.split(";")[0]!
+  const call = JSON.stringify({ _tag: "Request", id: "1", tag: "Admin.status", payload: null, headers: [] })
+  assert.include(await (await second("/ops/weft/rpc", cookie, call)).text(), '"problems":[]')
+  assert.strictEqual((await other("/ops/weft/rpc", cookie, call)).status, 401)
+})

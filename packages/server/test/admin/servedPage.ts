@@ -1,0 +1,65 @@
+/** Serves the web page over a real HTTP server, and calls it as a browser or a program does. */
+import { createServer } from "node:http"
+import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
+import { Effect, Layer } from "effect"
+import * as FetchHttpClient from "effect/http/FetchHttpClient"
+import * as HttpClient from "effect/http/HttpClient"
+import * as HttpClientRequest from "effect/http/HttpClientRequest"
+import * as HttpRouter from "effect/http/HttpRouter"
+import { HttpServer } from "effect/http/HttpServer"
+import * as RpcClient from "effect/rpc/RpcClient"
+import * as RpcSerialization from "effect/rpc/RpcSerialization"
+import * as Socket from "effect/socket/Socket"
+import { Backend, Store } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as Page from "../../src/Page.ts"
+import { AdminRpcs } from "../../src/protocol/AdminRpcs.ts"
+
+/** Closes no idle connection. After a stall, a request could otherwise meet one that is being closed. */
+const patientServer = () => createServer({ keepAliveTimeout: 0 })
+
+/** The `Store` is that of another process: it shares only the backend with the page. */
+export const served = (
+  options?: Page.Options,
+  store = MemoryBackend.layer()
+): Layer.Layer<HttpServer | Backend | Store> =>
+  HttpRouter.serve(Page.routes(options), { disableLogger: true, disableListenLog: true }).pipe(
+    Layer.provideMerge(NodeHttpServer.layer(patientServer, { host: "127.0.0.1", port: 0 })),
+    Layer.merge(Store.layer(Layer.effect(Backend, Backend))),
+    Layer.provideMerge(store),
+    Layer.orDie
+  )
+
+const host = Effect.map(HttpServer, ({ address }) => `127.0.0.1:${"port" in address ? address.port : 0}`)
+
+export const ask = (path: string, init: RequestInit = {}) =>
+  Effect.flatMap(host, (host) => Effect.promise(() => fetch(`http://${host}${path}`, { redirect: "manual", ...init })))
+
+const clientOver = (protocol: Layer.Layer<RpcClient.Protocol, never, RpcSerialization.RpcSerialization>) =>
+  Effect.flatMap(Layer.build(Layer.provide(protocol, RpcSerialization.layerJson)), (context) =>
+    Effect.provideContext(RpcClient.make(AdminRpcs), context)
+  )
+
+/** Over a WebSocket. */
+export const socketClient = Effect.flatMap(host, (host) =>
+  clientOver(
+    RpcClient.layerProtocolSocket().pipe(
+      Layer.provide(Socket.layerWebSocket(`ws://${host}/rpc`)),
+      Layer.provide(Socket.layerWebSocketConstructorGlobal)
+    )
+  )
+)
+
+const clientWith = Effect.fnUntraced(function* (cookie: string) {
+  const transformClient = HttpClient.mapRequest(HttpClientRequest.setHeader("cookie", cookie))
+  const protocol = RpcClient.layerProtocolHttp({ url: `http://${yield* host}/rpc`, transformClient })
+  return yield* clientOver(Layer.provide(protocol, FetchHttpClient.layer))
+})
+
+/** Over plain requests, as the page does. */
+export const client = clientWith("")
+
+export const loggedIn = (token: string) =>
+  Effect.flatMap(ask("/login", { method: "POST", body: new URLSearchParams({ token }) }), ({ headers }) =>
+    clientWith(headers.getSetCookie()[0]!.split(";")[0]!)
+  )
