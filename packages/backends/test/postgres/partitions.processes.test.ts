@@ -1,0 +1,59 @@
+/** Partitions on two PostgreSQL servers. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Layer, Option, Schema, Stream } from "effect"
+import { Backup, DJobs, DMap, Partitions, Store, Tx } from "@weft/domain"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { withPostgres } from "../services/onPostgres.ts"
+import { type PostgresServer, startPostgres } from "../services/postgres.ts"
+
+const balances = DMap.make("balances", { key: Schema.Int, value: Schema.Int })
+const credits = DJobs.make("credits", { value: Schema.Int })
+const accounts = Array.from({ length: 12 }, (_, i) => i)
+
+const server = Effect.acquireRelease(
+  Effect.promise(() => startPostgres()),
+  (one) => Effect.promise(() => one.remove())
+)
+
+const backendOn = ({ url }: PostgresServer, index: number) => PostgresBackend.layer({ url, namespace: `shop-${index}` })
+
+const partitionsOn = (servers: ReadonlyArray<PostgresServer>) => {
+  const backend = (index: number) => backendOn(servers[index]!, index)
+  class Shards extends Partitions.Service<Shards>()("Shards", { count: servers.length, backend }) {}
+  return Shards
+}
+
+withPostgres("partitions on two servers", () => {
+  it.live("jobs cross between the servers, an empty store is refused, and a partition moves with its backup", () =>
+    Effect.gen(function* () {
+      const [one, two] = yield* Effect.all([server, server], { concurrency: 2 })
+      const Before = partitionsOn([one, one, one, two])
+      const credit = (account: number, run: DJobs.Run) =>
+        Tx.transact(
+          Effect.andThen(
+            balances.modifyAt(account, (n) => Option.some(Option.getOrElse(n, () => 0) + 1)),
+            run.complete()
+          )
+        )
+      const backup = yield* Effect.gen(function* () {
+        // The jobs wait in all partitions, or in their outboxes, when the worker starts.
+        for (const n of accounts) yield* Effect.provide(Before.send(credits, n, n), Before.get(n + 1))
+        const sizes = Effect.repeat(Effect.delay(Before.all(balances.size), 20), {
+          until: (all) => all.reduce((a, b) => a + b) === accounts.length
+        })
+        assert.notInclude(yield* Effect.raceFirst(sizes, Before.worker(credits, credit, { concurrency: 4 })), 0)
+        return yield* Effect.provide(Stream.runCollect(Backup.stream()), Before.at(2))
+      }).pipe(Effect.provide(Before.layer))
+
+      const After = partitionsOn([one, one, two, two])
+      const { message } = yield* Effect.flip(Effect.scoped(Layer.build(After.layer)))
+      assert.include(message, 'partition 2 of "Shards" is no partition')
+      yield* Effect.provide(Backup.restore(Stream.fromIterable(backup)), Store.layer(backendOn(two, 2)))
+      const all = Effect.forEach(accounts, (n) => Effect.provide(balances.get(n), After.get(n)))
+      assert.deepStrictEqual(
+        yield* Effect.provide(all, After.layer),
+        accounts.map(() => Option.some(1))
+      )
+    })
+  )
+})

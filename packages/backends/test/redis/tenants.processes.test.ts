@@ -1,0 +1,211 @@
+/** Many stores on one server or cluster: what they share, what they cost, and that they don't harm each other. */
+import { setFlagsFromString } from "node:v8"
+import { runInNewContext } from "node:vm"
+import { afterAll, assert, beforeAll, it } from "@effect/vitest"
+import { Effect, Exit, Fiber, Logger, Queue, Schema, Scope, Stream } from "effect"
+import { DJobs, DMap, Namespaces, Partitions, Tx } from "@weft/domain"
+import { statusMillis } from "../../src/internal/redis/ChangeReader.ts"
+import { keysOf } from "../../src/internal/redis/keys.ts"
+import * as RedisBackend from "../../src/RedisBackend.ts"
+import { until } from "../services/kit.ts"
+import { withRedis } from "../services/onRedis.ts"
+import { type RedisCluster, type RedisServer, startCluster } from "../services/redis.ts"
+import { ask, type Client, nextChange, open, serverOf } from "./support.ts"
+
+const tenantCount = process.env["WEFT_SCALE"] === "full" ? 1000 : 50
+const users = DMap.make("users", { key: Schema.Int, value: Schema.String })
+const jobs = DJobs.make("jobs", { value: Schema.Int })
+
+const numbers = (length: number) => Array.from({ length }, (_, i) => i)
+const sum = (all: ReadonlyArray<number>) => all.reduce((a, b) => a + b, 0)
+
+/** A number of INFO, or 0. */
+const statOf = async (node: RedisServer, name: string) =>
+  Number(new RegExp(`^${name}[:=](\\d+)`, "m").exec(await node.ask("INFO", "all"))?.[1] ?? 0)
+
+const untilStat = (nodes: ReadonlyArray<RedisServer>, name: string, holds: (total: number) => boolean) =>
+  Effect.promise(() =>
+    until(name, async () => holds(sum(await Promise.all(nodes.map((node) => statOf(node, name))))) || undefined)
+  )
+
+/** Waits for so many different numbers. A job may run twice if the machine stalls for a whole lease. */
+const untilAll = Effect.fnUntraced(function* (ran: Queue.Queue<number>, count: number) {
+  const seen = new Set<number>()
+  while (seen.size < count) seen.add(yield* Queue.take(ran))
+})
+
+const usedBytes = () => {
+  setFlagsFromString("--expose-gc")
+  runInNewContext("gc(); gc()")
+  const { arrayBuffers, heapUsed } = process.memoryUsage()
+  return heapUsed + arrayBuffers
+}
+
+const hears = Effect.fnUntraced(function* (client: Client) {
+  const next = yield* Effect.forkChild(nextChange(client, yield* client.version))
+  yield* client.set("a", "1")
+  assert.strictEqual((yield* Fiber.join(next))._tag, "Commit")
+})
+
+/** Lets a store wait for all changes. */
+const following = Effect.fnUntraced(function* (client: Client) {
+  return yield* Stream.toQueue(client.store.changes({ from: yield* client.version, values: false }), { capacity: 100 })
+})
+
+withRedis("a Redis Cluster of three", () => {
+  let cluster: RedisCluster
+  // A stalled machine must not make a node count as failed.
+  beforeAll(async () => void (cluster = await startCluster(3, 0, { "cluster-node-timeout": 60_000 })))
+  afterAll(() => cluster?.remove())
+  const stats = (name: string) => Effect.promise(() => Promise.all(cluster.nodes.map((node) => statOf(node, name))))
+  const scripts = Effect.map(stats("cmdstat_evalsha:calls"), sum)
+
+  it.live(
+    `${tenantCount} tenants share their connections, need 100 kB each at most, and send nothing while idle`,
+    () => {
+      class Tenants extends Namespaces.Service<Tenants>()("Tenants", {
+        backend: (n: number) => RedisBackend.layer({ url: cluster.url, namespace: `tenant ${n}`, replyMillis: 30_000 }),
+        idleTimeToLive: "1 hour"
+      }) {}
+      const inEach = <E, R>(self: (n: number) => Effect.Effect<unknown, E, R>) =>
+        Effect.forEach(numbers(tenantCount), (n) => Effect.provide(self(n), Tenants.get(n)), { concurrency: 50 })
+      return Effect.gen(function* () {
+        const use = Effect.andThen(users.set(1, "Ada"), users.get(1))
+        // The first tenants pay for the clients and their code.
+        yield* Effect.forEach(numbers(20), (n) => Effect.provide(use, Tenants.get(-1 - n)), { concurrency: 20 })
+        const bytes = usedBytes()
+        yield* inEach(() => use)
+        assert.isBelow((usedBytes() - bytes) / tenantCount, 100_000)
+
+        // A store that waits calls the server every `statusMillis`.
+        const calls = Effect.zipWith(
+          scripts,
+          Effect.delay(scripts, statusMillis + 500),
+          (before, after) => after - before
+        )
+        assert.strictEqual(yield* Effect.repeat(calls, { until: (count) => count === 0, times: 5 }), 0)
+
+        const ran = yield* Queue.unbounded<number>()
+        const worker = (n: number) =>
+          Effect.provide(
+            jobs.worker((job) => Queue.offer(ran, job)),
+            Tenants.get(n)
+          )
+        yield* Effect.forkScoped(Effect.forEach(numbers(tenantCount), worker, { concurrency: "unbounded" }))
+        yield* untilStat(cluster.nodes, "pubsubshard_channels", (channels) => channels >= tenantCount)
+        yield* inEach((n) => jobs.add(n))
+        yield* untilAll(ran, tenantCount)
+        // One is the connection that asks.
+        const connections = (yield* stats("connected_clients")).map((n) => n - 1)
+        assert.isAtMost(Math.max(...connections), 10)
+      }).pipe(Effect.scoped, Effect.provide(Tenants.layer))
+    },
+    600_000
+  )
+
+  it.live("each node gets its share of 16 partitions, and jobs cross from node to node", () => {
+    class Shards extends Partitions.Service<Shards>()("Shards", {
+      count: 16,
+      backend: (index) => RedisBackend.layer({ url: cluster.url, namespace: `shop-${index}`, replyMillis: 30_000 })
+    }) {}
+    const count = 300
+    return Effect.gen(function* () {
+      const signUp = (n: number) => Effect.provide(users.set(n, "new"), Shards.get(n))
+      yield* Effect.forEach(numbers(count), signUp, { concurrency: "unbounded" })
+      // A node refuses the keys of others.
+      const cellsOn = (node: RedisServer) =>
+        Promise.all(numbers(16).map((i) => node.ask("ZCARD", keysOf(`shop-${i}`)[3]!).then(Number, () => 0))).then(sum)
+      const cells = yield* Effect.promise(() => Promise.all(cluster.nodes.map(cellsOn)))
+      assert.isAbove(sum(cells), count)
+      for (const own of cells) assert.isAbove(own, sum(cells) / 5, `${cells}`)
+
+      const ran = yield* Queue.unbounded<number>()
+      const greet = (n: number, run: DJobs.Run) =>
+        Effect.andThen(
+          Tx.transact(
+            Effect.andThen(
+              users.modify(n, () => "greeted"),
+              run.complete()
+            )
+          ),
+          Queue.offer(ran, n)
+        )
+      yield* Effect.forkScoped(Shards.worker(jobs, greet, { concurrency: 8 }))
+      for (const n of numbers(12)) yield* Effect.provide(Shards.send(jobs, n, n), Shards.get(n + 1))
+      yield* untilAll(ran, 12)
+      assert.lengthOf(
+        (yield* Shards.all(users.values())).flat().filter((name) => name === "greeted"),
+        12
+      )
+    }).pipe(Effect.scoped, Effect.provide(Shards.layer))
+  })
+
+  it.live("pushes follow a store whose slot has moved", () =>
+    Effect.gen(function* () {
+      const client = yield* open({ url: cluster.url, namespace: "moving", replyMillis: 30_000 })
+      const keys = keysOf("moving")
+      const changes = yield* following(client)
+      const { node: from, slot } = yield* Effect.promise(() => cluster.ownerOf(keys[0]!))
+      const to = cluster.nodes.find((node) => node !== from)!
+      const subscribed = (node: RedisServer) =>
+        Effect.promise(() =>
+          until("a subscriber", async () => (await node.ask("PUBSUB", "SHARDCHANNELS")).includes(keys[1]!) || undefined)
+        )
+      yield* subscribed(from)
+      const [fromId, toId] = [yield* ask(from, "CLUSTER", "MYID"), yield* ask(to, "CLUSTER", "MYID")]
+      yield* ask(to, "CLUSTER", "SETSLOT", slot, "IMPORTING", fromId)
+      yield* ask(from, "CLUSTER", "SETSLOT", slot, "MIGRATING", toId)
+      yield* ask(from, "MIGRATE", "127.0.0.1", to.port, "", 0, 60_000, "KEYS", ...keys)
+      for (const node of [to, from]) yield* ask(node, "CLUSTER", "SETSLOT", slot, "NODE", toId)
+      yield* subscribed(to)
+      assert.strictEqual((yield* Queue.take(changes))._tag, "Gap")
+      yield* hears(client)
+    })
+  )
+})
+
+withRedis("stores that share a server", () => {
+  it.live("one that is corrupt, denied, closed or sent nonsense leaves the others alone", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      yield* ask(server, "ACL", "SETUSER", "default", "resetkeys", "~{weft:t*")
+      const tenant = (namespace: string) => open({ url: server.url, namespace, replyMillis: 30_000 })
+      const scope = yield* Scope.fork(yield* Effect.scope)
+      // The first one opens the connections, and follows the same store as another.
+      const closed = yield* Scope.provide(Effect.tap(tenant("t1"), following), scope)
+      const [good, corrupt] = [yield* tenant("t1"), yield* tenant("t2")]
+      const changes = yield* following(good)
+      yield* following(corrupt)
+      yield* untilStat([server], "pubsub_channels", (channels) => channels === 2)
+      yield* Scope.close(scope, Exit.void)
+      assert.include((yield* Effect.flip(closed.get("a"))).message, "closed")
+      assert.match((yield* Effect.flip(tenant("stranger"))).message, /^Denied: .*"stranger"/)
+      yield* ask(server, "PUBLISH", keysOf("t2")[1]!, "nonsense")
+      yield* ask(server, "DEL", keysOf("t2")[3]!)
+      assert.match((yield* Effect.flip(corrupt.get("a"))).message, /^Corrupt: .*"t2"/)
+      yield* good.set("a", "1")
+      assert.strictEqual((yield* Queue.take(changes))._tag, "Commit")
+      assert.include(yield* ask(server, "PUBSUB", "CHANNELS"), keysOf("t1")[1]!)
+      // One for calls, one for pushes, and the one that asks.
+      yield* untilStat([server], "connected_clients", (clients) => clients === 3)
+    })
+  )
+
+  it.live("without channels, 12 that wait still need at most 10 connections, and all hear their commits", () => {
+    const logs: Array<string> = []
+    return Effect.gen(function* () {
+      const server = yield* serverOf()
+      yield* ask(server, "ACL", "SETUSER", "default", "resetchannels")
+      const clients = yield* Effect.forEach(numbers(12), (n) =>
+        open({ url: server.url, namespace: `t${n}`, replyMillis: 30_000 })
+      )
+      const changes = yield* Effect.forEach(clients, following)
+      yield* Effect.promise(() =>
+        until("a warning", async () => logs.find((line) => line.includes("may not use channels")))
+      )
+      yield* Effect.forEach(clients, (client) => client.set("a", "1"))
+      for (const each of changes) assert.strictEqual((yield* Queue.take(each))._tag, "Commit")
+      assert.isAtMost(yield* Effect.promise(() => statOf(server, "connected_clients")), 10)
+    }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logs.push(String(message)))])))
+  })
+})
