@@ -5,6 +5,8 @@
 import { existsSync, rmSync } from "node:fs"
 import { dirname, join } from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
+import { withPostgres } from "../packages/backends/test/services/onPostgres.ts"
+import { startPostgres } from "../packages/backends/test/services/postgres.ts"
 import { blocksOf, linksOf } from "../scripts/docs/blocks.ts"
 import { compile, run, write } from "../scripts/docs/run.ts"
 import { root, sources } from "../scripts/files.ts"
@@ -88,10 +90,20 @@ describe.skipIf(blocks.length === 0)("documents", () => {
     const name = `${block.document}:${block.line}`
     it(`${name} compiles`, () => assert.deepStrictEqual(errors.get(block), []))
     if (!block.isRun) continue
-    it(`${name} prints what it says`, () => {
-      const { errors: stderr, exitCode, printed } = run(block, folder)
+    const check = (env?: Record<string, string>) => {
+      const { errors: stderr, exitCode, printed } = run(block, folder, env)
       assert.deepStrictEqual({ exitCode, printed, stderr }, { exitCode: 0, printed: block.expected, stderr: "" })
-    })
+    }
+    if (!block.needsPostgres) it(`${name} prints what it says`, () => check())
+    else
+      withPostgres(`${name} on PostgreSQL`, () =>
+        it("prints what it says", async ({ onTestFinished }) => {
+          // Otherwise the store prints a warning.
+          const server = await startPostgres({ fsync: "on" })
+          onTestFinished(() => server.remove())
+          check({ DATABASE_URL: server.url })
+        })
+      )
   }
 })
 

@@ -3,6 +3,7 @@
  *
  * - ```` ```ts ````: compiled.
  * - ```` ```ts run ````: also run. Its output must equal the values after `// =>`, in order.
+ * - ```` ```ts run postgres ````: run with `DATABASE_URL`, the address of an empty database.
  * - ```` ```ts continues ````: compiled together with the previous blocks.
  * - ```` ```ts sketch ````: ignored.
  */
@@ -15,6 +16,7 @@ export interface Block {
   /** The code at its original lines. All other lines are blank. */
   readonly code: string
   readonly isRun: boolean
+  readonly needsPostgres: boolean
   readonly expected: ReadonlyArray<string>
 }
 
@@ -42,7 +44,7 @@ const fences = (text: string): ReadonlyArray<Fence> => {
   return found
 }
 
-const known = new Set(["run", "continues", "sketch"])
+const known = new Set(["run", "postgres", "continues", "sketch"])
 
 /** The expected output: the values after `// =>`. */
 export const expectedOf = (code: string): ReadonlyArray<string> =>
@@ -70,7 +72,8 @@ export const blocksOf = (document: string, text: string): ReadonlyArray<Block> =
     const previous = fence.words.includes("continues") ? blocks.at(-1) : undefined
     const code = atOriginalLines(fence, previous?.code ?? "")
     const isRun = fence.words.includes("run")
-    blocks.push({ document, line: fence.first + 1, code, isRun, expected: expectedOf(code) })
+    const needsPostgres = fence.words.includes("postgres")
+    blocks.push({ document, line: fence.first + 1, code, isRun, needsPostgres, expected: expectedOf(code) })
   }
   return blocks
 }

@@ -58,9 +58,10 @@ export interface Ran {
 }
 
 /** Runs one written block as a separate program. */
-export const run = (block: Block, folder: string): Ran => {
+export const run = (block: Block, folder: string, env: Record<string, string> = {}): Ran => {
   const { status, stderr, stdout } = spawnSync(process.execPath, [join(folder, nameOf(block))], {
     cwd: folder,
+    env: { ...process.env, ...env },
     encoding: "utf8",
     timeout: RUN_SECONDS_MAX * 1000
   })

@@ -5,7 +5,7 @@ import { Effect, Option } from "effect"
 import * as Prng from "@weft/domain/testing/Prng"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { type Fate, jobs, type Load } from "./rowsAndJobsWorker.ts"
-import { bothLayers, makeTable, placeAt } from "./support.ts"
+import { bothLayers, makeTable, placeAt, untilAllEnded } from "./support.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 const count = isFull ? 2_000 : 80
@@ -51,10 +51,7 @@ onPostgres("rows and jobs", (on) => {
         Promise.all(shares.map((transactions) => runAll({ place, transactions })))
       )
       const said = new Map(told.flatMap((each) => [...each]))
-      // The server may still be working on the last commit of a killed process.
-      const isBusy =
-        "select from pg_stat_activity where xact_start is not null and query like '%commit_with_sql%' and usename = 'weft'"
-      yield* Effect.promise(() => on.server().untilRow(`select where not exists (${isBusy})`))
+      yield* untilAllEnded(on.server())
       const rows = yield* table.rows
       const added = yield* jobs.list("waiting", { limit: count })
       assert.deepStrictEqual(added.map(({ value }) => Option.getOrThrow(value)).toSorted(), rows.toSorted())

@@ -6,6 +6,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import * as DMap from "@weft/domain/DMap"
 import { Store, type StoreOptions } from "@weft/domain/Store"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
+import type { PostgresServer } from "../../services/postgres.ts"
 
 export interface Place {
   readonly url: string
@@ -49,6 +50,14 @@ export const makeTable = Effect.fnUntraced(function* ({ namespace }: Place) {
   }
 })
 
+/** Waits until no client has a transaction open. The server may still be working for one that is gone. */
+export const untilAllEnded = (server: PostgresServer) =>
+  Effect.promise(() =>
+    server.untilRow(
+      "select where not exists (select from pg_stat_activity where usename = 'weft' and xact_start is not null)"
+    )
+  )
+
 /**
  * What happens to a commit. `unsent`: the server never gets it. `unanswered`: the client loses its connection instead of the
  * response. `delayed`: so it does, but the server gets the commit only at `deliver`. `silent`: no response ever comes.
@@ -63,11 +72,14 @@ export interface Proxy {
   readonly deliver: Effect.Effect<void>
 }
 
+const isCancelRequest = (bytes: Buffer): boolean => bytes.length >= 16 && bytes.readInt32BE(4) === 80_877_102
+
 export const startProxy = Effect.fnUntraced(function* (url: string) {
   const target = new URL(url)
   const faults: Array<Fault> = []
   const sockets = new Set<net.Socket>()
   let deliver = (done: () => void) => done()
+  let silent: net.Socket | undefined
   const server = net.createServer({ noDelay: true }, (client) => {
     const upstream = net.connect({ host: target.hostname, port: Number(target.port), noDelay: true })
     for (const socket of [client, upstream]) sockets.add(socket.on("error", () => {}))
@@ -79,7 +91,10 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
       else if (fault === "unanswered") client.destroy()
     })
     client.on("data", (bytes) => {
+      // The driver has given up, and would wait some more seconds.
+      if (isCancelRequest(bytes)) silent?.destroy()
       if (bytes.includes("commit_with_sql")) fault = faults.shift()
+      if (fault === "silent") silent = client
       if (fault === "delayed") deliver = (done) => void upstream.once("data", done).write(bytes)
       if (fault === "unsent" || fault === "delayed") client.destroy()
       else upstream.write(bytes)

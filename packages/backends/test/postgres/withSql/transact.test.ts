@@ -158,6 +158,34 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both("hot"))
   })
 
+  test(
+    "with escalate it gets its turn, and one that has to wait for it holds no connection",
+    function* (t) {
+      const [hasPriority, hasRun] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+      const mayEnd = yield* Deferred.make<void>()
+      const starving = Effect.gen(function* () {
+        const { number } = yield* Tx.attempt
+        yield* Effect.andThen(names.get("hot"), t.write(`attempt ${number}`))
+        if (number < 3) return yield* Effect.andThen(elsewhere(t.place, names.set("hot", 0)), Effect.sleep(110))
+        yield* Effect.andThen(Deferred.succeed(hasPriority, undefined), Deferred.await(mayEnd))
+      })
+      const patient = storeLayer(t.place, { priorityHoldMillis: 3_600_000, priorityLeaseMillis: 3_600_000 })
+      yield* Effect.gen(function* () {
+        const first = yield* Effect.forkChild(PostgresTx.transact(starving, { escalate: true }))
+        yield* Deferred.await(hasPriority)
+        const second = yield* Effect.forkChild(
+          PostgresTx.transact(Effect.andThen(t.write("hot"), Deferred.succeed(hasRun, undefined)))
+        )
+        yield* Deferred.await(hasRun)
+        assert.deepStrictEqual(yield* t.rows, [])
+        yield* Deferred.succeed(mayEnd, undefined)
+        yield* Fiber.joinAll([first, second])
+      }).pipe(Effect.provide(patient, { local: true }))
+      assert.deepStrictEqual(yield* t.written, both("attempt 3", "hot"))
+    },
+    { maxConnections: 2 }
+  )
+
   test("sees commits of its process that are still in flight, and they see it afterwards", function* (t) {
     const counter = DCounter.make("counter")
     const next = Effect.tap(counter.get, () => counter.add(1))
@@ -261,6 +289,14 @@ onPostgres("PostgresTx", (on) => {
     yield* elsewhere(other, names.set("b", 1))
     yield* inOther
     assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("says what to grant to a client whose role lacks the store's rights", function* (t) {
+    yield* Effect.promise(() => on.server().ask("create role guest login"))
+    const guest = clientLayer(t.place.url.replace("//weft@", "//guest@"))
+    const error = yield* Effect.flip(Effect.provide(PostgresTx.transact(names.set("a", 1)), guest))
+    assert.strictEqual(error.reason._tag, "Denied")
+    assert.include(error.message, "weft postgres-sql --role")
   })
 
   test("commits to the store of its namespace", function* (t) {

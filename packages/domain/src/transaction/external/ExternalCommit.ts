@@ -6,6 +6,7 @@
  * The request has an id like any other. So after a lost response the store tells the outcome of both transactions, and
  * rejects a request that is still on its way.
  */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -122,8 +123,8 @@ export class ExternalCommit {
       }
       const outcome = yield* this.outcomeOf(id)
       if (outcome._tag === "Forgotten") {
-        attempt.isDecided = true
-        this.failure = unknownCommit(id.session, id.sequence, { cause: exit.cause })
+        this.failure = unknownCommit(id.session, id.sequence, { cause: Cause.squash(exit.cause) })
+        this.decide(Exit.fail(this.failure))
         return yield* this.failure
       }
       this.ids.resolve(id)
@@ -169,13 +170,18 @@ export class ExternalCommit {
 
   private committed(version: Version): void {
     const { attempt, engine } = this
-    const { transaction } = attempt
-    attempt.isDecided = true
-    transaction.committedAt = version
-    if (transaction.progress !== undefined) transaction.progress.result = this.result
+    attempt.transaction.committedAt = version
+    this.decide(this.result)
     engine.stats.commits++
     engine.metrics.counted()
     this.notice(version)
+  }
+
+  /** From here on the body can't run again, and a time limit can't say that nothing was written. */
+  private decide(result: Exit.Exit<unknown, StoreError>): void {
+    const { progress } = this.attempt.transaction
+    this.attempt.isDecided = true
+    if (progress !== undefined) progress.result = result
   }
 
   /** To the rest of the engine this is a commit of another process, after which it reads no older copy in memory. */

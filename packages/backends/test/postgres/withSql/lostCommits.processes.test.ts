@@ -1,14 +1,15 @@
 /** `PostgresTx.transact` when its commit or the response is lost, and when it is interrupted. */
 import { assert, it } from "@effect/vitest"
-import { Deferred, Effect, Exit, Fiber, Layer, Schedule, type Scope } from "effect"
+import { Clock, Deferred, Effect, Exit, Fiber, Layer, Schedule, type Scope } from "effect"
 import type { SqlClient } from "effect/sql/SqlClient"
+import { TestClock } from "effect/testing"
 import { Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
-import { clientLayer, makeTable, names, placeAt, startProxy } from "./support.ts"
+import { clientLayer, makeTable, names, placeAt, startProxy, untilAllEnded } from "./support.ts"
 
 onPostgres("PostgresTx with faults", (on) => {
   const setUp = Effect.fnUntraced(function* (commitGraceMillis: number) {
@@ -70,11 +71,24 @@ onPostgres("PostgresTx with faults", (on) => {
   }) {
     proxy.faults.push("unanswered")
     seen.tellsOutcomes = false
+    // The body then reads from the cache. After any other failure, the engine would check that read and run it again.
+    yield* names.get("a")
     const { reason } = yield* Effect.flip(PostgresTx.transact(body))
     if (reason._tag !== "CommitUnknown") return assert.fail(reason.message)
     seen.tellsOutcomes = true
     assert.strictEqual((yield* Store.outcome(reason))._tag, "Committed")
     assert.deepStrictEqual([yield* written, seen.runs], [[["a"], ["a"]], 1])
+  }, 50)
+
+  test("a timeout does not say that nothing was written if the outcome is unknown", function* (t) {
+    t.proxy.faults.push("silent")
+    t.seen.tellsOutcomes = false
+    const clock = yield* TestClock.make()
+    const timed = PostgresTx.transact(t.body, { timeout: "1 hour" })
+    const fiber = yield* Effect.forkChild(Effect.provideService(Effect.flip(timed), Clock.Clock, clock))
+    yield* Effect.repeat(t.rows, { until: (rows) => rows.length > 0, schedule: Schedule.spaced(10) })
+    yield* Effect.forkChild(Effect.forever(Effect.delay(clock.adjust("1 hour"), 10)))
+    assert.include(String(yield* Fiber.join(fiber)), "ask Store.outcome")
   }, 50)
 
   test("an interruption waits for a commit in flight, and onCommit runs", function* (t) {
@@ -116,9 +130,23 @@ onPostgres("PostgresTx with faults", (on) => {
       yield* Fiber.interrupt(fiber)
       isDone = Exit.isSuccess(yield* Fiber.await(fiber))
     }
+    yield* untilAllEnded(on.server())
     for (const side of yield* t.written) assert.sameMembers([...side], hooks)
-    const open =
-      yield* t.sql`select from pg_stat_activity where state like 'idle in transaction%' and query like '%rows_of%'`
-    assert.isEmpty(open)
+  })
+
+  test("goes on after a crash of the server, which begins an epoch", function* (t) {
+    yield* PostgresTx.transact(t.write("before"))
+    yield* Effect.promise(() =>
+      on
+        .server()
+        .crash()
+        .then(() => on.server().start())
+    )
+    // The pool may still have connections from before.
+    yield* Effect.retry(PostgresTx.transact(t.write("after")), { while: ({ _tag }) => _tag === "SqlError", times: 20 })
+    assert.deepStrictEqual(yield* t.written, [
+      ["after", "before"],
+      ["after", "before"]
+    ])
   })
 })
