@@ -10,6 +10,9 @@ import type { Api, Settings } from "./postgresChild.ts"
 
 const program = join(import.meta.dirname, "postgresChild.ts")
 
+/** V8 optimizes after a number of calls, and processes that take turns to sync make few. */
+const LONGER_WARM_UP = 2
+
 interface Load {
   readonly processes: number
   /** In all processes together. */
@@ -25,7 +28,7 @@ const subject = (name: string, work: Settings["work"], { callers, processes }: L
         const first = children[0]!
         await first.call("prepare")
         const each = children.map((child) => (plan: Plan) => child.call("run", plan))
-        const measure = await rateOfCallers(each, counts, { seconds, scale, callers })
+        const measure = await rateOfCallers(each, counts, { seconds, scale: scale * LONGER_WARM_UP, callers })
         const acknowledged = await Promise.all(children.map((child) => child.call("acknowledged")))
         const expected = acknowledged.reduce((a, b) => a + b)
         for (const stored of await first.call("stored"))
@@ -42,9 +45,17 @@ const getAndSet = (name: string, load: Load): Workload => ({
   peer: subject("serializable by hand, 10 connections", "incrementByHand", load)
 })
 
+const clients = { processes: 1, callers: 16 }
+
 export const workloads: ReadonlyArray<Workload> = [
   getAndSet("1 fiber", { processes: 1, callers: 1 }),
   getAndSet("64 fibers", { processes: 1, callers: 64 }),
   getAndSet("4 processes of 16 fibers", { processes: 4, callers: 64 }),
-  ...jobWorkloads
+  ...jobWorkloads,
+  {
+    name: "a row and a job in one transaction, 16 clients",
+    unit: "perSecond",
+    ours: subject("PostgresTx", "rowAndJobInWeft", clients),
+    peer: subject("graphile-worker", "rowAndJobInGraphile", clients)
+  }
 ]

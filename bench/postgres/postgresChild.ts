@@ -1,7 +1,8 @@
 /** A process with callers, for `postgres.ts`. Each kind of work loads only the libraries that it uses. */
-import { type Plan, runCallers } from "../support/callers.ts"
+import { CALLERS, type Plan, runCallers } from "../support/callers.ts"
 import { answer, childSettings } from "../support/children.ts"
 import type { Counts } from "../support/counts.ts"
+import { postgresUrl } from "../support/postgresUrl.ts"
 import type { Address } from "../support/systems.ts"
 
 interface Work {
@@ -48,7 +49,59 @@ const incrementByHand = async ({ port }: Address): Promise<Work> => {
   }
 }
 
-const works = { incrementInWeft, incrementByHand }
+const createUsers = "create table users (id bigserial primary key, email text not null)"
+const insertUser = "insert into users (email) values ($1) returning id::int"
+const countUsers = "select count(*)::int from users"
+const email = "someone@example.org"
+
+const rowAndJobInWeft = async (address: Address): Promise<Work> => {
+  const { Effect, Layer, Redacted, Schema, Scope } = await import("effect")
+  const { PgClient } = await import("@effect/sql-pg")
+  const { DJobs } = await import("@weft/domain")
+  const PostgresTx = await import("@weft/backends/PostgresTx")
+  const { counts, run } = await (await import("../support/store.ts")).openStoreAt(address)
+  const client = PgClient.layer({ url: Redacted.make(postgresUrl(address.port)), maxConnections: CALLERS })
+  const services = await run(Layer.buildWithScope(client, Scope.makeUnsafe()))
+  const sql = await run(Effect.provide(PgClient.PgClient, services))
+  const mails = DJobs.make("mails", { value: Schema.Struct({ user: Schema.Int }) })
+  const body = Effect.flatMap(sql.unsafe<{ id: number }>(insertUser, [email]), ([row]) => mails.add({ user: row!.id }))
+  const signUp = Effect.provide(PostgresTx.transact(body), services)
+  return {
+    prepare: () => run(sql.unsafe(createUsers)),
+    once: () => run(signUp),
+    stored: async () => [
+      (await run(sql.unsafe<{ count: number }>(countUsers)))[0]!.count,
+      Object.values(await run(mails.counts)).reduce((a, b) => a + b)
+    ],
+    counts
+  }
+}
+
+const rowAndJobInGraphile = async ({ port }: Address): Promise<Work> => {
+  const { Pool } = await import("pg")
+  const { Logger, runMigrations } = await import("graphile-worker")
+  const pool = new Pool({ connectionString: postgresUrl(port), max: CALLERS })
+  const count = async (text: string): Promise<number> => (await pool.query(text)).rows[0].count
+  return {
+    prepare: async () => {
+      await runMigrations({ connectionString: postgresUrl(port), logger: new Logger(() => () => {}) })
+      await pool.query(createUsers)
+    },
+    once: async () => {
+      const client = await pool.connect()
+      await client.query("begin")
+      const { rows } = await client.query({ name: "user", text: insertUser, values: [email] })
+      const addJob = "select from graphile_worker.add_job('mail', $1)"
+      await client.query({ name: "job", text: addJob, values: [{ user: rows[0].id }] })
+      await client.query("commit")
+      client.release()
+    },
+    stored: async () => [await count(countUsers), await count("select count(*)::int from graphile_worker.jobs")],
+    counts: () => ({})
+  }
+}
+
+const works = { incrementInWeft, incrementByHand, rowAndJobInWeft, rowAndJobInGraphile }
 
 export interface Settings extends Address {
   readonly work: keyof typeof works
