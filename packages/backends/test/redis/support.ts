@@ -67,14 +67,13 @@ export const nextChange = ({ store }: Client, from: Version.Version): Effect.Eff
  * The laws after a loss: a client that has seen the lost version `lost` of a key cannot commit on it, though others have
  * written meanwhile. The store has a new epoch, and streams have a gap.
  */
-export const losesNoTrust = Effect.fnUntraced(function* (
+export const distrustsLost = Effect.fnUntraced(function* (
   client: Client,
-  options: RedisBackend.Options,
+  newcomer: Client,
   key: string,
   lost: Version.Version
 ) {
   // One who knows nothing of the lost commit writes the same cell, perhaps at the same version.
-  const newcomer = yield* open(options)
   yield* newcomer.set(key, "new")
   const read = { reads: [{ key, version: lost }] }
   const [stale] = yield* client.store.commit([client.request(lost, [{ _tag: "Delete", key }], read)])
@@ -91,6 +90,10 @@ export const losesNoTrust = Effect.fnUntraced(function* (
   )
   assert.strictEqual(gap?.reason, "epoch")
 })
+
+/** `distrustsLost`, with a newcomer that opens the store only now. */
+export const losesNoTrust = (client: Client, options: RedisBackend.Options, key: string, lost: Version.Version) =>
+  Effect.flatMap(open(options), (newcomer) => distrustsLost(client, newcomer, key, lost))
 
 const untilScopeCloses = (start: () => Promise<RedisServer>) =>
   Effect.acquireRelease(Effect.promise(start), (server) =>

@@ -1,0 +1,194 @@
+/** Connections to PostgreSQL that are cut, that wait, or that pass a pooler. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Stream } from "effect"
+import type { Write } from "@weft/domain/core/commits/Commit"
+import type { Client } from "../../redis/support.ts"
+import { describeUnless } from "../../services/describeUnless.ts"
+import { withPostgres } from "../../services/onPostgres.ts"
+import { startPgBouncer, withoutPgBouncer } from "../../services/pgbouncer.ts"
+import type { PostgresServer } from "../../services/postgres.ts"
+import { ask, networkTo, open, scoped, serverOf, sessionOf, untilRow, untilTrue } from "./support.ts"
+
+/** Each copy of it that takes effect makes a new version. */
+const increment: Write = { _tag: "Add", key: "counter", delta: 1 }
+
+const noPolls = { pollMillis: 3_600_000 }
+
+const listeners = "from pg_stat_activity where query ilike 'listen%' and state = 'idle'"
+const waitingForStandby = "from pg_stat_activity where wait_event = 'SyncRep'"
+
+/** Makes commits wait for a synchronous standby that does not exist, or ends their wait. */
+const requireStandby = (server: PostgresServer, name: string) =>
+  Effect.andThen(
+    ask(server, `alter system set synchronous_standby_names = '${name}'`),
+    ask(server, "select pg_reload_conf()")
+  )
+
+/** Returns once the server has applied `requireStandby`, and a commit of a session of its own waits. */
+const untilCommitsWait = Effect.fnUntraced(function* (server: PostgresServer, statement = "") {
+  const session = yield* sessionOf(server.superuserUrl)
+  yield* session("create table notes (id int)")
+  yield* requireStandby(server, "absent")
+  const committing = yield* Effect.forkScoped(Effect.forever(session(`insert into notes values (1); ${statement}`)))
+  yield* untilRow(server, `select ${waitingForStandby}`)
+  yield* Fiber.interrupt(committing)
+})
+
+/** Starts a stream. The result commits by another client, and waits until the stream has that commit. */
+const follow = Effect.fnUntraced(function* (reader: Client) {
+  let reached = yield* reader.version
+  const changes = reader.store.changes({ from: reached, values: false })
+  yield* Effect.forkScoped(
+    Stream.runForEach(changes, (change) =>
+      Effect.sync(() => (reached = change._tag === "Gap" ? Number.NaN : change.version))
+    )
+  )
+  return Effect.fnUntraced(function* (writer: Client) {
+    // The first may be found by the first read of the stream.
+    for (let i = 0; i < 3; i++) {
+      yield* writer.commit(increment)
+      const version = yield* writer.version
+      yield* untilTrue("the stream has the commit", () => reached === version)
+    }
+  })
+})
+
+withPostgres("cut connections to PostgreSQL", () => {
+  it.live("a commit whose response is lost takes effect once", () =>
+    Effect.gen(function* () {
+      const network = yield* networkTo(yield* serverOf())
+      const client = yield* open(network.url)
+      const before = yield* client.version
+      let cuts = 0
+      // Only a response that reports the commit has its version.
+      const version = Buffer.alloc(8)
+      version.writeDoubleBE(before + 1)
+      network.cutsAt = (response) => response.includes(version) && cuts++ < 5
+      assert.deepStrictEqual(yield* client.commit(increment), { _tag: "Committed", version: before + 1 })
+      assert.isAbove(cuts, 5)
+      assert.strictEqual(yield* client.version, before + 1)
+    })
+  )
+
+  it.live("a commit that waits for the lock blocks no read, and its copies take effect once", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const reader = yield* open(server.url)
+      const before = yield* reader.version
+      const client = yield* Effect.retry(open(server.url, { replyMillis: 500 }), { times: 20 })
+      const holder = yield* sessionOf(server.url)
+      yield* holder("begin; select weft.open_store('default', -1, 0)")
+      const commit = yield* Effect.forkChild(client.commit(increment))
+      const copies = new Set<number>()
+      while (copies.size < 2) {
+        const waiting = yield* ask<{ pid: number }>(server, "select pid from pg_locks where not granted")
+        for (const { pid } of waiting) copies.add(pid)
+        yield* Effect.sleep(50)
+      }
+      assert.strictEqual(yield* reader.version, before)
+      yield* holder("commit")
+      assert.deepStrictEqual(yield* Fiber.join(commit), { _tag: "Committed", version: before + 1 })
+      yield* untilRow(server, "select where not exists (select from pg_locks where locktype = 'advisory')")
+      assert.strictEqual(yield* reader.version, before + 1)
+    })
+  )
+
+  it.live("a commit that no synchronous standby has is not acknowledged, even if its first copy is visible", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const client = yield* open(server.url)
+      const before = yield* client.version
+      yield* untilCommitsWait(server)
+      const commit = yield* Effect.forkChild(client.commit(increment))
+      const waiting = `${waitingForStandby} and query like '%commit_batch%'`
+      yield* untilRow(server, `select ${waiting}`)
+      const [first] = yield* ask<{ pid: number }>(server, `select pid, pg_terminate_backend(pid) ${waiting}`)
+      yield* untilRow(server, `select ${waiting} and pid <> ${first!.pid}`)
+      assert.strictEqual(yield* client.version, before + 1)
+      assert.isUndefined(commit.pollUnsafe())
+      yield* requireStandby(server, "")
+      assert.deepStrictEqual(yield* Fiber.join(commit), { _tag: "Committed", version: before + 1 })
+    })
+  )
+
+  it.live("with SERIALIZABLE as the default of the database, concurrent commits all succeed", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf({ default_transaction_isolation: "serializable" })
+      yield* commitAtOnce(server.url)
+    })
+  )
+})
+
+/** Four processes create the schema at the same time, and commit at the same time. */
+const commitAtOnce = Effect.fnUntraced(function* (url: string) {
+  const unbounded = { concurrency: "unbounded" } as const
+  const clients = yield* Effect.replicateEffect(open(url), 4, unbounded)
+  const before = yield* clients[0]!.version
+  yield* Effect.forEach(clients, (client) => Effect.replicateEffect(client.commit(increment), 25), unbounded)
+  assert.strictEqual(yield* clients[0]!.version, before + 100)
+})
+
+withPostgres("notifications of PostgreSQL", () => {
+  it.live("wake a stream without any poll, also after its connection was ended", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const writer = yield* open(server.url)
+      const getsCommitsOf = yield* follow(yield* open(server.url, noPolls))
+      yield* untilRow(server, `select ${listeners}`)
+      yield* getsCommitsOf(writer)
+      yield* ask(server, `select pg_terminate_backend(pid) ${listeners}`)
+      yield* getsCommitsOf(writer)
+    })
+  )
+
+  it.live("are no part of a commit, so another application's NOTIFY holds up none", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      yield* ask(server, "alter role weft set synchronous_commit = local")
+      const client = yield* open(server.url)
+      // Until it has committed, a transaction that notifies has a lock that all others need to notify.
+      yield* untilCommitsWait(server, "notify elsewhere")
+      yield* client.commit(increment)
+      yield* untilRow(server, "select from pg_stat_activity where wait_event = 'object' and usename = 'weft'")
+      for (let i = 0; i < 20; i++) assert.strictEqual((yield* client.commit(increment))._tag, "Committed")
+      yield* requireStandby(server, "")
+    })
+  )
+})
+
+describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
+  it.live("many connections share two of the server, and none prepares a statement or keeps a lock", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 2 }))
+      yield* commitAtOnce(pooler.url)
+      assert.isEmpty(yield* ask(server, "select from pg_locks where locktype = 'advisory'"))
+      const session = yield* sessionOf(pooler.url)
+      assert.isEmpty((yield* session("select from pg_prepared_statements")).rows)
+    })
+  )
+
+  it.live("drops notifications, so a stream polls, or listens at listenUrl", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const pooler = yield* scoped(() => startPgBouncer(server))
+      const writer = yield* open(pooler.url)
+      yield* (yield* follow(yield* open(pooler.url)))(writer)
+      assert.isEmpty(yield* ask(server, `select ${listeners}`))
+      yield* (yield* follow(yield* open(pooler.url, { ...noPolls, listenUrl: server.url })))(writer)
+    })
+  )
+
+  it.live("a crash of the server behind it loses nothing, and the store goes on", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const client = yield* open((yield* scoped(() => startPgBouncer(server))).url)
+      yield* client.set("a", "1")
+      yield* Effect.promise(() => server.crash())
+      const read = yield* Effect.forkChild(client.get("a"), { startImmediately: true })
+      yield* Effect.promise(() => server.start())
+      assert.strictEqual(yield* Fiber.join(read), "1")
+      assert.strictEqual((yield* client.set("a", "2"))._tag, "Committed")
+    })
+  )
+})

@@ -1,0 +1,173 @@
+/** A PostgreSQL server that restarts, crashes, sleeps, fails over or is restored. The store must notice each loss. */
+import * as fs from "node:fs"
+import * as path from "node:path"
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber } from "effect"
+import { epochOf } from "@weft/domain/core/commits/Version"
+import { defaults } from "../../../src/PostgresBackend.ts"
+import { type Client, distrustsLost, nextChange } from "../../redis/support.ts"
+import { withPostgres } from "../../services/onPostgres.ts"
+import { type PostgresServer, runProgram } from "../../services/postgres.ts"
+import { ask, epoch, type Network, networkTo, open, scoped, serverOf, sessionOf, untilRow } from "./support.ts"
+
+/** With this, a missing mark alone begins no epoch. So the store has to notice the loss in another way. */
+const sleepy = { restartEpochs: 0 }
+
+/** A server with one commit that every later copy has, and a client that stays. */
+const setUp = Effect.fnUntraced(function* (options = {}) {
+  const server = yield* serverOf()
+  const network = yield* networkTo(server)
+  const client = yield* open(network.url, options)
+  yield* client.set("kept", "1")
+  return { server, network, client }
+})
+
+/** Commits something that no earlier copy has. Returns its version. */
+const commitToLose = (client: Client) => Effect.andThen(client.set("lost", "1"), client.version)
+
+/** Ends the server of an address, and starts another one there. */
+const replaceBy = (network: Network, next: PostgresServer) =>
+  Effect.promise(async () => {
+    await network.target.crash()
+    await next.start({ restore_command: "false" })
+    network.target = next
+  })
+
+/** A process that knows nothing comes first. It must find a new epoch, and the old process must not trust what it has read. */
+const beginsEpoch = Effect.fnUntraced(function* (url: string, client: Client, lost: number, options = {}) {
+  const newcomer = yield* open(url, options)
+  assert.isAbove(yield* epoch(newcomer), epochOf(lost))
+  assert.deepStrictEqual([yield* newcomer.get("kept"), yield* newcomer.get("lost")], ["1", undefined])
+  yield* distrustsLost(client, newcomer, "lost", lost)
+})
+
+const restarts = (): void => {
+  it.live("a clean restart and VACUUM FULL keep the epoch, and a commit waits for the server", () =>
+    Effect.gen(function* () {
+      const { client, server } = yield* setUp()
+      const before = yield* client.version
+      yield* ask(server, "vacuum full weft.marks, weft.stores, weft.log, weft.cells, weft.clients")
+      yield* Effect.promise(() => server.stop())
+      const commit = yield* Effect.forkChild(client.set("later", "1"), { startImmediately: true })
+      yield* Effect.promise(() => server.start())
+      assert.deepStrictEqual(yield* Fiber.join(commit), { _tag: "Committed", version: before + 1 })
+      assert.strictEqual((yield* nextChange(client, before))._tag, "Commit")
+    })
+  )
+
+  it.live("with synchronous_commit off, one killed process loses no acknowledged commit", () =>
+    Effect.gen(function* () {
+      // Nothing else writes the log soon.
+      const lazy = { wal_writer_delay: "10s", bgwriter_delay: "10s", autovacuum: "off" }
+      const server = yield* serverOf({ synchronous_commit: "off", ...lazy })
+      const client = yield* open(server.url)
+      for (let i = 1; i <= 20; i++) yield* client.set("a", `${i}`)
+      const before = yield* client.version
+      yield* Effect.promise(() => server.crashOneBackend())
+      assert.strictEqual(yield* (yield* open(server.url)).get("a"), "20")
+      assert.strictEqual(yield* epoch(client), epochOf(before) + 1)
+    })
+  )
+
+  it.live("a hosted database that empties unlogged tables whenever it sleeps does not use up the epochs", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const [usual, told] = [yield* open(server.url), yield* open(server.url, { ...sleepy, namespace: "told" })]
+      const admin = yield* sessionOf(server.superuserUrl)
+      const sleep = Effect.fnUntraced(function* (times: number) {
+        for (let i = 0; i < times; i++) {
+          yield* admin("delete from weft.marks")
+          for (const client of [usual, told]) assert.strictEqual((yield* client.set("a", `${i}`))._tag, "Committed")
+        }
+        return [yield* epoch(usual), yield* epoch(told)] as const
+      })
+      const [spent, none] = yield* sleep(3 * defaults.restartEpochs)
+      assert.strictEqual(none, 0)
+      // The week of the next one has begun.
+      assert.oneOf(spent, [defaults.restartEpochs, defaults.restartEpochs + 1])
+      yield* admin("update weft.stores set restarts_until = restarts_until - interval '1 week'")
+      assert.deepStrictEqual(yield* sleep(5), [spent + 1, 0])
+    })
+  )
+}
+
+const losses = (): void => {
+  it.live("a standby is refused, and its promotion begins an epoch", () =>
+    Effect.gen(function* () {
+      const { client, network, server } = yield* setUp(sleepy)
+      const standby = yield* scoped(() => server.standby())
+      const refusal = yield* Effect.flip(open(standby.url))
+      assert.strictEqual(refusal.reason._tag, "Denied")
+      assert.match(refusal.message, /standby.*Name the primary/)
+      yield* Effect.promise(() => standby.stop())
+      const lost = yield* commitToLose(client)
+      yield* replaceBy(network, standby)
+      yield* Effect.promise(() => standby.promote())
+      yield* beginsEpoch(network.url, client, lost, sleepy)
+    })
+  )
+
+  it.live("a base backup that is simply started begins an epoch, though it keeps the timeline", () =>
+    Effect.gen(function* () {
+      const { client, network, server } = yield* setUp()
+      const backup = yield* scoped(() => server.backup())
+      const lost = yield* commitToLose(client)
+      yield* replaceBy(network, backup)
+      yield* beginsEpoch(network.url, client, lost)
+    })
+  )
+
+  it.live("two recoveries to one point get the same timeline, but no version twice", () =>
+    Effect.gen(function* () {
+      const { client, network, server } = yield* setUp(sleepy)
+      const first = yield* scoped(() => server.backup())
+      fs.writeFileSync(path.join(first.data, "recovery.signal"), "")
+      const second = yield* scoped(() => first.copy())
+      const recover = (backup: PostgresServer) =>
+        Effect.andThen(replaceBy(network, backup), untilRow(backup, "select where not pg_is_in_recovery()"))
+      const before = yield* epoch(client)
+      yield* recover(first)
+      assert.strictEqual(yield* epoch(yield* open(first.url, sleepy)), before + 1)
+      const lost = yield* commitToLose(client)
+      yield* recover(second)
+      const newcomer = yield* open(second.url, sleepy)
+      assert.isAbove(yield* newcomer.version, lost)
+      yield* distrustsLost(client, newcomer, "lost", lost)
+    })
+  )
+
+  it.live("pg_restore into the same database begins an epoch, and running processes go on", () =>
+    Effect.gen(function* () {
+      const { client, server } = yield* setUp(sleepy)
+      const dump = path.join(server.directory, "weft.dump")
+      yield* Effect.promise(() => runProgram("pg_dump", ["--format=custom", "--schema=weft", "-f", dump, server.url]))
+      const lost = yield* commitToLose(client)
+      yield* Effect.promise(() => runProgram("pg_restore", ["--clean", "--single-transaction", "-d", server.url, dump]))
+      yield* beginsEpoch(server.url, client, lost, sleepy)
+    })
+  )
+
+  it.live("a copy of a stopped server looks unchanged: a process that has seen more notices it, or raiseEpoch", () =>
+    Effect.gen(function* () {
+      const { client, network, server } = yield* setUp()
+      const other = yield* open(network.url, { namespace: "other" })
+      yield* other.set("kept", "1")
+      yield* Effect.promise(() => server.stop())
+      const copy = yield* scoped(() => server.copy())
+      yield* Effect.promise(() => server.start())
+      const [lost, otherLost] = [yield* commitToLose(client), yield* commitToLose(other)]
+      yield* replaceBy(network, copy)
+
+      yield* client.version
+      yield* beginsEpoch(network.url, client, lost)
+
+      const operator = yield* open(network.url, { namespace: "other" })
+      assert.strictEqual(yield* operator.version, otherLost - 1)
+      yield* operator.store.raiseEpoch!(yield* operator.version)
+      yield* beginsEpoch(network.url, other, otherLost, { namespace: "other" })
+    })
+  )
+}
+
+withPostgres("PostgreSQL restarts", restarts)
+withPostgres("PostgreSQL loses commits", losses)

@@ -1,0 +1,75 @@
+/** Servers, networks and clients that last as long as the scope of a test. */
+import * as net from "node:net"
+import { Effect, type Scope } from "effect"
+import { epochOf } from "@weft/domain/core/commits/Version"
+import * as PostgresBackend from "../../../src/PostgresBackend.ts"
+import { Client } from "../../redis/support.ts"
+import { until } from "../../services/kit.ts"
+import { connect, type PostgresServer, type Settings, startPostgres } from "../../services/postgres.ts"
+
+/** Removes a server or a pooler when the scope closes. */
+export const scoped = <A extends { readonly remove: () => Promise<void> }>(make: () => Promise<A>) =>
+  Effect.acquireRelease(Effect.promise(make), (made) => Effect.promise(() => made.remove()))
+
+export const serverOf = (settings: Settings = {}) => scoped(() => startPostgres(settings))
+
+export const ask = <Row = Record<string, unknown>>(server: PostgresServer, sql: string) =>
+  Effect.promise(() => server.ask<Row>(sql))
+
+export const untilRow = (server: PostgresServer, sql: string) => Effect.promise(() => server.untilRow(sql))
+
+export const untilTrue = (what: string, isSo: () => boolean) =>
+  Effect.promise(() => until(what, async () => isSo() || undefined, 120))
+
+/** A session of another application. */
+export const sessionOf = (url: string) =>
+  Effect.map(
+    Effect.acquireRelease(
+      Effect.promise(() => connect(url)),
+      (session) => Effect.promise(() => session.end())
+    ),
+    (session) => (sql: string) => Effect.promise(() => session.query(sql))
+  )
+
+let processes = 0
+
+/** Options for a store that shares no connection with another one, as if in another process, and that outwaits any test. */
+export const apart = (url: string, options: PostgresBackend.Options = {}): PostgresBackend.Options => ({
+  url: `${url}?application_name=process${++processes}`,
+  replyMillis: 60_000,
+  patienceMillis: 150_000,
+  ...options
+})
+
+export const open = (url: string, options?: PostgresBackend.Options) =>
+  Effect.map(PostgresBackend.make(apart(url, options)), (store) => new Client(store))
+
+export const epoch = (client: Client) => Effect.map(client.version, epochOf)
+
+/** An address that can lead to another server later, as a name in DNS or a load balancer does. */
+export interface Network {
+  readonly url: string
+  /** Where new connections go. */
+  target: PostgresServer
+  /** Gets each chunk of a response. If it returns true, the connection is cut, and the client never gets the chunk. */
+  cutsAt: (response: Buffer) => boolean
+}
+
+export const networkTo = (target: PostgresServer): Effect.Effect<Network, never, Scope.Scope> =>
+  Effect.gen(function* () {
+    const state: Omit<Network, "url"> = { target, cutsAt: () => false }
+    const proxy = net.createServer({ noDelay: true }, (client) => {
+      const server = net.connect({ port: state.target.port, host: "127.0.0.1", noDelay: true })
+      for (const socket of [client, server]) socket.on("error", () => {})
+      client.on("close", () => server.destroy()).pipe(server)
+      server.on("close", () => client.end())
+      server.on("data", (response: Buffer) => void (state.cutsAt(response) ? client.destroy() : client.write(response)))
+    })
+    yield* Effect.acquireRelease(
+      Effect.callback<void>((resume) => void proxy.listen(0, "127.0.0.1", () => resume(Effect.void))),
+      () => Effect.sync(() => proxy.close())
+    )
+    // A server on TCP has an address with a port.
+    const { port } = proxy.address() as net.AddressInfo
+    return Object.assign(state, { url: `postgres://weft@127.0.0.1:${port}/weft` })
+  })
