@@ -44,7 +44,7 @@ afterAll(() => fs.rmSync(home, { recursive: true, force: true }))
 
 /** Runs a bundle until `stop`, or the end of the test. */
 const start = async (project: "half" | "whole", store: string) => {
-  const env = { ...process.env, WEFT_STORE: store, HOST: "127.0.0.1", PORT: "0" }
+  const env = { ...process.env, WEFT_STORE: store, PAGE_TOKEN: undefined, HOST: "127.0.0.1", PORT: "0" }
   const child = spawn(process.execPath, [inHome(`${project}.cjs`)], { env })
   const closed = once(child, "close")
   const stop = async () => void (child.kill(), await closed)

@@ -9,9 +9,10 @@ import { apiRoutes } from "./api.ts"
 import { dashboardRoutes } from "./dashboard.ts"
 import { charges, customers, invoices, mails, receipts } from "./data.ts"
 import { Mailer, sendMails } from "./mailer.ts"
+import { pageRoutes } from "./page.ts"
 import { Cards, chargeInvoices, sendReceipts } from "./payments.ts"
 import { remind } from "./reminders.ts"
-import { storeLayer } from "./store.ts"
+import { backend, storeLayer } from "./store.ts"
 
 const httpServer = NodeHttpServer.layerConfig(createServer, {
   // The API has no login, so by default only this machine can reach it.
@@ -21,7 +22,8 @@ const httpServer = NodeHttpServer.layerConfig(createServer, {
   gracefulShutdownTimeout: Config.succeed("2 seconds")
 })
 
-const serve = Layer.launch(HttpRouter.serve(Layer.merge(apiRoutes, dashboardRoutes)).pipe(Layer.provide(httpServer)))
+const routes = Layer.mergeAll(apiRoutes, dashboardRoutes, pageRoutes)
+const serve = Layer.launch(HttpRouter.serve(routes).pipe(Layer.provide(httpServer)))
 
 // If the code does not fit the stored data, the process ends here, before its first request.
 const checkedStore = Migrations.layerCheck([customers, invoices, mails, charges, receipts]).pipe(
@@ -29,7 +31,7 @@ const checkedStore = Migrations.layerCheck([customers, invoices, mails, charges,
 )
 
 Effect.all([serve, sendMails, chargeInvoices, sendReceipts, remind], { concurrency: "unbounded" }).pipe(
-  Effect.provide([checkedStore, Mailer.layerLog, Cards.layerLog]),
+  Effect.provide([checkedStore, backend, Mailer.layerLog, Cards.layerLog]),
   Effect.provideService(Sessions.Owner, `billing ${process.pid}`),
   NodeRuntime.runMain
 )

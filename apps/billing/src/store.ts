@@ -5,4 +5,5 @@ import { Store } from "@weft/domain"
 
 const address = Config.String("WEFT_STORE").pipe(Config.withDefault("file:billing.weft"))
 
-export const storeLayer = Store.layer(Backends.layerConfig(address))
+export const backend = Backends.layerConfig(address)
+export const storeLayer = Store.layer(backend)
