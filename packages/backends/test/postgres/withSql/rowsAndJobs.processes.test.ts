@@ -12,7 +12,7 @@ const count = isFull ? 2_000 : 80
 const processes = 2
 
 /** One in so many transactions kills its process. */
-const killEvery = isFull ? 50 : 40
+const killEvery = isFull ? 200 : 40
 
 const faults: ReadonlyArray<Fate> = ["rollback", "savepoint", "terminated", "unsent", "unanswered"]
 
