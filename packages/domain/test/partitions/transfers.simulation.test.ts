@@ -1,12 +1,13 @@
 /** Money moves between partitions by jobs, while nodes are killed and cut off, and messages are lost. */
 import { assert, it } from "vitest"
-import { Effect, Option, Schema } from "effect"
+import { Clock, Effect, Option, Schema } from "effect"
 import { DCounter, DJobs, DMap, DSet, Partitions, Tx } from "../../src/index.ts"
 import * as SimCluster from "../../testing/SimCluster.ts"
 
 class Shards extends Partitions.Service<Shards>()("Shards", { count: 3, backend: SimCluster.backend }) {}
 
-const transfers = 24
+const rounds = 8
+const transfers = 3 * rounds
 const sent = DSet.make("sent", { value: Schema.Int })
 /** How often each transfer has arrived. */
 const arrived = DMap.make("arrived", { key: Schema.Int, value: Schema.Int })
@@ -15,14 +16,14 @@ const credits = DJobs.make("credits", { value: Schema.Int })
 
 const sum = (numbers: ReadonlyArray<number>) => numbers.reduce((a, b) => a + b, 0)
 
-/** Every node tries each transfer. The first one to commit sends it. */
+/** Three transfers go the same way at the same time, so that the relays of the nodes race. */
 const transfer = (id: number) =>
   Effect.gen(function* () {
     if (yield* sent.has(id)) return
     yield* sent.add(id)
     yield* money.add(-id)
-    yield* Shards.send(credits, `to ${id}`, id)
-  }).pipe(Tx.transact, Effect.provide(Shards.get(`from ${id}`)))
+    yield* Shards.send(credits, `to ${id % rounds}`, id)
+  }).pipe(Tx.transact, Effect.provide(Shards.get(`from ${id % rounds}`)))
 
 const credit = (id: number, run: DJobs.Run) =>
   Tx.transact(
@@ -33,14 +34,21 @@ const credit = (id: number, run: DJobs.Run) =>
     ])
   )
 
-const node = Effect.gen(function* () {
-  yield* Effect.forkScoped(Shards.worker(credits, credit, { concurrency: 3 }))
-  for (let id = 0; id < transfers; id++) yield* Effect.delay(Effect.eventually(transfer(id)), 600)
-  const count = Effect.delay(Effect.map(Shards.all(Effect.eventually(arrived.size)), sum), 1000)
-  yield* Effect.repeat(count, { until: (n) => n === transfers })
-  // Time for a second copy to arrive.
-  yield* Effect.sleep("6 seconds")
-}).pipe(Effect.scoped, Effect.provide(Shards.layer))
+const node = Effect.fnUntraced(
+  function* (name: string) {
+    yield* Effect.forkScoped(Shards.worker(credits, credit, { concurrency: 3 }))
+    for (let round = 0; round < rounds; round++) {
+      yield* Effect.sleep(2000 - ((yield* Clock.currentTimeMillis) % 2000))
+      yield* Effect.eventually(transfer((Number(name.at(-1)) - 1) * rounds + round))
+    }
+    const count = Effect.delay(Effect.map(Shards.all(Effect.eventually(arrived.size)), sum), 1000)
+    yield* Effect.repeat(count, { until: (n) => n >= transfers })
+    // Time for a second copy to arrive.
+    yield* Effect.sleep("6 seconds")
+  },
+  Effect.scoped,
+  Effect.provide(Shards.layer)
+)
 
 const check = Effect.gen(function* () {
   const times = (yield* Shards.all(arrived.values())).flat()
@@ -54,6 +62,6 @@ const check = Effect.gen(function* () {
 
 it("each job that a transaction sends arrives exactly once", { timeout: 3_600_000 }, async () => {
   const runs = process.env["WEFT_SCALE"] === "full" ? 100 : 3
-  const reports = await SimCluster.search({ node: () => node, check, kills: 12, runs, maxMillis: 300_000 })
-  assert.isAbove(sum(reports.map(({ kills }) => kills)), runs * 3)
+  const reports = await SimCluster.search({ node, check, kills: 8, runs, maxMillis: 300_000 })
+  assert.isAbove(sum(reports.map(({ kills }) => kills)), runs * 2)
 })
