@@ -73,6 +73,18 @@ export const takeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* keysIn(store), ["q0", "q6", "t4", "t5", "u2"])
     })
   ),
+  law("a take finds what was written after an earlier take of its batch found nothing", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      yield* client.write(set("s1", "c"))
+      const replies = yield* client.commit(
+        { writes: [take("q", 1), take("r", 1), take("s", 1, "t"), take("s", 1)] },
+        { writes: [set("q1", "a"), take("q", 1), set("r1", "b")] },
+        { writes: [take("r", 1), take("q", 1)] }
+      )
+      assert.deepEqual(replies.map(takenBy), [[[], [], ["t1=c"], []], [["q1=a"]], [["r1=b"], []]])
+    })
+  ),
   law("concurrent takes never conflict, and each cell goes to one of them", ({ store }) =>
     Effect.gen(function* () {
       const names = Array.from({ length: 24 }, (_, i) => `${10 + i}`)

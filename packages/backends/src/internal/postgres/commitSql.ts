@@ -12,7 +12,7 @@
 import { field, rangeFields, readFields, replyKinds, requestFields, settingFields } from "./commitCodec.ts"
 import { epochShift, planSettings } from "./openSql.ts"
 import { loadMissedKeys } from "./readSql.ts"
-import { applyWrites, slotsInRange, writeVariables } from "./writesSql.ts"
+import { applyWrites, checkUntouched, slotsInRange, writeVariables } from "./writesSql.ts"
 
 const request = field("program", "request_at", requestFields)
 const read = field("program", "cursor_at", readFields)
@@ -188,6 +188,9 @@ const checkRanges = (schema: string): string => `
             exit within_batch;
           end if;
         end loop;
+        if ${range.after} = 0 then${checkUntouched(range.start, range.end)}
+          exit within_batch when is_untouched;
+        end if;
         for c in reverse change_count .. 1 loop
           exit when case when ${range.after} = 0 then change_versions[c] <= expected else change_requests[c] <= ${range.after} end;
           is_changed := change_keys[c] >= start_key and change_keys[c] < end_key;

@@ -35,6 +35,13 @@ export const writeVariables = `
   loaded_values bytea[];
   range_slots int[];
   source_slot int;
+  -- By the blob of a range's start: the blob of its end, how many of the batch's first changes are outside it, and
+  -- whether it was empty before the batch.
+  range_ends int[];
+  changes_outside int[];
+  was_empty boolean[];
+  outside_count int;
+  is_untouched boolean;
   -- What the takes of the request have moved so far.
   moved_count int;
   moved_bytes bigint;`
@@ -42,6 +49,24 @@ export const writeVariables = `
 /** The slots `s` whose keys are from `start_key` to `end_key`. */
 export const slotsInRange =
   "select s from generate_series(1, cardinality(keys)) s where keys[s] >= start_key and keys[s] < end_key"
+
+/**
+ * Sets `is_untouched` to whether no committed request of the batch has changed a key from `start_key` to `end_key`. Many
+ * requests name the same range, as each `add` of a job does, so it goes on where it has stopped for the last of them.
+ */
+export const checkUntouched = (startBlob: string, endBlob: string): string => `
+          if range_ends[${startBlob}] = ${endBlob} then
+            outside_count := changes_outside[${startBlob}];
+          else
+            range_ends[${startBlob}] := ${endBlob};
+            was_empty[${startBlob}] := false;
+            outside_count := 0;
+          end if;
+          while change_keys[outside_count + 1] < start_key or change_keys[outside_count + 1] >= end_key loop
+            outside_count := outside_count + 1;
+          end loop;
+          changes_outside[${startBlob}] := outside_count;
+          is_untouched := outside_count = change_count;`
 
 /** Writes a value, or null, to a slot. */
 const put = (slot: string, value: string): string => `
@@ -143,8 +168,19 @@ const append = `
 
 const take = (schema: string): string => `
           start_key := blobs[${write.key}];
-          end_key := blobs[${write.end}];
-          max_cells := greatest(1, least(${write.amount}, ${maxTakenKeys} - moved_count));${loadRange(schema, maxTakenBytes)}
+          end_key := blobs[${write.end}];${checkUntouched(write.key, write.end)}
+          -- After many writes, one statement is cheaper than this loop.
+          is_untouched := is_untouched and written_count <= 32;
+          for w in 1 .. written_count loop
+            exit when not is_untouched;
+            is_untouched := keys[written_slots[w]] < start_key or keys[written_slots[w]] >= end_key;
+          end loop;
+          if is_untouched and was_empty[${write.key}] then
+            range_slots := '{}';
+          else
+            max_cells := greatest(1, least(${write.amount}, ${maxTakenKeys} - moved_count));${loadRange(schema, maxTakenBytes)}
+            was_empty[${write.key}] := is_untouched and cardinality(range_slots) = 0;
+          end if;
           foreach source_slot in array range_slots loop
             new_value := cell_values[source_slot];
             new_key := case when ${write.value} = 0 then keys[source_slot]
