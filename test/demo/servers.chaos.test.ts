@@ -1,5 +1,5 @@
 /**
- * Runs the program on a Raft cluster, a Redis server, a Weft server and a Ceph cluster, with several processes, and kills
+ * Runs the program on a Raft cluster, a Redis server, a Weft server, PostgreSQL and a Ceph cluster, with several processes, and kills
  * some. The index equals that of an undisturbed run on a file.
  */
 import { execFile } from "node:child_process"
@@ -11,6 +11,7 @@ import { promisify } from "node:util"
 import { afterAll, assert, beforeAll, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { onRedis } from "../../packages/backends/test/services/onRedis.ts"
 import { weftServe } from "../../packages/server/test/support/serveProcess.ts"
 import { drawing } from "../../apps/demo/src/draw.ts"
@@ -69,8 +70,11 @@ it(`the concordance on a server: ${name}`, { timeout }, async () => {
   await compare(`weft://127.0.0.1:${server.port}`).finally(() => server.process.kill())
 })
 
-// The same program as on Redis, so this runs only at full size.
+// The same program as on Redis, so these run only at full size.
 if (isFull) {
+  onPostgres("the concordance on PostgreSQL", ({ address }) => {
+    it(name, () => compare(address()), timeout)
+  })
   onCeph("the concordance on Ceph", ({ address }) => {
     it(name, () => compare(address()), timeout)
   })

@@ -1,10 +1,11 @@
-/** The suites of the domain on PostgreSQL. `WEFT_SCALE=full`: also behind PgBouncer. */
-import { onPgBouncer, onPostgres, type OnPostgres } from "../services/onPostgres.ts"
+/** A changed history on PostgreSQL. `WEFT_SCALE=full`: all suites of the domain, also behind PgBouncer. */
+import * as HistorySuite from "@weft/domain/testing/HistorySuite"
+import * as Backends from "../../src/Backends.ts"
+import { onBothWays } from "../services/onPostgres.ts"
 import { storeSuites } from "../services/storeSuites.ts"
 
-let namespaces = 0
-
-const suites = ({ url }: OnPostgres): void => storeSuites(() => `${url()}?pollMillis=10&namespace=test${++namespaces}`)
-
-onPostgres("on PostgreSQL", suites)
-if (process.env["WEFT_SCALE"] === "full") onPgBouncer("behind PgBouncer", suites)
+onBothWays("on PostgreSQL", (address) =>
+  process.env["WEFT_SCALE"] === "full"
+    ? storeSuites(address)
+    : HistorySuite.suite("a changed history", { layer: () => Backends.layer(address()) })
+)

@@ -1,6 +1,6 @@
 /**
- * The PostgreSQL store against the contract: directly, and behind PgBouncer with small limits, so that it forgets.
- * `WEFT_SCALE=full`: both with both limits.
+ * The PostgreSQL store against the contract: behind PgBouncer with small limits, so that it forgets, and some themes
+ * directly. `WEFT_SCALE=full`: all themes, both ways and with both limits.
  */
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
@@ -14,6 +14,7 @@ let namespaces = 0
 const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBackend.Options["limits"]): void =>
   BackendSuite.suite(name, {
     methods: ["effect"],
+    themes: isFull || limits !== undefined ? undefined : ["takes", "changes", "epochs"],
     layer: () => {
       const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollMillis: 10 }
       const layer = () => Layer.fresh(PostgresBackend.layer(options))

@@ -46,3 +46,14 @@ export const onPgBouncer = (name: string, register: (on: OnPostgres) => void): v
 /** Registers tests that start servers of their own, or says why they are skipped. */
 export const withPostgres = (name: string, register: () => void, options: TestOptions = {}): void =>
   describeUnless(withoutPostgres(), name, register, options)
+
+/**
+ * Registers a suite of laws on a server, and with `WEFT_SCALE=full` also behind PgBouncer. `address` names an empty store
+ * at each call. All are in one schema, which is cheaper than one for each.
+ */
+export const onBothWays = (name: string, register: (address: () => string) => void): void => {
+  let namespaces = 0
+  const suite = ({ url }: OnPostgres) => register(() => `${url()}?pollMillis=10&namespace=test${++namespaces}`)
+  onPostgres(name, suite)
+  if (process.env["WEFT_SCALE"] === "full") onPgBouncer(`${name}, behind PgBouncer`, suite)
+}

@@ -9,10 +9,13 @@ import { createHash } from "node:crypto"
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
 import * as Queue from "effect/Queue"
 import * as RcRef from "effect/RcRef"
 import type * as Scope from "effect/Scope"
+import type { SqlError } from "effect/sql/SqlError"
 import type { Version } from "@weft/domain/core/commits/Version"
+import { callFailed } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import { type Server, withRealClock } from "./Server.ts"
 
@@ -47,6 +50,20 @@ const pollMillisPerStore = 0.5
 
 /** Least time between two notifications of a process, in milliseconds. The first after a quiet time goes out at once. */
 const announceMillis = 5
+
+/** The same while nobody listens, when a notification is only a cost. */
+const unheardAnnounceMillis = 100
+
+/** The `application_name` of a listening connection. All users of the server can see it. */
+const listenerName = "weft listener"
+
+/** How long a process assumes that a listener is still there, in milliseconds. The question costs more than to notify. */
+const heardMillis = 1000
+
+const notifySql = "select true as is_heard from pg_notify($1, $2)"
+const notifyAndAskSql = `select exists (
+  select from pg_stat_get_activity(null) where application_name = '${listenerName}'
+) as is_heard from pg_notify($1, $2)`
 
 /** Stores in one notification, whose payload must stay below 8,000 bytes. */
 const maxAnnounced = 250
@@ -87,17 +104,30 @@ class Watchers {
   }
 }
 
-const listen = ({ schema, server }: Options, config: PgConnection.Config, watchers: Watchers) =>
-  Effect.gen(function* () {
-    const notifications = yield* (yield* server.connect(config)).listen(schema)
+const listen = ({ schema, server }: Options, config: PgConnection.Config, watchers: Watchers) => {
+  let hasWarned = false
+  const receive = Effect.gen(function* () {
+    const connection = yield* server.connect({ ...config, applicationName: listenerName })
+    const notifications = yield* connection.listen(schema)
     watchers.setListening(true)
+    hasWarned = false
     return yield* Effect.forever(Effect.map(Queue.take(notifications), ({ payload }) => watchers.notify(payload)))
-  }).pipe(
-    Effect.scoped,
-    Effect.ensuring(Effect.sync(() => watchers.setListening(false))),
-    Effect.catch((error) => Effect.andThen(Effect.logDebug("Weft can't listen", error), Effect.sleep(reconnectMillis))),
-    Effect.forever
+  })
+  const onFailure = Effect.fnUntraced(function* (error: SqlError) {
+    const { message } = callFailed(error, false)
+    // A connection that breaks is only news if it does not come back.
+    if (!watchers.isListening && !hasWarned) {
+      hasWarned = true
+      yield* Effect.logWarning(`The stores of schema "${schema}" can't listen for commits, so they poll: ${message}`)
+    }
+    watchers.setListening(false)
+    yield* Effect.sleep(reconnectMillis)
+  })
+  return Effect.ensuring(
+    Effect.forever(Effect.catch(Effect.scoped(receive), onFailure)),
+    Effect.sync(() => watchers.setListening(false))
   )
+}
 
 const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Options, watchers: Watchers) {
   const waitMillis = Math.max(
@@ -123,17 +153,23 @@ const poll = Effect.fnUntraced(function* ({ pollMillis, schema, server }: Option
 const makeAnnouncer = Effect.fnUntraced(function* ({ schema, server }: Options) {
   const pending = new Map<string, Version>()
   const hasPending = Latch.makeUnsafe()
+  let heardUntilMillis = 0
+  let waitMillis = announceMillis
   const sendPending = Effect.suspend(() => {
     const announced = [...pending].slice(0, maxAnnounced)
     if (announced.length === 0) return hasPending.close
     const payload = announced.map(([namespace, version]) => `${tagOf(namespace)}:${version}`).join(" ")
-    return Effect.map(Effect.ignore(server.query("select from pg_notify($1, $2)", [schema, payload])), () => {
+    const sql = performance.now() < heardUntilMillis ? notifySql : notifyAndAskSql
+    return Effect.map(Effect.option(server.query<{ readonly is_heard: boolean }>(sql, [schema, payload])), (sent) => {
+      const isHeard = Option.exists(sent, ({ rows }) => rows[0]!.is_heard)
+      if (isHeard && sql === notifyAndAskSql) heardUntilMillis = performance.now() + heardMillis
+      waitMillis = isHeard ? announceMillis : unheardAnnounceMillis
       for (const [namespace, version] of announced) if (pending.get(namespace) === version) pending.delete(namespace)
       if (pending.size === 0) hasPending.closeUnsafe()
     })
   })
   yield* Effect.addFinalizer(() => withRealClock(Effect.timeoutOption(Effect.interruptible(sendPending), 1000)))
-  const sendSoon = Effect.andThen(hasPending.whenOpen(sendPending), Effect.sleep(announceMillis))
+  const sendSoon = Effect.flatMap(hasPending.whenOpen(sendPending), () => Effect.sleep(waitMillis))
   yield* Effect.forkScoped(withRealClock(Effect.forever(sendSoon)))
   return (namespace: string, version: Version): void => {
     pending.set(namespace, version)

@@ -78,7 +78,9 @@ export const replyKinds = {
 /** Returns the SQL for each field of a record that begins at `array[start]`. A comment in it names the field. */
 export const field = <Name extends string>(array: string, start: string, names: ReadonlyArray<Name>) =>
   // `fromEntries` forgets the names.
-  Object.fromEntries(names.map((name, i) => [name, `${array}[${start} + ${i} /* ${name} */]`])) as Record<Name, string>
+  Object.fromEntries(
+    names.map((name, i) => [name, `${array}[${start}${i > 0 ? ` + ${i}` : ""} /* ${name} */]`])
+  ) as Record<Name, string>
 
 /** A version that is no whole number matches none. It must not fail the other requests of its batch. */
 const whole = (version: number): number => (Number.isSafeInteger(version) ? version : -1)

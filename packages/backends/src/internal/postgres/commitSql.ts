@@ -34,6 +34,9 @@ const variables = (schema: string): string => `
   -- The request: its number from 1 on, and where it begins in the program. "cursor_at" moves through its parts.
   request int := 0;
   request_at int;
+  request_client int;
+  request_sequence bigint;
+  request_base bigint;
   next_request_at int := 1;
   cursor_at int;
   -- By request: the version at which it was committed, or null.
@@ -89,18 +92,18 @@ const saveClient = (schema: string): string => `
 
 /** Rules 2 and 3: answers a request whose id is known, or may have been forgotten. */
 const checkId = (schema: string): string => `
-    if ${request.client} > 0 then
-      if ${request.client} <> client_blob then
+    if request_client > 0 then
+      if request_client <> client_blob then
         ${saveClient(schema)}
-        client_blob := ${request.client};
+        client_blob := request_client;
         select * into client from ${schema}.clients
         where store = head.id and name = blobs[client_blob] order by revision desc limit 1;
         client_sequences := client.sequences;
         client_outcomes := client.outcomes;
         is_client_used := false;
       end if;
-      outcome := client_outcomes[array_position(client_sequences, ${request.sequence})];
-      if outcome is not null and ${request.sequence} >= client.sequence_watermark then
+      outcome := client_outcomes[array_position(client_sequences, request_sequence)];
+      if outcome is not null and request_sequence >= client.sequence_watermark then
         -- The first copy may be visible though no synchronous standby has it. A write makes this reply wait for one.
         is_client_used := true;
         if outcome > 0 then
@@ -111,15 +114,15 @@ const checkId = (schema: string): string => `
         end if;
         continue;
       end if;
-      if ${request.sequence} < client.sequence_watermark
-        or (${request.base} < head.version_watermark and (${request.sequence} < client.first_sequence) is not false)
+      if request_sequence < client.sequence_watermark
+        or (request_base < head.version_watermark and (request_sequence < client.first_sequence) is not false)
       then
         replies := replies || array[${replyKinds.tooOld}, current_version]::float8[];
         continue;
       end if;
     end if;
     if ${request.isSeal} = 0
-      and (${request.base} > current_version or ${request.base} >> ${epochShift} <> current_version >> ${epochShift})
+      and (request_base > current_version or request_base >> ${epochShift} <> current_version >> ${epochShift})
     then
       replies := replies || array[${replyKinds.tooOld}, current_version]::float8[];
       continue;
@@ -223,8 +226,8 @@ const commitWrites = `
         if change_requests[change_count] = request then
           current_version := current_version + 1;
           commit_count := commit_count + 1;
-          commit_clients[commit_count] := blobs[${request.client}];
-          commit_sequences[commit_count] := ${request.sequence};
+          commit_clients[commit_count] := blobs[request_client];
+          commit_sequences[commit_count] := request_sequence;
           commit_times[commit_count] := times[request];
         end if;
         committed_at[request] := current_version;
@@ -232,30 +235,32 @@ const commitWrites = `
         replies := array_append(replies, current_version::float8);`
 
 const recordOutcome = `
-    if ${request.client} > 0 then
+    if request_client > 0 then
       is_client_used := true;
-      client_sequences := array_append(client_sequences, ${request.sequence});
+      client_sequences := array_append(client_sequences, request_sequence);
       client_outcomes := array_append(client_outcomes, coalesce(committed_at[request] + 1, -1));
       client.sequence_watermark := greatest(
-        client.sequence_watermark, ${request.resolvedBelow}, ${request.sequence} - ${setting.outcomesPerSession} + 1, 0);
+        client.sequence_watermark, ${request.resolvedBelow}, request_sequence - ${setting.outcomesPerSession} + 1, 0);
       client.version_watermark := greatest(
         client.version_watermark, current_version + case when change_requests[change_count] = request then 0 else 1 end);
       if client.first_sequence is null then
-        client.first_sequence := case when head.version_watermark > 0 then ${request.sequence} else 0 end;
+        client.first_sequence := case when head.version_watermark > 0 then request_sequence else 0 end;
       end if;
     end if;`
 
 const saveChanges = (schema: string): string => `
-    with changed as (
-      select distinct unnest(change_slots) as s
-    ), deleted as (
+    if array_position(new_values, null) is not null then
       -- One lookup for each key. With "key = any", a plan from when the table was nearly empty scans the whole store.
       delete from ${schema}.cells where ctid = any (array(
-        select (select ctid from ${schema}.cells where store = head.id and key = keys[s]) from changed where cell_versions[s] = 0
-      ))
-    ), stored as (
+        select (select ctid from ${schema}.cells where store = head.id and key = keys[s])
+        from unnest(change_slots) s where cell_versions[s] = 0
+      ));
+    end if;
+    with stored as (
+      -- Only the last change of each key.
       insert into ${schema}.cells
-      select head.id, keys[s], cell_versions[s], cell_values[s] from changed where cell_versions[s] > 0
+      select head.id, change_keys[c], cell_versions[change_slots[c]], new_values[c] from generate_series(1, change_count) c
+      where cell_versions[change_slots[c]] = change_versions[c]
       on conflict (store, key) do update set version = excluded.version, value = excluded.value
     )
     insert into ${schema}.log values (
@@ -316,7 +321,10 @@ begin
     request_at := next_request_at;
     next_request_at := request_at + ${request.length};
     -- Rule 1: the process has refused this request itself.
-    continue when ${request.length} = 1;
+    continue when next_request_at = request_at + 1;
+    request_client := ${request.client};
+    request_sequence := ${request.sequence};
+    request_base := ${request.base};
 
     -- Rules 2 and 3: the id.${checkId(schema)}
 
