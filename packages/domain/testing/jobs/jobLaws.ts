@@ -9,7 +9,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import * as DCounter from "../../src/collections/DCounter.ts"
 import * as DJobs from "../../src/collections/DJobs.ts"
-import type { Store } from "../../src/transaction/Store.ts"
+import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { ensure, type Law } from "../collections/concurrentLaws.ts"
 
@@ -303,11 +303,15 @@ const longIds: Law = {
   name: "a job whose id is too long is refused, and one that is accepted can run",
   run: Effect.gen(function* () {
     const jobs = DJobs.make("law-ids", { value: Schema.Int })
-    const ids = [1_000, 1_001, 4_050].flatMap((length) => ["x".repeat(length), "\u20ac".repeat(length)])
+    const maxBytes = (yield* Store).engine.limits.keyBytes - 1_024
+    const ids = [341, 660, 1_000, 1_001, 4_050].flatMap((length) => ["x".repeat(length), "\u20ac".repeat(length)])
     for (const id of ids) {
       const added = yield* Effect.result(jobs.add(id.length, { id }))
       const isRefused = added._tag === "Failure" && added.failure.reason._tag === "LimitExceeded"
-      ensure(isRefused === id.length > 1_000, `${id.length} characters`)
+      ensure(
+        isRefused === (id.length > 1_000 || new TextEncoder().encode(id).length > maxBytes),
+        `${id.length} characters`
+      )
       if (!isRefused) ensure((yield* jobs.process(Effect.succeed)) === id.length, "another job")
     }
   })

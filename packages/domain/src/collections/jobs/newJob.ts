@@ -6,6 +6,7 @@ import * as Option from "effect/Option"
 import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
+import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { StoreClient } from "../../transaction/engine/StoreClient.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import type { AddOptions } from "./adding/AddTypes.ts"
@@ -39,6 +40,9 @@ const maxLagMillis = 60_000
  * worker could take the job, nor any behind it.
  */
 const maxJobIdCharacters = 1_000
+
+/** Bytes of a key that an id leaves for the rest. This matters on stores with short keys. At most half of the key. */
+const reservedKeyBytes = 1_024
 
 /** Characters of the key of a group, for the same reason. */
 const maxGroupCharacters = 200
@@ -94,13 +98,22 @@ export const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
   return { key, concurrency: wholeNumber("The concurrency of a group", concurrency, 1, maxGroupConcurrency) }
 }
 
+const checkIdLength = (id: string, keyBytes: number): void => {
+  if (id.length > maxJobIdCharacters)
+    throw limitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
+  const maxBytes = Math.max(keyBytes - reservedKeyBytes, keyBytes >> 1)
+  // A character has at most three bytes. In a key, a zero has two.
+  if (!(id.length * 3 > maxBytes)) return
+  const bytes = new TextEncoder().encode(id.replaceAll("\0", "00")).length
+  if (bytes > maxBytes) throw limitExceeded("The id of a job has", "bytes", "maxJobIdBytes", maxBytes, bytes)
+}
+
 /** Throws `StoreError` (`InvalidInput`, `LimitExceeded`). The id is checked again when it is encoded. */
 export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
   const { at, delay, group, id, keepResult, maxAttempts, priority = 0, timeout, uniqueFor } = options
   // Wrong types can come from callers without types.
   if (!Number.isFinite(priority)) throw invalidInput(`The priority of a job must be a finite number, not ${priority}`)
-  if (id !== undefined && id.length > maxJobIdCharacters)
-    throw limitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
+  if (id !== undefined) checkIdLength(id, limitsOf(tx).keyBytes)
   if (at !== undefined && delay !== undefined) throw invalidInput("Give a job either `at` or `delay`, not both")
   const now = tx.nowMillis()
   let start = delay === undefined ? now : now + millisOf("A delay", delay)
