@@ -1,7 +1,7 @@
 /**
- * `npm run screenshots -- [FOLDER]`: photographs the web page in Debian's Chromium, on a desktop and a phone, light and dark. Three
- * servers form a cluster, the billing example uses it, and one server is killed. The exit code is 1 if the page reports an error or a view has
- * nothing to show. Needs `apt install chromium`.
+ * `npm run screenshots -- [--cluster] [FOLDER] [VIEW...]`: photographs the web page of the billing example in Debian's
+ * Chromium, on a desktop and a phone, light and dark. With `--cluster`, the store is three servers of which one is killed.
+ * The exit code is 1 if the page reports an error, or a view is too wide or has nothing to show. Needs `apt install chromium`.
  */
 import { type ChildProcess, spawn } from "node:child_process"
 import { once } from "node:events"
@@ -10,6 +10,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { createInterface } from "node:readline"
 import { setTimeout as sleep } from "node:timers/promises"
+import { parseArgs } from "node:util"
 import { Effect, Fiber, Logger, Random, Schedule, Schema } from "effect"
 import { type Browser, chromium } from "playwright-core"
 import { DTopic, Sessions, Store, Tx } from "@weft/domain"
@@ -48,7 +49,7 @@ const startServer = async (store: string): Promise<Server> => {
 const payments = DTopic.make("payments", { value: Schema.Struct({ invoice: Schema.Int, cents: Schema.Int }) })
 
 const prepare = Effect.gen(function* () {
-  yield* seed({ customers: 2_000, invoices: 5_000, deadMails: 24 })
+  yield* seed({ customers: 500, invoices: 1_200, deadMails: 24 })
   yield* payments.subscribe("bookkeeping")
   yield* mails.repeat("statements", "1 day", { to: "all@example.com", subject: "Your statement" })
   yield* mails.add({ to: "customer7@example.com", subject: "Your trial ends" }, { delay: "3 hours" })
@@ -66,13 +67,13 @@ const pay = Tx.fn("payInvoice")(function* () {
 })
 
 const send = Effect.flatMap(Random.next, (luck) =>
-  luck < 0.06 ? Effect.fail(new MailRejected({ message: "451 Try again later" })) : Effect.sleep("100 millis")
+  luck < 0.1 ? Effect.fail(new MailRejected({ message: "451 Try again later" })) : Effect.sleep("100 millis")
 )
 
 /** What each process of the service does. */
 const work = Effect.all(
   [
-    Effect.repeat(Effect.ignore(pay()), Schedule.jittered(Schedule.spaced("150 millis"))),
+    Effect.repeat(Effect.ignore(pay()), Schedule.jittered(Schedule.spaced("400 millis"))),
     mails.worker(() => send, { concurrency: 8 }),
     charges.worker(() => Effect.succeed(4_200), { concurrency: 4 }),
     remind,
@@ -81,11 +82,13 @@ const work = Effect.all(
   { concurrency: "unbounded" }
 ).pipe(Effect.provideService(Sessions.Lease, "2 minutes"), Effect.retry(Schedule.spaced("1 second")))
 
-const folder = process.argv[2] ?? join(tmpdir(), "weft-screenshots")
+const { positionals, values } = parseArgs({ options: { cluster: { type: "boolean" } }, allowPositionals: true })
+const [folder = join(tmpdir(), "weft-screenshots"), ...wanted] = positionals
 
 const names = ["a", "b", "c"]
 
 const startServers = async (directory: string) => {
+  if (values.cluster !== true) return [await startServer("memory")]
   const ports = await Promise.all(names.map(() => freePort()))
   const members = names.map((name, i) => `${name}=127.0.0.1:${ports[i]}`).join(",")
   return Promise.all(names.map((id) => startServer(`raft://${members}?id=${id}&path=${join(directory, `${id}.raft`)}`)))
@@ -113,16 +116,18 @@ const views = {
   load: "load"
 }
 
-/** Photographs all views. Returns what is wrong. */
+const chosen = Object.entries(views).filter(([view]) => wanted.length === 0 || wanted.includes(view))
+
+/** Photographs the views. Returns what is wrong. */
 const photograph = async (browser: Browser, url: string): Promise<ReadonlyArray<string>> => {
   const wrong: Array<string> = []
   const page = await browser.newPage()
   page.on("pageerror", (error) => wrong.push(String(error)))
-  page.setDefaultTimeout(60_000)
+  page.setDefaultTimeout(180_000)
   // The server counts jobs from the first look on.
   await page.goto(url)
   await sleep(70_000)
-  for (const [view, address] of Object.entries(views)) {
+  for (const [view, address] of chosen) {
     await page.setViewportSize(looks[0].viewport)
     await page.goto(`${url}/#${address}`)
     await page.waitForSelector("main tbody tr")
@@ -150,11 +155,11 @@ try {
   await Effect.runPromise(Effect.provideService(inProcess(prepare), Sessions.Owner, "billing on web-a"))
   const clients = names.map((name) => Effect.provideService(inProcess(work), Sessions.Owner, `billing on web-${name}`))
   const working = Effect.runFork(Effect.all(clients, { concurrency: "unbounded" }))
-  servers[2]!.server.kill("SIGKILL")
+  servers[2]?.server.kill("SIGKILL")
   const wrong = await photograph(browser, servers[0]!.httpUrl)
   await Effect.runPromise(Fiber.interrupt(working))
   for (const each of wrong) console.log(`WRONG ${each}`)
-  console.log(`${looks.length * Object.keys(views).length} pictures in ${folder}, ${wrong.length} problems`)
+  console.log(`${looks.length * chosen.length} pictures in ${folder}, ${wrong.length} problems`)
   process.exitCode = wrong.length === 0 ? 0 : 1
 } finally {
   await browser.close()
