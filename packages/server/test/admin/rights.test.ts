@@ -116,6 +116,6 @@ it("the page works below a path, as a web handler, and in several processes with
   const entered = await first("/ops/weft/login", "", new URLSearchParams({ token: "root" }))
   const cookie = entered.headers.getSetCookie()[0]!.split(";")[0]!
   const call = JSON.stringify({ _tag: "Request", id: "1", tag: "Admin.status", payload: null, headers: [] })
-  assert.include(await (await second("/ops/weft/rpc", cookie, call)).text(), '"problems":[]')
+  assert.include(await (await second("/ops/weft/rpc", cookie, call)).text(), '"queues":[]')
   assert.strictEqual((await other("/ops/weft/rpc", cookie, call)).status, 401)
 })
