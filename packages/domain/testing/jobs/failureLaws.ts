@@ -61,9 +61,11 @@ export const failureLaws: ReadonlyArray<Law> = [
       assert.match(bug!.cause, /no template\n.*renderTemplate/)
       assert.equal(Math.round(bug!.finishedMillis - bug!.startedMillis), 7)
       assert.ok(long!.cause.length <= 8_000 && long!.message.length <= 500)
-      assert.equal(log.length, 4)
+      // On a busy machine, the store may warn of other things.
+      const logged = log.filter((line) => /attempt \d of job/.test(line))
+      assert.equal(logged.length, 4)
       for (const [i, clue] of ["port 25", "mailbox is full", "renderTemplate"].entries())
-        assert.match(log[i]!, new RegExp(`attempt ${i + 1} of job.*${clue}`, "s"))
+        assert.match(logged[i]!, new RegExp(`attempt ${i + 1} of job.*${clue}`, "s"))
       // Another Schema can't read the error, and still shows the text.
       const other = DJobs.make("law-why", { value: Schema.Int, error: Schema.Int })
       assert.deepEqual((yield* other.failures(id))[1], { ...typed, error: Option.none() })

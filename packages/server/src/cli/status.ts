@@ -96,7 +96,7 @@ export const status = Command.make(
 ).pipe(Command.withDescription("Shows what a server serves, how fast it answers, and what is wrong"))
 
 /** Something is wrong. The exit code is 3, so that a script can tell this from a store that does not answer. */
-class HasProblems extends Schema.TaggedError<HasProblems>()("HasProblems", {}) {
+export class HasProblems extends Schema.TaggedError<HasProblems>()("HasProblems", {}) {
   override readonly [Runtime.errorExitCode] = 3
   override readonly [Runtime.errorReported] = false
 }
