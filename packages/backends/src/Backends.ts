@@ -50,11 +50,20 @@ const fromEnvironment = Effect.gen(function* () {
 /**
  * Opens a store by its settings, or by a string as in `WEFT_STORE`. Stores that you added to the registry work, too.
  * Each call makes a separate store, so keep the Layer in a constant to share it.
+ *
+ * - Errors: `InvalidInput` for a bad address or setting. `Unavailable` if the store's module can't be loaded. Also
+ *   those of that store's `layer`.
+ * - Cost: that of the store's `layer`.
  */
 export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(Registry, (registry) => registry.layer(store)))
 
-/** Opens the store that the configuration names, by default in `WEFT_STORE`. */
+/**
+ * Opens the store that the configuration names, by default in `WEFT_STORE`.
+ *
+ * - Errors: as `layer`, and `ConfigError`.
+ * - Cost: as `layer`.
+ */
 export const layerConfig = (
   config?: Config.Config<BackendConfig | Named | string>
 ): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.unwrap(Effect.map(config ?? fromEnvironment, layer))

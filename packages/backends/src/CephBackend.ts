@@ -34,11 +34,22 @@ export const limitsDefault: Partial<Limits> = {
   recentCommits: 8192
 }
 
-/** Opens the store. Fails with a `StoreError` that says what to do if the cluster cannot be used. */
+/**
+ * Opens the store.
+ *
+ * - Errors: `Denied` if the cluster refuses the user. `Unavailable` if it can't be reached or used. The message says
+ *   what to do.
+ * - Cost: a batch of commits is 1 write to one object. A read asks the cluster for new commits.
+ */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.effect(Backend, make(options))
 
-/** Opens the store with settings from the configuration. They have the names of `Options`. */
+/**
+ * Opens the store with settings from the configuration. They have the names of `Options`.
+ *
+ * - Errors: as `layer`, and `ConfigError`.
+ * - Cost: as `layer`.
+ */
 export const layerConfig = (
   config: Config.Config<Options> = options
 ): Layer.Layer<Backend, StoreError.StoreError | Config.ConfigError> =>
@@ -52,7 +63,12 @@ const options: Config.Config<Options> = Config.all({
   key: Config.String("key").pipe(Config.withDefault(undefined))
 })
 
-/** Opens the store as a `Backend`, until the scope closes. */
+/**
+ * Opens the store as a `Backend`, until the scope closes.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`.
+ */
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
   const store = yield* open(options)

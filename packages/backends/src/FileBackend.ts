@@ -79,13 +79,23 @@ export const cacheBytesDefault = 64 * 1024 * 1024
 /** Default of `pageBytes`, in bytes. */
 export const pageBytesDefault = 4096
 
-/** Opens the store. Fails with a `StoreError` that says what to do if the file cannot be used. */
+/**
+ * Opens the store, and creates the file if there is none.
+ *
+ * - Errors: `InvalidInput` for a path that it cannot use. `Denied` without access to the file. `Corrupt` for a damaged
+ *   file. `Unavailable` if it can't be used for another reason.
+ * - Cost: keeps the file open, with a cache of `cacheBytes`. A commit waits for one sync, which concurrent commits
+ *   share.
+ */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.effect(Backend, make(options))
 
 /**
  * Opens the store with settings from the configuration. They have the names of `Options`. `limits` cannot be
  * configured.
+ *
+ * - Errors: as `layer`, and `ConfigError`.
+ * - Cost: as `layer`.
  */
 export const layerConfig = (
   config: Config.Config<Options> = options
@@ -104,7 +114,12 @@ const options: Config.Config<Options> = Config.all({
   pollMillis: Config.Int("pollMillis").pipe(Config.withDefault(pollMillisDefault))
 })
 
-/** Opens the store as a `Backend`, until the scope closes. */
+/**
+ * Opens the store as a `Backend`, until the scope closes.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`.
+ */
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* checkFormat
   const limits = MachineLimits.make(options.limits)
@@ -128,16 +143,23 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
-/** Checks SQLite's structure, every cell and every log row. The store may be in use. Reads the whole file once. */
+/**
+ * Checks SQLite's structure, every cell and every log row. The store may be in use. Returns what it has found.
+ *
+ * - Errors: `InvalidInput` if there is no store at `path`. Otherwise as `layer`.
+ * - Cost: reads the whole file once.
+ */
 export const integrity = (
   options: Pick<Options, "path" | "journal">
 ): Effect.Effect<Integrity, StoreError.StoreError> =>
   Maintainer.runTask({ _tag: "integrity", path: options.path, journal: options.journal ?? "wal" })
 
 /**
- * Checks the store as `integrity` does, then writes a backup to the new file `to`, as `Backup.toFile` does. The store may
- * be in use. Fails with `Corrupt` if the check finds corruption, and with `InvalidInput` if the store is missing or `to`
- * exists. Needs the package `@effect/platform-node`. Cost: reads the whole file twice.
+ * Checks the store as `integrity` does, then writes a backup to the new file `to`, as `Backup.toFile` does. The store
+ * may be in use. Fails with `Corrupt` if the check finds corruption, and with `InvalidInput` if the store is missing or
+ * `to` exists. Needs the package `@effect/platform-node`.
+ *
+ * - Cost: reads the whole file twice.
  */
 export const backup = ({
   to,
@@ -148,6 +170,9 @@ export const backup = ({
 /**
  * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `corruptions`
  * says what was left out. No process may have the store open, and it stays as it is.
+ *
+ * - Errors: `StoreError` if the store can't be opened, or `to` can't be created.
+ * - Cost: reads the whole file, and writes what it can read.
  */
 export const salvage = (options: {
   readonly path: string
@@ -160,6 +185,9 @@ export const salvage = (options: {
  * store there is corrupt. If `fill` fails or is killed, nothing changes. No process may have the old store open.
  *
  * The new store has the permissions of the old one, and a later epoch. Without an old one, it has `mode`.
+ *
+ * - Errors: those of `fill`, and `StoreError` if the old store is in use or the new one can't be made.
+ * - Cost: that of `fill`, and disk space for both stores.
  */
 export const replace = <A, E, R>(
   options: Options,
@@ -188,7 +216,12 @@ export const replace = <A, E, R>(
   )
 }
 
-/** Returns free pages to the file system, a few at a time. The store may be in use. */
+/**
+ * Returns free pages to the file system, a few at a time. The store may be in use.
+ *
+ * - Errors: `InvalidInput` if there is no store at `path`. Otherwise as `layer`.
+ * - Cost: short write transactions, between which others commit.
+ */
 export const compact = (options: Pick<Options, "path" | "journal">): Effect.Effect<void, StoreError.StoreError> =>
   Effect.suspend(() => {
     const attempt = <A>(work: () => A) => retryWhileBusy(options.path, "be compacted", work)

@@ -107,11 +107,19 @@ const maxReadCalls = 2
 /**
  * Opens the store. Fails with `InvalidInput` for a bad option, with `Unavailable` if the server can't be reached within
  * 10 seconds, and with `Denied` if it refuses the user, is a standby, or lacks tables that the store may not create.
+ *
+ * - Cost: connections that the stores of a process share. Each batch of commits holds the lock of its store for one
+ *   sync.
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.effect(Backend, make(options))
 
-/** Opens the store with settings from the configuration: `url`, `schema` and `namespace`, as in `Options`. */
+/**
+ * Opens the store with settings from the configuration: `url`, `schema` and `namespace`, as in `Options`.
+ *
+ * - Errors: as `layer`, and `ConfigError`.
+ * - Cost: as `layer`.
+ */
 export const layerConfig = (
   config: Config.Config<Options> = Config.all({
     url: Config.String("url"),
@@ -136,7 +144,11 @@ export const migrationSql = (
   return installSql(schema, role)
 }
 
-/** Opens the store until the scope closes. Fails as `layer` does. */
+/**
+ * Opens the store until the scope closes. Fails as `layer` does.
+ *
+ * - Cost: as `layer`.
+ */
 export const make = Effect.fnUntraced(function* (given: Options) {
   yield* checkFormat
   const options = yield* resolve(given)

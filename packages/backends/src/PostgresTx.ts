@@ -43,8 +43,9 @@ export interface Options extends Tx.Options {
  * - `CommitUnknown`: the response to the commit was lost, and the store could not be asked for `commitGraceMillis`. After
  *   every other error, nothing was written.
  *
- * Costs as many round trips as `sql.withTransaction`, and those for what the body reads from the store. The commit takes
- * the store's lock for one sync, so these transactions don't share syncs with each other.
+ * - Conflicts: as `Tx.transact`, and those of your SQL.
+ * - Cost: as many round trips as `sql.withTransaction`, and those for what the body reads from the store. The commit
+ *   takes the store's lock for one sync, so these transactions don't share syncs with each other.
  */
 export const transact = <A, E, R, const O extends Options = {}>(
   body: Effect.Effect<A, E, R>,

@@ -94,11 +94,23 @@ export const limitsDefault: Partial<Limits> = { valueBytes: 8 * 1024 * 1024, req
 /** Bytes of the recent commits that each node remembers, and that each snapshot contains: 8 MiB. */
 const recentBytes = 8 * 1024 * 1024
 
-/** Starts a node and opens the store on it. Waits until a majority of the nodes is running. */
+/**
+ * Starts a node and opens the store on it. Waits until a majority of the nodes is running.
+ *
+ * - Errors: `InvalidInput` for options that contradict each other, or limits that differ from those of the cluster.
+ *   `Unavailable` if the node can't start or finds no majority.
+ * - Cost: all data in the memory of each node. A batch of commits is a round trip from the leader to a majority, and a
+ *   sync of their logs.
+ */
 export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreError.StoreError> =>
   Layer.effectContext(make(options))
 
-/** Starts a node and opens the store on it, until the scope closes. */
+/**
+ * Starts a node and opens the store on it, until the scope closes.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`.
+ */
 export const make = Effect.fnUntraced(function* (
   options: Options
 ): Effect.fn.Return<Context.Context<Backend | Replica>, StoreError.StoreError, Scope.Scope> {
@@ -179,6 +191,8 @@ export interface RecoveryReport extends Recovery.Report {
  *
  * Fails with `InvalidInput` if there is no log at `path`. Fails with `Unavailable` if the log is in use, empty or
  * incomplete, or if the nodes that answer are a majority or have been recovered already. Nothing is changed then.
+ *
+ * - Cost: reads the node's log, and asks the other members.
  */
 export const recover: (
   options: Options,
@@ -336,6 +350,9 @@ const openTransport = ({
 /**
  * Starts a cluster in this process, for tests and to try it out. Returns the store of each node. `at` gives a node its
  * own options, such as a path.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer` for each node, all in this process.
  */
 export const makeCluster = (
   ids: ReadonlyArray<string>,

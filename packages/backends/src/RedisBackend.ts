@@ -68,11 +68,22 @@ export const limitsDefault: Partial<Limits> = {
 const commitScript = scriptOf(commitScriptText)
 const readScript = scriptOf(readScriptText)
 
-/** Opens the store. Fails with a `StoreError` that says what to do if the server cannot or must not be used. */
+/**
+ * Opens the store.
+ *
+ * - Errors: `InvalidInput` for a bad address. `Unavailable` if the server can't be reached. `Denied` if it refuses the
+ *   user, is older than Redis 7.0, or may evict keys, or if its certificate is not accepted.
+ * - Cost: connections that the stores of a process share. A batch of commits is 1 round trip.
+ */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.effect(Backend, make(options))
 
-/** Opens the store with settings from the configuration: `url` and `namespace`, as in `Options`. */
+/**
+ * Opens the store with settings from the configuration: `url` and `namespace`, as in `Options`.
+ *
+ * - Errors: as `layer`, and `ConfigError`.
+ * - Cost: as `layer`.
+ */
 export const layerConfig = (
   config: Config.Config<Options> = options
 ): Layer.Layer<Backend, StoreError.StoreError | Config.ConfigError> =>
@@ -83,7 +94,12 @@ const options: Config.Config<Options> = Config.all({
   namespace: Config.String("namespace").pipe(Config.withDefault(undefined))
 })
 
-/** Opens the store until the scope closes. */
+/**
+ * Opens the store until the scope closes.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`.
+ */
 export const make = Effect.fnUntraced(function* (asGiven: Options) {
   yield* checkFormat
   const options = yield* withAddress(asGiven)

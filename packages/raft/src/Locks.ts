@@ -106,16 +106,33 @@ export const table = define({
   }
 })
 
-/** The locks of one process. Its fibers are one holder. */
+/**
+ * The locks of one process. Its fibers are one holder.
+ *
+ * - Errors: `RaftError`, as for any command of a replicated object.
+ */
 export interface Locks {
   /**
    * Acquires a lock, or returns nothing if another process has it. Returns a fencing token: each later holder gets a
    * higher one. A process that has the lock already gets the same token again.
+   *
+   * - Conflicts: another process that has the lock. It does not wait for that one.
+   * - Cost: 1 command, and renewals of the lease while the process has a lock.
    */
   readonly tryAcquire: (lock: string) => Effect.Effect<Option.Option<number>, RaftError>
-  /** Returns false if this process did not have the lock. */
+  /**
+   * Releases a lock. Returns `false` if this process did not have it.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 command.
+   */
   readonly release: (lock: string) => Effect.Effect<boolean, RaftError>
-  /** True if this process has the lock, and no other can have got it yet. Needs no other node. */
+  /**
+   * True if this process has the lock, and no other can have got it yet.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 local read.
+   */
   readonly isAcquired: (lock: string) => Effect.Effect<boolean>
 }
 
@@ -186,7 +203,12 @@ const makeClock = Clock.clockWith((clock) =>
   })
 )
 
-/** Makes a holder of locks, and releases its locks at the end of the scope. */
+/**
+ * Makes a holder of locks, and releases its locks at the end of the scope.
+ *
+ * - Conflicts: none.
+ * - Cost: a fiber that renews the lease, and releases the locks of holders that are gone.
+ */
 export const make = Effect.fnUntraced(function* (
   { acquire, expire, read, release, renew }: Handle<typeof table>,
   { lease = "10 seconds" }: MakeOptions = {}

@@ -54,16 +54,39 @@ export const since = <State, C extends Commands>(
   definition: Definition<State, C>
 ): Definition<State, C> => ({ ...definition, since: version })
 
-/** Returns the state of an object, which later commands do not change. Never modify it. Default `linearizable`. */
+/**
+ * Returns the state of an object, which later commands do not change. Never modify it. Default `linearizable`.
+ *
+ * - Errors: `RaftError`, for example `Refused` or `Stopped`. A `local` read never fails.
+ * - Conflicts: none.
+ */
 export interface Read<out State> {
+  /**
+   * Returns the state on this node, which may lack the last commands. It works without a leader.
+   *
+   * - Cost: no round trip.
+   */
   (consistency: "local"): Effect.Effect<State>
+  /**
+   * Returns a state that is as recent as `consistency` says.
+   *
+   * - Cost: a round trip to the other nodes. With `leased`, the leader needs none.
+   */
   (consistency?: Consistency): Effect.Effect<State, RaftError>
 }
 
 /** A payload that may be undefined can be left out. */
 type Arguments<P> = undefined extends P ? [payload?: P] : [payload: P]
 
-/** An object of the cluster, as the processes on one node use it: a function for each command, and `read`. */
+/**
+ * An object of the cluster, as the processes on one node use it: a function for each command, and `read`.
+ *
+ * - Errors: those that the command declares, and `RaftError`. After `Refused`, `InvalidPayload` and `CommandFailed`,
+ *   the state is unchanged. After `OutcomeUnknown`, the command may have taken effect. `Stopped` means that this node
+ *   has stopped.
+ * - Conflicts: none. All nodes apply all commands in one order.
+ * - Cost: for each command, an entry in the log and a round trip from the leader to a majority. Every node runs it.
+ */
 export type Handle<D> =
   D extends Definition<infer State, infer C>
     ? {
@@ -97,7 +120,13 @@ export interface Replicated<Objects extends Definitions> {
   readonly bestEffort: { readonly [Name in keyof Objects]: BestEffort<Objects[Name]> }
 }
 
-/** Starts a node with replicated objects. It stops at the end of the scope. */
+/**
+ * Starts a node with replicated objects. It stops at the end of the scope.
+ *
+ * - Errors: `LogStorageError` if the log can't be read. `RaftError` with the reason `Stopped` if the node can't start.
+ * - Conflicts: none.
+ * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory.
+ */
 export const make = <const Objects extends Definitions>(
   options: MakeOptions<Objects>
 ): Effect.Effect<Replicated<Objects>, RaftError | LogStorageError, Scope.Scope> =>
@@ -121,6 +150,9 @@ export const make = <const Objects extends Definitions>(
  * class Cluster extends Context.Service<Cluster, Replicated.Replicated<typeof objects>>()("app/Cluster") {}
  * const layer = Replicated.layer(Cluster, { ...nodeOptions, objects })
  * ```
+ *
+ * - Errors: as `make`, and those of the options.
+ * - Cost: as `make`.
  */
 export const layer = <Id, Objects extends Definitions, E = never, R = never>(
   service: Context.Key<Id, Replicated<Objects>>,

@@ -24,7 +24,12 @@ export interface Options extends RemoteOptions {
   readonly token?: Redacted.Redacted | undefined
 }
 
-/** The connection alone. */
+/**
+ * Provides only the connection of `layer`, for RPC clients of your own.
+ *
+ * - Errors: `InvalidInput` if an address is wrong.
+ * - Cost: one WebSocket.
+ */
 export const layerConnection = (
   url: string | ReadonlyArray<string>,
   options: Pick<Options, "token"> = {}
@@ -43,6 +48,8 @@ export const layerConnection = (
  * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `ws://` or `wss://`.
  * Separate servers by commas, or give a list of addresses. Fails with `InvalidInput` if an address is wrong. It does not
  * wait for the connection: a server's refusal is the error of the first call.
+ *
+ * - Cost: one WebSocket for all handles. An operation runs on the server, and costs a round trip.
  */
 export const layer = (
   api: Declarations,

@@ -18,6 +18,8 @@ export interface Options extends RemoteOptions, Pick<RemoteStore.Options, "failo
  * Connects to one of the servers of a store, and to the next one if it fails. `url` begins with `weft://` or `ws://`, or
  * with `wefts://` or `wss://` for TLS. Separate servers by commas, or give a list of addresses. Fails with `InvalidInput`
  * if an address is wrong. It does not wait for the connection: a server's refusal is the error of the first call.
+ *
+ * - Cost: one connection for all handles. An operation runs on the server, and costs a round trip.
  */
 export const layer = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,

@@ -39,6 +39,8 @@ export const remote = <const C extends Readonly<Record<string, unknown>>>(collec
 
 /**
  * Makes the connection for remote handles, over any protocol of `effect/rpc`, such as `RpcClient.layerProtocolSocket`.
+ *
+ * - Cost: an operation of a handle runs on the server, and costs a round trip.
  */
 export const layerRemote = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,

@@ -16,17 +16,46 @@ import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { protocolError } from "./protocol/protocolError.ts"
 import { defaultRetry, untilAnswered } from "./client/retry.ts"
 
-/** Changes the members of the cluster behind a server. Every call is idempotent. */
+/**
+ * Changes the members of the cluster behind a server. Every call is idempotent.
+ *
+ * - Errors: `Unavailable` if the server does not answer within 20 seconds, or the cluster can't do it now. The change
+ *   may have happened then, so list the members. `Denied` if the server refuses the caller.
+ */
 export interface Members {
+  /**
+   * Returns the members of the cluster, as the server sees them.
+   *
+   * - Cost: 1 call.
+   */
   readonly list: Effect.Effect<Cluster, StoreError.StoreError>
-  /** Removes a server permanently. Stop its process, and never use its name again. */
+  /**
+   * Removes a server permanently. Stop its process, and never use its name again.
+   *
+   * - Errors: `InvalidInput` if there is no such member.
+   * - Cost: 2 calls, and a change of the cluster's membership.
+   */
   readonly remove: (id: string) => Effect.Effect<void, StoreError.StoreError>
-  /** Lets that server lead, or the most up-to-date one. Returns the new leader. */
+  /**
+   * Lets that server lead, or the most up-to-date one. Returns the new leader.
+   *
+   * - Errors: `InvalidInput` if there is no such member, or it can't lead.
+   * - Cost: 1 call, and an election during which commits wait.
+   */
   readonly transfer: (to?: string) => Effect.Effect<string | undefined, StoreError.StoreError>
-  /** Lets the server make a snapshot, and shorten its log. Does not wait for the end. */
+  /**
+   * Lets the server make a snapshot, and shorten its log. Does not wait for the end.
+   *
+   * - Cost: 1 call. The server then writes all its data.
+   */
   readonly snapshot: Effect.Effect<void, StoreError.StoreError>
 }
 
+/**
+ * Makes a client for the members, over a connection such as `RemoteStore.layerConnection`.
+ *
+ * - Cost: sends nothing before the first call.
+ */
 export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scope> = Effect.map(
   RpcClient.make(MemberRpcs, { disableTracing: true }),
   (client) => {

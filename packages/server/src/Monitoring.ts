@@ -47,7 +47,12 @@ export interface Options extends ConnectionLimits {
 /** Routes that are served on the same port. */
 export type Routes = Layer.Layer<never, StoreError.StoreError, HttpRouter.HttpRouter | Backend>
 
-/** Answers until the scope ends. Fails with `Unavailable` if the port is taken. */
+/**
+ * Serves health checks, metrics and traces over HTTP, until the scope ends.
+ *
+ * - Errors: `Unavailable` if the port is taken.
+ * - Cost: one port.
+ */
 export const layer = (
   { host = "127.0.0.1", port = defaultPort, ...limits }: Options = {},
   more: Routes = Layer.empty
@@ -79,6 +84,8 @@ const Spans = Context.Reference<RecentSpans | undefined>("@weft/server/Monitorin
 
 /**
  * Records the latest 2,000 spans of an application for `/traces`. They also go to the tracer that the application has.
+ *
+ * - Cost: memory for these spans.
  */
 export const layerTraces: Layer.Layer<never> = Layer.effectContext(
   Effect.map(Tracer.Tracer, (tracer) => {

@@ -102,8 +102,11 @@ const serversOf = Effect.fnUntraced(function* ({ audit, collections = [], file, 
 })
 
 /**
- * Adds the page to an HTTP server. The browser needs only plain requests, so `HttpRouter.toWebHandler` can serve it, too.
- * Programs may also call `AdminRpcs` over a WebSocket at `rpc`. With `audit`, fails if the store does not answer.
+ * Adds the page to an HTTP server. The browser needs only plain requests, so `HttpRouter.toWebHandler` can serve it,
+ * too. Programs may also call `AdminRpcs` over a WebSocket at `rpc`.
+ *
+ * - Errors: with `audit`, `Unavailable` if the store does not answer.
+ * - Cost: an open page reads what it shows from the store.
  */
 export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> =>
   HttpRouter.use(

@@ -35,7 +35,13 @@ export interface Options extends RemoteBackend.Options {
   readonly tls?: Certificates | undefined
 }
 
-/** Opens the store. Fails with a `StoreError` if the address is wrong or the server does not answer or refuses. */
+/**
+ * Opens the store of a server. Transactions run in this process.
+ *
+ * - Errors: `InvalidInput` if the address is wrong. `Unavailable` if no server answers. `Denied` if it refuses the
+ *   token or the protocol.
+ * - Cost: one connection. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
+ */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.unwrap(Effect.map(withAddress(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
 
@@ -44,7 +50,12 @@ interface ConnectionOptions extends Pick<Options, "token" | "tls" | "failoverMil
   readonly url: string | ReadonlyArray<string>
 }
 
-/** The connection alone, for other calls to the server. Fails with a `StoreError` if the address is wrong. */
+/**
+ * Provides only the connection of `layer`, for other calls to the server.
+ *
+ * - Errors: `InvalidInput` if the address is wrong.
+ * - Cost: one connection.
+ */
 export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
   typeof options.url === "string"
     ? Layer.unwrap(Effect.map(withAddress({ ...options, url: options.url }), connect))

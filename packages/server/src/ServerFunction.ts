@@ -81,6 +81,9 @@ export const make = <
  * Completes a job whose handler runs in the calling client, as `Run.complete` does. The handler sends its `run.lease`.
  * Call this in the function that stores what the job has done. Then both take effect, or neither does, and nothing is
  * stored twice. Fails with `JobLost` if the job does not belong to that run any more.
+ *
+ * - Conflicts: as `Run.complete`.
+ * - Cost: as `Run.complete`, and the reads that find the run.
  */
 export const completeJob = <A, B, R>(
   jobs: DJobs<A, B, R>,

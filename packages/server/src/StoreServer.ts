@@ -72,6 +72,8 @@ const layerRawHandlers = Layer.mergeAll(layerHandlers, layerMemberHandlers, laye
 /**
  * Runs the server until the scope ends. Fails with `Denied` if the options would open the store to a network, and with
  * `Unavailable` if the port is taken.
+ *
+ * - Cost: one port. The reads and commits of all clients go to the one `Backend`.
  */
 export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketServer, StoreError, Backend> =>
   RpcServer.layer(raw, { disableTracing: options.traces !== true }).pipe(
@@ -87,6 +89,9 @@ export interface OptionsWithCollections extends Options, WebSocketOptions {}
 /**
  * As `layer`, and also offers a record of collections, locks, tuple spaces and functions to `Client` and `BrowserClient`.
  * The one port takes TCP and WebSockets, with the same tokens, certificates and limits. `Store` is that of `Backend`.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`. The operations of these clients run in this process.
  */
 export const layerWith = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,

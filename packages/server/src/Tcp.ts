@@ -33,6 +33,8 @@ export interface ServerOptions extends ListenOptions {
 /**
  * Serves the RPC groups of the application. Fails with `Denied` if anyone on a network could use them, and with
  * `Unavailable` if the port is taken.
+ *
+ * - Cost: one port.
  */
 export const layerServer = (options: ServerOptions): Layer.Layer<RpcServer.Protocol | SocketServer, StoreError> =>
   RpcServer.layerProtocolSocketServer.pipe(
@@ -58,6 +60,10 @@ export interface ClientOptions {
   readonly tls?: Certificates | undefined
 }
 
-/** Connects to `layerServer`, and again when the connection breaks. */
+/**
+ * Connects to `layerServer`, and again when the connection breaks.
+ *
+ * - Cost: one connection.
+ */
 export const layerClient = ({ host = "127.0.0.1", port, tls, token }: ClientOptions): Layer.Layer<RpcClient.Protocol> =>
   layerProtocol([{ host, port }], tcpTransport({ token, certificates: tls }))

@@ -21,7 +21,14 @@ export interface Leased<A> {
   readonly tuple: A
   /** How often the tuple was leased and returned before. */
   readonly returns: number
-  /** Removes the tuple permanently. Call it when the work is done. */
+  /**
+   * Removes the tuple permanently. Call it when the work is done.
+   *
+   * - Errors: `InvalidInput` if the lease is over and the tuple went back. `Unavailable` or `CommitUnknown` if the
+   *   store does not answer.
+   * - Conflicts: none with other takers.
+   * - Cost: 1 commit.
+   */
   readonly done: Effect.Effect<void, StoreError>
 }
 
@@ -42,12 +49,25 @@ export type Notice<A> =
   | { readonly _tag: "Out"; readonly tuple: A }
   | { readonly _tag: "Missed"; readonly count: number }
 
-/** A space of tuples `T`, with predicates `Ps`, that requires `R`. */
+/**
+ * A space of tuples `T`, with predicates `Ps`, that requires `R`.
+ *
+ * Conflicts and costs are those of a space in a store. A local space has no conflicts and needs no round trip.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A tuple or a template that does not fit
+ *   the space is `InvalidInput`.
+ */
 export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never> {
   readonly name: string
   /**
    * Adds a tuple. All waiting readers that match get it, and the first waiting taker that matches removes it. Never
    * waits.
+   *
+   * - Errors: `LimitExceeded` if the space has `maxTuples` tuples.
+   * - Conflicts: none with other new tuples. With `maxTuples`, about one in 16 of the other outs and takes.
+   * - Cost: 1 read and 1 commit, with 1 write for the tuple and 1 per index.
    */
   readonly out: {
     (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError, R>
@@ -57,51 +77,118 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   /**
    * Removes and returns the oldest match. Waits in order of arrival if there is none. An interrupted take removes
    * nothing.
+   *
+   * - Errors: `LimitExceeded` if more than `maxWaiters` wait.
+   * - Conflicts: other takers of the same tuple.
+   * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a ticket in the store, and no polling.
    */
   readonly take: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<Match<T, P>, StoreError, R>
   /**
    * Returns the oldest match and leaves it in the space. Waits if there is none, and then sees every new tuple, even
    * one that is taken at once.
+   *
+   * - Conflicts: takers of that tuple.
+   * - Cost: reads the index entries and tuples that may match, up to the first match.
    */
   readonly read: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<Match<T, P>, StoreError, R>
+  /**
+   * Removes and returns the oldest match that no waiting taker is due to get, or `None`. Never waits.
+   *
+   * - Conflicts: other takers of the same tuple. Without a match, new tuples that may match.
+   * - Cost: as `take` if a match is there.
+   */
   readonly takeIfPresent: <const P extends Template<T, Ps>>(
     template: P
   ) => Effect.Effect<Option.Option<Match<T, P>>, StoreError, R>
+  /**
+   * Returns the oldest match and leaves it in the space, or returns `None`. Never waits.
+   *
+   * - Conflicts: takers of that tuple. Without a match, new tuples that may match.
+   * - Cost: reads the index entries and tuples that may match, up to the first match.
+   */
   readonly readIfPresent: <const P extends Template<T, Ps>>(
     template: P
   ) => Effect.Effect<Option.Option<Match<T, P>>, StoreError, R>
-  /** Removes and returns all current matches, oldest first. */
+  /**
+   * Removes and returns all current matches, oldest first.
+   *
+   * - Errors: `LimitExceeded` if they don't fit into one transaction.
+   * - Conflicts: outs and takes of tuples that may match.
+   * - Cost: as `readAll`, and for each tuple 1 write and 1 per index.
+   */
   readonly takeAll: <const P extends Template<T, Ps>>(
     template: P
   ) => Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError, R>
+  /**
+   * Returns all current matches, oldest first, and leaves them in the space.
+   *
+   * - Conflicts: outs and takes of tuples that may match.
+   * - Cost: reads the index entries and tuples that may match.
+   */
   readonly readAll: <const P extends Template<T, Ps>>(
     template: P
   ) => Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError, R>
+  /**
+   * Returns the number of current matches.
+   *
+   * - Conflicts: as `readAll`.
+   * - Cost: as `readAll`.
+   */
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
    * Takes a tuple on a lease. If the scope closes without `done`, the tuple goes back. After `maxReturns` returns it
-   * becomes a dead letter.
+   * becomes a dead letter. It can't run inside a transaction.
+   *
+   * - Conflicts: as `take`.
+   * - Cost: as `take`, a session for the process, and 1 commit to end the lease.
    */
   readonly takeLeased: <const P extends Template<T, Ps>>(
     template: P
   ) => Effect.Effect<Leased<Match<T, P>>, StoreError, R | Scope.Scope>
-  /** Moves all matches into another space in one step. Returns their number. */
+  /**
+   * Moves all matches into another space in one step. Returns their number.
+   *
+   * - Errors: `InvalidInput` if `into` is not in the same store. `Undecodable` for a tuple with fields that this
+   *   process does not know.
+   * - Conflicts: as `takeAll`.
+   * - Cost: as `takeAll`, and an `out` for each tuple, in one commit.
+   */
   readonly collect: <const P extends Template<T, Ps>>(
     template: P,
     into: TupleSpace<T, any, any>
   ) => Effect.Effect<number, StoreError, R>
-  /** Copies all matches into another space in one step. Returns their number. */
+  /**
+   * Copies all matches into another space in one step. Returns their number.
+   *
+   * - Errors: those of `collect`.
+   * - Conflicts: as `readAll`.
+   * - Cost: as `readAll`, and an `out` for each tuple, in one commit.
+   */
   readonly copyCollect: <const P extends Template<T, Ps>>(
     template: P,
     into: TupleSpace<T, any, any>
   ) => Effect.Effect<number, StoreError, R>
-  /** Emits every new tuple that matches. A listener that falls behind by more than `listenerBuffer` gets `Missed`. */
+  /**
+   * Emits every new tuple that matches. A listener that falls behind by more than `listenerBuffer` gets `Missed`.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes every new tuple of the space.
+   */
   readonly notify: <const P extends Template<T, Ps>>(template: P) => Stream.Stream<Notice<Match<T, P>>, StoreError, R>
-  /** Returns the waiting takes and reads, oldest first. */
+  /**
+   * Returns the waiting takes and reads, oldest first. In a store, these are the takes of all processes, and the reads
+   * of this one.
+   *
+   * - Conflicts: takers that begin or stop waiting.
+   * - Cost: reads the ticket of each waiting taker.
+   */
   readonly interests: Effect.Effect<ReadonlyArray<Interest>, StoreError, R>
   /**
    * Removes and returns the tuples that were leased and returned too often. If they are very many or large, these are
    * the first of them. So call this until it returns none.
+   *
+   * - Conflicts: other writers of dead letters.
+   * - Cost: reads and deletes each dead letter that it returns.
    */
   readonly takeDeadLetters: Effect.Effect<ReadonlyArray<T>, StoreError, R>
 }

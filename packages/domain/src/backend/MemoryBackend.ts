@@ -44,7 +44,11 @@ export const of = (machine: Machine): Backend["Service"] => ({
   sync: machine
 })
 
-/** Makes a Layer with its own store in memory. */
+/**
+ * Makes a Layer with its own store in memory.
+ *
+ * - Cost: all data is in the heap of this process, and a commit needs no round trip.
+ */
 export const layer = (options: Options = {}): Layer.Layer<Backend> =>
   Layer.effect(
     Backend,

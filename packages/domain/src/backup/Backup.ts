@@ -69,8 +69,10 @@ const withoutTransient = (frame: Frame): Frame =>
  * and delays no writer. If the stream fails, `verify` and `restore` refuse what it has emitted.
  *
  * Fails with `Denied` unless you may read the whole store. Fails with `Unavailable` if the store forgets commits before
- * the backup has them, or begins a new epoch. Cost: reads each cell once, and each commit until the end. Keeps at most
- * 16 MiB of changes in memory.
+ * the backup has them, or begins a new epoch.
+ *
+ * - Conflicts: none.
+ * - Cost: reads each cell once, and each commit until the end. Keeps at most 16 MiB of changes in memory.
  */
 export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uint8Array, StoreError.StoreError, Id> =>
   Stream.unwrap(
@@ -85,7 +87,12 @@ export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uin
 
 /**
  * Writes a backup to a new file that only its owner can read, and verifies it. The file gets its name only when it is
- * complete and on the disk. Fails like `stream`, and with `InvalidInput` if the file exists.
+ * complete and on the disk. Fails like `stream`, and with `InvalidInput` if the file exists. Returns a summary of the
+ * backup.
+ *
+ * - Errors: also `PlatformError` if the file can't be written.
+ * - Conflicts: none.
+ * - Cost: that of `stream`, and it reads the file once.
  */
 export const toFile = <Id = Store>(
   path: string,
@@ -97,7 +104,13 @@ export const toFile = <Id = Store>(
     { while: (error) => error === fellBehind, times: 2 }
   )
 
-/** Streams the bytes of a backup in a file, for `restore` and `verify`. */
+/**
+ * Streams the bytes of a backup in a file, for `restore` and `verify`.
+ *
+ * - Errors: `PlatformError` if the file can't be read.
+ * - Conflicts: none, it needs no store.
+ * - Cost: reads the file once for each run of the stream.
+ */
 export const fromFile = (path: string): Stream.Stream<Uint8Array, PlatformError, FileSystem.FileSystem> =>
   Stream.unwrap(Effect.map(FileSystem.FileSystem, (fs) => fs.stream(path, { chunkSize: 1024 * 1024 })))
 
@@ -122,7 +135,10 @@ const readFrames = Effect.fnUntraced(function* <E, R, R2>(
 
 /**
  * Checks that a backup is complete, and that each byte is as it was written. Needs no store. Fails with `Corrupt`, or
- * with `InvalidInput` if the backup has another format.
+ * with `InvalidInput` if the backup has another format. Returns a summary of the backup.
+ *
+ * - Conflicts: none, it needs no store.
+ * - Cost: reads the backup once.
  */
 export const verify = <E, R>(
   backup: Stream.Stream<Uint8Array, E, R>,
@@ -138,8 +154,13 @@ export const verify = <E, R>(
  * set (`InvalidInput`).
  *
  * From then on until the end, all operations on collections fail with `Unavailable`, and all sessions and locks of the
- * store are lost. If the restore fails or is killed, the store stays so until you run it again. Afterwards the store is in
- * a new epoch, and processes go on without a restart. What processes held in the backup is released as if they had died.
+ * store are lost. If the restore fails or is killed, the store stays so until you run it again. Afterwards the store is
+ * in a new epoch, and processes go on without a restart. What processes held in the backup is released as if they had
+ * died. Returns a summary of the backup.
+ *
+ * - Errors: those above, and those of `backup`. `Unavailable` if it can't finish, or another restore has begun.
+ * - Conflicts: it stops all other use of the store.
+ * - Cost: reads the backup twice, and writes every cell.
  */
 export const restore = <E, R, Id = Store>(
   backup: Stream.Stream<Uint8Array, E, R>,
@@ -176,6 +197,11 @@ export const restore = <E, R, Id = Store>(
  * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an
  * older copy with other tools, such as a snapshot of a disk. Running transactions start again, change streams report a
  * `Gap`, and no version or fencing token is used twice. `restore` does this by itself.
+ *
+ * - Errors: `InvalidInput` if the backend has no epochs. `Unavailable` or `Denied` if the store does not answer or
+ *   refuses.
+ * - Conflicts: every running transaction starts again.
+ * - Cost: 1 read and 1 call to the store.
  */
 export const raiseEpoch = <Id = Store>(
   options: Pick<Options<Id>, "store"> = {}

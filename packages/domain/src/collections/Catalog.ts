@@ -88,8 +88,11 @@ export interface Unreadable {
 export const StoredChecks = Context.Reference<Checks>("@weft/Catalog/StoredChecks", { defaultValue: () => "all" })
 
 /**
- * Lists all collections of the store by name. A collection is there from its first write on. Costs one cell for each
- * Schema that was ever used.
+ * Lists all collections of the store by name. A collection is there from its first write on.
+ *
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses.
+ * - Conflicts: first writes of a collection or of a new Schema.
+ * - Cost: one cell for each Schema that was ever used.
  */
 export const list: Effect.Effect<ReadonlyArray<Entry | Unreadable>, StoreError, Store> = Effect.zipWith(
   Operation.make(Store, "Catalog.list", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
@@ -97,7 +100,13 @@ export const list: Effect.Effect<ReadonlyArray<Entry | Unreadable>, StoreError, 
   (stored, checks) => [...Map.groupBy(stored, ({ name }) => name)].map(([name, schemas]) => open(name, schemas, checks))
 )
 
-/** Lists the names of all collections. Costs as many cells as `list`, but opens no collection. */
+/**
+ * Lists the names of all collections.
+ *
+ * - Errors: as `list`.
+ * - Conflicts: as `list`.
+ * - Cost: as many cells as `list`, but it opens no collection.
+ */
 export const names: Effect.Effect<ReadonlyArray<string>, StoreError, Store> = Effect.map(
   Operation.make(Store, "Catalog.names", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
   (stored) => [...new Set(stored.map(({ name }) => name))]
@@ -110,7 +119,13 @@ const isOfJobs = ({ text }: Registry.SchemaRecord): boolean =>
     () => false
   )
 
-/** Lists all job queues for `DJobs.reportMetrics`, also those whose Schema can't be read. Costs as much as `names`. */
+/**
+ * Lists all job queues for `DJobs.reportMetrics`, also those whose Schema can't be read.
+ *
+ * - Errors: as `list`.
+ * - Conflicts: as `list`.
+ * - Cost: as `names`.
+ */
 export const jobQueues: Effect.Effect<
   ReadonlyArray<Pick<DJobs.DJobs<unknown>, "name" | "counts" | "oldestAgeMillis">>,
   StoreError,
@@ -128,7 +143,13 @@ export const jobQueues: Effect.Effect<
     })
 )
 
-/** Returns one collection, or `None` if nothing was ever written to it. */
+/**
+ * Returns one collection, or `None` if nothing was ever written to it.
+ *
+ * - Errors: as `list`.
+ * - Conflicts: first writes of this collection or of a new Schema of it.
+ * - Cost: one cell for each Schema of the collection.
+ */
 export const get = (name: string): Effect.Effect<Option.Option<Entry | Unreadable>, StoreError, Store> =>
   Effect.zipWith(
     Operation.make(Store, "Catalog.get", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix + encodePart(name))),

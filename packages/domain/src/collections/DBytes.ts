@@ -30,25 +30,62 @@ export interface Part {
   readonly until?: number | undefined
 }
 
-/** Bytes in a store. Each method is a transaction, or joins the one that it runs in. Offsets count bytes from 0. */
+/**
+ * Bytes in a store. Each method is a transaction, or joins the one that it runs in. Offsets count bytes from 0.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store. A cell holds a block of 16 KiB.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all.
+ */
 export interface DBytes<out R = Store> {
   readonly name: string
-  /** The length in bytes. */
+  /**
+   * Returns the length in bytes.
+   *
+   * - Conflicts: writers that change the length.
+   * - Cost: 1 read.
+   */
   readonly size: Effect.Effect<number, StoreError, R>
-  /** Returns the bytes, or a part of them, at most 1 GiB. Ends where the bytes end. */
+  /**
+   * Returns the bytes, or a part of them, at most 1 GiB. Ends where the bytes end.
+   *
+   * - Errors: `InvalidInput` for more than 1 GiB.
+   * - Conflicts: writers of these blocks, and writers that change the length.
+   * - Cost: 1 read, 1 range of the blocks.
+   */
   readonly read: (part?: Part) => Effect.Effect<Uint8Array, StoreError, R>
   /**
    * Replaces bytes from `offset` on. Writing beyond the end makes the sequence longer. What is between becomes zeros.
+   *
+   * - Conflicts: writers that change the length, and writers of a block that it replaces in part.
+   * - Cost: 1 write per block. It reads the length, and at most 2 blocks.
    */
   readonly write: (offset: number, bytes: Uint8Array) => Effect.Effect<void, StoreError, R>
-  /** Adds bytes at the end. */
+  /**
+   * Adds bytes at the end.
+   *
+   * - Conflicts: writers that change the length, and writers of the last block.
+   * - Cost: 1 write per block, 1 addition. It reads the length, and at most 2 blocks.
+   */
   readonly append: (bytes: Uint8Array) => Effect.Effect<void, StoreError, R>
   /**
    * Changes the length: cuts off the rest, or adds zeros. Outside a transaction, a rest of more than 300 MB may go in
    * several steps, from the end on.
+   *
+   * - Errors: `LimitExceeded` inside a transaction, if it cuts off more than `deleteRangeKeys` blocks.
+   * - Conflicts: writers that change the length, and writers of the block that it cuts.
+   * - Cost: 1 read, 1 write. Cutting adds 1 read, 1 range deletion and at most 1 write.
    */
   readonly resize: (size: number) => Effect.Effect<void, StoreError, R>
-  /** Streams every changed block in commit order. The `key` is its offset. */
+  /**
+   * Streams every changed block in commit order. The `key` is its offset.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<number, Uint8Array>, StoreError, R>
 }
 

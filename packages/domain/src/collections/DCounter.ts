@@ -15,27 +15,75 @@ import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
 import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
 
-/** A whole number in a store. Each method is a transaction, or joins the one that it runs in. */
+/**
+ * A whole number in a store. Each method is a transaction, or joins the one that it runs in.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A number or a result that is no safe
+ *   integer is `InvalidInput`.
+ */
 export interface DCounter<out R = Store> {
   readonly name: string
-  /** Returns the number. 0 if it was never set. */
+  /**
+   * Returns the number. 0 if it was never set.
+   *
+   * - Conflicts: writers of the counter.
+   * - Cost: 1 read.
+   */
   readonly get: Effect.Effect<number, StoreError, R>
   /**
-   * Adds `delta`. Reads nothing. If you interrupt it, for example by `Effect.timeout`, it may or may not have counted.
-   * For a time limit, use `Tx.transactWith({ timeout })`, which never interrupts a commit in flight.
+   * Adds `delta`. If you interrupt it, for example by `Effect.timeout`, it may or may not have counted. For a time
+   * limit, use `Tx.transactWith({ timeout })`, which never interrupts a commit in flight.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 addition, and no read.
    */
   readonly add: (delta: number) => Effect.Effect<void, StoreError, R>
+  /**
+   * Adds 1, as `add` does.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 addition, and no read.
+   */
   readonly increment: Effect.Effect<void, StoreError, R>
+  /**
+   * Subtracts 1, as `add` does. The number may become negative.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 addition, and no read.
+   */
   readonly decrement: Effect.Effect<void, StoreError, R>
   /**
-   * Adds `delta` and returns the new number. It reads the counter, so it conflicts with other writers. If interrupted,
-   * it may or may not have counted.
+   * Adds `delta` and returns the new number. If interrupted, it may or may not have counted.
+   *
+   * - Conflicts: writers of the counter.
+   * - Cost: 1 read, 1 write.
    */
   readonly addAndGet: (delta: number) => Effect.Effect<number, StoreError, R>
+  /**
+   * Sets the number.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write.
+   */
   readonly set: (value: number) => Effect.Effect<void, StoreError, R>
-  /** Sets the number to 0. */
+  /**
+   * Sets the number to 0.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write.
+   */
   readonly reset: Effect.Effect<void, StoreError, R>
-  /** Streams every change in commit order. */
+  /**
+   * Streams every change in commit order.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<void, number>, StoreError, R>
 }
 

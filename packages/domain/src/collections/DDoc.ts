@@ -38,28 +38,57 @@ export type Part<A, K extends keyof NonNullable<A>> =
   | (undefined extends A ? undefined : never)
   | (string extends keyof NonNullable<A> ? undefined : never)
 
-/** An object in a store, or a part of one. Each method is a transaction, or joins the one that it runs in. */
+/**
+ * An object in a store, or a part of one. Each method is a transaction, or joins the one that it runs in.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store. The first write stores the whole initial object, so it conflicts with all others.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   decode fails with `Undecodable`, unless the operation says otherwise.
+ */
 export interface DDoc<in out A, out R = Store> {
   readonly name: string
   /** The keys that lead from the whole object to this part. */
   readonly path: ReadonlyArray<string>
-  /** Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. */
+  /**
+   * Selects a part, such as `settings.at("theme").at("dark")`. Reads nothing. Throws `RangeError` if the Schema has no
+   * such part.
+   */
   readonly at: <K extends keyof NonNullable<A> & string>(key: K) => DDoc<Part<A, K>, R>
   /**
    * Returns this part, or `undefined` if it is absent. The result is frozen, so assigning to it throws: use `set` or
    * `update`.
+   *
+   * - Conflicts: writers within this part.
+   * - Cost: 1 read, 1 range.
    */
   readonly get: Effect.Effect<A, StoreError, R>
   /**
    * Replaces this part. `undefined` removes it. Fails with `InvalidInput` and writes nothing if the value does not fit
    * its Schema, or if the object around it is absent.
+   *
+   * - Conflicts: none, the later commit wins. Below an entry of a record or an optional object, writers of that
+   *   object's first leaf.
+   * - Cost: 1 read, 1 range deletion, 1 write per leaf.
    */
   readonly set: (value: A) => Effect.Effect<void, StoreError, R>
-  /** Replaces this part by `f` of it. Writes only the leaves that differ. */
+  /**
+   * Replaces this part by `f` of it. Writes only the leaves that differ.
+   *
+   * - Errors: those of `get` and `set`.
+   * - Conflicts: writers within this part, and those of `set`.
+   * - Cost: 1 read, 1 range, 1 write per leaf that differs.
+   */
   readonly update: (f: (value: A) => A) => Effect.Effect<void, StoreError, R>
   /**
    * Streams every change of a leaf in this part, in commit order. The `key` is the path of the leaf. An optional
    * object without content is a leaf too.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (
     options?: Changes.Options

@@ -49,50 +49,149 @@ export interface Slice {
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DList<in out A, out R = Store> {
   readonly name: string
-  /** Returns an item, or `None` if there is no such index. */
+  /**
+   * Returns an item, or `None` if there is no such index.
+   *
+   * - Conflicts: writers of the item, and of the start of the list. With a negative index, of its end instead.
+   * - Cost: 2 reads.
+   */
   readonly get: (index: number) => Effect.Effect<Option.Option<A>, StoreError, R>
-  /** Replaces an item and returns the previous one. If there is no such index, returns `None` and writes nothing. */
+  /**
+   * Replaces an item and returns the previous one. If there is no such index, returns `None` and writes nothing. It
+   * also replaces an item that this process can't read, and returns `None` then.
+   *
+   * - Conflicts: as `get`.
+   * - Cost: 2 reads, 1 write.
+   */
   readonly set: (index: number, value: A) => Effect.Effect<Option.Option<A>, StoreError, R>
-  /** Adds an item at the end. */
+  /**
+   * Adds an item at the end.
+   *
+   * - Conflicts: writers that move the end of the list, such as other appends.
+   * - Cost: 1 read, 1 addition, 1 write per item.
+   */
   readonly append: (value: A) => Effect.Effect<void, StoreError, R>
-  /** Adds items at the end, in order. */
+  /**
+   * Adds items at the end, in order.
+   *
+   * - Conflicts: writers that move the end of the list, such as other appends.
+   * - Cost: 1 read, 1 addition, 1 write per item.
+   */
   readonly appendAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
-  /** Adds an item at the start. */
+  /**
+   * Adds an item at the start.
+   *
+   * - Conflicts: writers that move the start of the list, such as other prepends.
+   * - Cost: 1 read, 1 addition, 1 write per item.
+   */
   readonly prepend: (value: A) => Effect.Effect<void, StoreError, R>
-  /** Adds items at the start. The first of them becomes the first of the list. */
+  /**
+   * Adds items at the start. The first of them becomes the first of the list.
+   *
+   * - Conflicts: writers that move the start of the list, such as other prepends.
+   * - Cost: 1 read, 1 addition, 1 write per item.
+   */
   readonly prependAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
   /**
    * Inserts an item before the one at `index`, or at the end if `index` is the length. Returns `false` and writes
-   * nothing if there is no such position. Moves the items on the shorter side, at most 10,000.
+   * nothing if there is no such position.
+   *
+   * - Errors: `InvalidInput` if it would move more than 10,000 items.
+   * - Conflicts: writers that move either end, and writers of the items that it moves.
+   * - Cost: moves the items on the shorter side, with 1 read and 1 write for each.
    */
   readonly insert: (index: number, value: A) => Effect.Effect<boolean, StoreError, R>
-  /** Removes an item and returns it. Moves the items on the shorter side, at most 10,000. */
+  /**
+   * Removes an item and returns it, or `None` if there is no such index.
+   *
+   * - Errors: `InvalidInput` if it would move more than 10,000 items.
+   * - Conflicts: writers that move either end, and writers of the item and of those that it moves.
+   * - Cost: moves the items on the shorter side, with 1 read and 1 write for each.
+   */
   readonly remove: (index: number) => Effect.Effect<Option.Option<A>, StoreError, R>
   /**
-   * Returns the index of the first item that equals a value, by the equivalence of the list's Schema. Reads the list from
-   * its start. Fails with `Undecodable` if it meets an item that this process cannot read.
+   * Returns the index of the first item that equals a value by the equivalence of the list's Schema, or `None`.
+   *
+   * - Errors: `Undecodable` if it meets an item that this process can't read.
+   * - Conflicts: writers of the items that it reads, and of the start of the list.
+   * - Cost: reads the list from its start up to that item, in growing pages.
    */
   readonly indexOf: (value: A) => Effect.Effect<Option.Option<number>, StoreError, R>
-  /** Returns how many items equal a value. Reads the whole list. */
+  /**
+   * Returns how many items equal a value.
+   *
+   * - Conflicts: every writer of the list.
+   * - Cost: reads the whole list.
+   */
   readonly count: (value: A) => Effect.Effect<number, StoreError, R>
-  /** Removes the first item that equals a value, as `indexOf` and `remove` do. Returns whether there was one. */
+  /**
+   * Removes the first item that equals a value, as `indexOf` and `remove` do. Returns whether there was one.
+   *
+   * - Errors: those of `indexOf` and `remove`.
+   * - Conflicts: those of `indexOf` and `remove`.
+   * - Cost: that of `indexOf` and `remove`.
+   */
   readonly removeValue: (value: A) => Effect.Effect<boolean, StoreError, R>
-  /** Removes the first item and returns it. */
+  /**
+   * Removes the first item and returns it, or `None` if the list is empty.
+   *
+   * - Conflicts: writers of that item, and writers that move the start.
+   * - Cost: 2 reads, 2 writes.
+   */
   readonly removeFirst: Effect.Effect<Option.Option<A>, StoreError, R>
-  /** Removes the last item and returns it. */
+  /**
+   * Removes the last item and returns it, or `None` if the list is empty.
+   *
+   * - Conflicts: writers of that item, and writers that move the end.
+   * - Cost: 2 reads, 2 writes.
+   */
   readonly removeLast: Effect.Effect<Option.Option<A>, StoreError, R>
-  /** Returns the items, or a part of them. Costs as much as it returns. */
+  /**
+   * Returns the items, or a part of them.
+   *
+   * - Conflicts: writers in that part, and writers that move an end from which an index counts.
+   * - Cost: 1 or 2 reads, 1 range.
+   */
   readonly values: (slice?: Slice) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Returns the number of items.
+   *
+   * - Conflicts: writers that move either end.
+   * - Cost: 2 reads.
+   */
   readonly size: Effect.Effect<number, StoreError, R>
+  /**
+   * Returns whether the list has no item.
+   *
+   * - Conflicts: writers that move either end.
+   * - Cost: 2 reads.
+   */
   readonly isEmpty: Effect.Effect<boolean, StoreError, R>
-  /** Removes everything. Outside a transaction, more than 1,024 items take several transactions, from the start on. */
+  /**
+   * Removes everything. Outside a transaction, more than 1,024 items take several transactions, from the start on.
+   *
+   * - Errors: `LimitExceeded` inside a transaction, if there are more than `deleteRangeKeys` items.
+   * - Conflicts: writers that move either end.
+   * - Cost: 2 reads, 1 range deletion and 1 addition per transaction.
+   */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
    * Streams every change in commit order. The `key` is the position of an item: it stays the same while items are added
    * and removed at the ends, and the first item ever appended has 0.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<number, A>, StoreError, R>
 }

@@ -126,6 +126,9 @@ const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, St
 /**
  * Lists the indexes that the store has for a map, also those that only other processes declare. It only reads, and joins
  * no transaction. Fails with `InvalidInput` for a map that you use over RPC.
+ *
+ * - Conflicts: none.
+ * - Cost: reads the list of indexes and the state of each.
  */
 export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, R> =>
   Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.list)
@@ -136,6 +139,9 @@ export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<Readon
  *
  * It removes 1,024 cells per transaction, and joins none. If it is interrupted, call it again. A process that still
  * declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use over RPC.
+ *
+ * - Conflicts: a step that changes the list of indexes makes running writes of the map run again.
+ * - Cost: deletes every cell of these indexes.
  */
 export const dropUnusedIndexes = <K, V, R>(
   map: DMap<K, V, R>,

@@ -28,41 +28,104 @@ export { migration, type Migration } from "./schema/SchemaRegistry.ts"
  * One value in a store. Each method is a transaction, or joins the one that it runs in.
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
- * reports the outcome. For the same reason an interrupted `getAndSet` can lose the old value. To give each
- * item to one worker, use a `DQueue`.
+ * reports the outcome. For the same reason an interrupted `getAndSet` can lose the old value. To give each item to one
+ * worker, use a `DQueue`.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DRef<in out A, out R = Store> {
   readonly name: string
-  /** Returns the value, or the initial value if none is set or it has expired. */
+  /**
+   * Returns the value, or the initial value if none is set or it has expired.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read.
+   */
   readonly get: Effect.Effect<A, StoreError, R>
-  /** Returns the value and the version of its commit. The version is 0 for the initial value. */
+  /**
+   * Returns the value and the version of its commit. The version is 0 for the initial value.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read.
+   */
   readonly getVersioned: Effect.Effect<{ readonly value: A; readonly version: Version }, StoreError, R>
-  /** Sets the value. Reads nothing. */
+  /**
+   * Sets the value.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write, and no read.
+   */
   readonly set: {
     (value: A, options?: SetOptions): Effect.Effect<void, StoreError, R>
     /** For `Effect.forEach(values, ref.set)`, which also passes an index. */
     (value: A): Effect.Effect<void, StoreError, R>
   }
-  /** Sets the value and returns the previous one. */
+  /**
+   * Sets the value and returns the previous one.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
   readonly getAndSet: (value: A, options?: SetOptions) => Effect.Effect<A, StoreError, R>
-  /** Replaces the value by `f(value)`. It expires when the old one would have. */
+  /**
+   * Replaces the value by `f(value)`. It expires when the old one would have.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
   readonly update: (f: (value: A) => A) => Effect.Effect<void, StoreError, R>
+  /**
+   * Like `update`, and returns the new value.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
   readonly updateAndGet: (f: (value: A) => A) => Effect.Effect<A, StoreError, R>
+  /**
+   * Like `update`, and returns the previous value.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
   readonly getAndUpdate: (f: (value: A) => A) => Effect.Effect<A, StoreError, R>
-  /** Sets the second part of the result of `f` and returns the first. */
+  /**
+   * Sets the second part of the result of `f` and returns the first.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, 1 write.
+   */
   readonly modify: <B>(f: (value: A) => readonly [result: B, next: A]) => Effect.Effect<B, StoreError, R>
   /**
    * Sets the value only if its version is `expected`. `"empty"`, like 0, expects that the ref has its initial value.
    * Returns whether it did.
+   *
+   * - Conflicts: writers of the ref.
+   * - Cost: 1 read, at most 1 write.
    */
   readonly compareAndSet: (
     expected: Version | "empty",
     value: A,
     options?: SetOptions
   ) => Effect.Effect<boolean, StoreError, R>
-  /** Restores the initial value. */
+  /**
+   * Restores the initial value.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write, and no read.
+   */
   readonly reset: Effect.Effect<void, StoreError, R>
-  /** Streams every change in commit order. `Deleted` means a reset. */
+  /**
+   * Streams every change in commit order. `Deleted` means a reset.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<void, A>, StoreError, R>
 }
 

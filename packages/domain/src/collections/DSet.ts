@@ -33,36 +33,118 @@ export type { Range } from "./schema/KeyRange.ts"
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all.
  */
 export interface DSet<in out A, out R = Store> {
   readonly name: string
+  /**
+   * Returns whether the element is in the set, and has not expired.
+   *
+   * - Conflicts: writers of the element.
+   * - Cost: 1 read.
+   */
   readonly has: (value: A) => Effect.Effect<boolean, StoreError, R>
-  /** Adds an element. Returns whether it is new. With a time to live, an existing element gets a new expiry time. */
+  /**
+   * Adds an element. Returns whether it is new. With a time to live, an existing element gets a new expiry time.
+   *
+   * - Conflicts: writers of the element. Adding one that is there writes nothing, unless its expiry time changes.
+   * - Cost: 1 read. For a new element also 1 write, and 1 addition to the size.
+   */
   readonly add: {
     (value: A, options?: SetOptions): Effect.Effect<boolean, StoreError, R>
     /** For `Effect.forEach(values, tags.add)`, which also passes an index. */
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
-  /** Adds elements. Returns how many are new. */
+  /**
+   * Adds elements. Returns how many are new.
+   *
+   * - Conflicts: as `add`, for each element.
+   * - Cost: as `add` for each element, with all reads in one round trip.
+   */
   readonly addMany: (values: Iterable<A>, options?: SetOptions) => Effect.Effect<number, StoreError, R>
-  /** Removes an element. Returns whether it was there. */
+  /**
+   * Removes an element. Returns whether it was there.
+   *
+   * - Conflicts: writers of the element.
+   * - Cost: 1 read, 1 write, 1 addition to the size.
+   */
   readonly remove: (value: A) => Effect.Effect<boolean, StoreError, R>
-  /** Removes elements. Returns how many were there. */
+  /**
+   * Removes elements. Returns how many were there.
+   *
+   * - Conflicts: writers of the elements.
+   * - Cost: as `remove` for each element, with all reads in one round trip.
+   */
   readonly removeMany: (values: Iterable<A>) => Effect.Effect<number, StoreError, R>
-  /** Returns the elements in order. */
+  /**
+   * Returns the elements in order.
+   *
+   * - Conflicts: writers in the range, up to the last element returned.
+   * - Cost: 1 range, with all its elements in memory.
+   */
   readonly values: (range?: Range<A>) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Returns the lowest element of the range, or the highest if `reverse` is set. Returns `None` if the range is empty.
+   *
+   * - Conflicts: writers in the range, up to that element.
+   * - Cost: 1 range of 1 element.
+   */
   readonly first: (range?: Range<A>) => Effect.Effect<Option.Option<A>, StoreError, R>
-  /** Removes the first element and returns it. */
+  /**
+   * Removes the element that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
+   *
+   * - Conflicts: writers in the range, up to that element.
+   * - Cost: 1 range of 1 element, 1 write, 1 addition to the size.
+   */
   readonly takeFirst: (range?: Range<A>) => Effect.Effect<Option.Option<A>, StoreError, R>
+  /**
+   * Returns the number of elements.
+   *
+   * - Conflicts: added and removed elements.
+   * - Cost: 1 read, and 1 for each expired element that is not deleted yet.
+   */
   readonly size: Effect.Effect<number, StoreError, R>
+  /**
+   * Returns whether the set has no element.
+   *
+   * - Conflicts: writers up to the first element.
+   * - Cost: 1 range of 1 element.
+   */
   readonly isEmpty: Effect.Effect<boolean, StoreError, R>
-  /** Removes everything. More than 1,024 elements take several transactions, as in `DMap.clear`. */
+  /**
+   * Removes everything. More than 1,024 elements take several transactions, as in `DMap.clear`.
+   *
+   * - Errors: `LimitExceeded` inside a transaction, if there are more than `deleteRangeKeys` items.
+   * - Conflicts: none. In steps, writers of the elements that a step removes.
+   * - Cost: 1 read, 3 range deletions. In steps, it reads every element.
+   */
   readonly clear: Effect.Effect<void, StoreError, R>
-  /** Deletes up to `limit` (256) expired elements and returns how many. You need not call it. */
+  /**
+   * Deletes up to `limit` (256) expired elements and returns how many. You need not call it.
+   *
+   * - Conflicts: writers of the expired elements.
+   * - Cost: 2 writes per element.
+   */
   readonly evictExpired: (limit?: number) => Effect.Effect<number, StoreError, R>
-  /** Streams every change in commit order. The element is the `key`, and there is no value. */
+  /**
+   * Streams every change in commit order. The element is the `key`, and there is no value.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<A, void>, StoreError, R>
-  /** Streams a `Snapshot` of the elements in a range, then every change after it, as `DMap.follow` does. */
+  /**
+   * Streams a `Snapshot` of the elements in a range, then every change after it, as `DMap.follow` does.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: reads the range for each snapshot, and follows the store's change feed.
+   */
   readonly follow: (range?: Bounds<A>) => Stream.Stream<Changes.Followed<A, void>, StoreError, R>
 }
 

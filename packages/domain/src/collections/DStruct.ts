@@ -29,24 +29,68 @@ import type { Item, TxView } from "../transaction/run/TxView.ts"
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store. With migrations, a write also reads whether the record is converted yet.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DStruct<in out A extends object, out R = Store> {
   readonly name: string
-  /** Returns all fields. The result is frozen, so assigning to it throws: use `setField` or `patch`. */
+  /**
+   * Returns all fields. The result is frozen, so assigning to it throws: use `setField` or `patch`.
+   *
+   * - Conflicts: writers of any field.
+   * - Cost: 1 read per field, in one round trip.
+   */
   readonly get: Effect.Effect<A, StoreError, R>
+  /**
+   * Returns one field, or its initial value if it is not set.
+   *
+   * - Conflicts: writers of the field.
+   * - Cost: 1 read, or 2 if it is not set.
+   */
   readonly getField: <F extends keyof A & string>(field: F) => Effect.Effect<A[F], StoreError, R>
-  /** Sets one field. Reads nothing. */
+  /**
+   * Sets one field.
+   *
+   * - Conflicts: none, the later commit wins.
+   * - Cost: 1 write, and no read.
+   */
   readonly setField: <F extends keyof A & string>(field: F, value: A[F]) => Effect.Effect<void, StoreError, R>
-  /** Sets the given fields, all or none. Reads nothing. */
+  /**
+   * Sets the given fields, all or none.
+   *
+   * - Conflicts: none, the later commit wins for each field.
+   * - Cost: 1 write per field, and no read.
+   */
   readonly patch: (fields: Partial<A>) => Effect.Effect<void, StoreError, R>
-  /** Replaces one field by `f` of it and returns the previous value. */
+  /**
+   * Replaces one field by `f` of it and returns the previous value.
+   *
+   * - Conflicts: writers of the field.
+   * - Cost: as `getField`, and 1 write.
+   */
   readonly modifyField: <F extends keyof A & string>(
     field: F,
     f: (value: A[F]) => A[F]
   ) => Effect.Effect<A[F], StoreError, R>
-  /** Restores the initial values of all fields. */
+  /**
+   * Restores the initial values of all fields.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 range deletion, 1 write.
+   */
   readonly reset: Effect.Effect<void, StoreError, R>
-  /** Streams every change of a field in commit order. The `key` is the field's name. `Deleted` means a reset. */
+  /**
+   * Streams every change of a field in commit order. The `key` is the field's name. `Deleted` means a reset.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
   readonly changes: (
     options?: Changes.Options
   ) => Stream.Stream<Changes.Change<keyof A & string, A[keyof A]>, StoreError, R>

@@ -53,25 +53,49 @@ export interface Message<out A> {
  */
 export type From = "start" | Stamp | { readonly last: number }
 
-/** A reader whose position is in the store. */
+/**
+ * A reader whose position is in the store.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: those of `DTopic`, and `InvalidInput` if the subscription was removed.
+ */
 export interface Subscription<out A, out R = Store> {
   readonly name: string
   /**
    * Returns the next message and moves on, in the transaction around it. Waits for a message. If you record the result
    * in the same transaction, each message counts exactly once.
+   *
+   * - Conflicts: other readers of this subscription, and removals of old messages.
+   * - Cost: 3 reads, 1 range, 1 write.
    */
   readonly take: Effect.Effect<Message<A>, StoreError, R | Transaction>
   /**
    * Runs a handler with the next message, then moves on. For work outside the store. If the handler fails or the
    * process dies, the message comes again, so the handler must be idempotent. Use one process per subscription at a
    * time: two would both handle the same message.
+   *
+   * - Errors: also those of the handler.
+   * - Conflicts: as `take`. The handler does not run again for a conflict.
+   * - Cost: 2 transactions.
    */
   readonly process: <B, E, R2>(
     handler: (message: Message<A>) => Effect.Effect<B, E, R2>
   ) => Effect.Effect<B, E | StoreError, R | R2>
-  /** Moves to another position. */
+  /**
+   * Moves to another position.
+   *
+   * - Conflicts: other readers of this subscription. With `last`, also publishers.
+   * - Cost: as `subscribe` for a new subscription.
+   */
   readonly seek: (to: From) => Effect.Effect<void, StoreError, R>
-  /** Deletes the subscription. Its operations fail from then on. */
+  /**
+   * Deletes the subscription. Its operations fail from then on.
+   *
+   * - Conflicts: none.
+   * - Cost: 2 writes, and no read.
+   */
   readonly remove: Effect.Effect<void, StoreError, R>
 }
 
@@ -80,33 +104,69 @@ export interface Subscription<out A, out R = Store> {
  *
  * No reader skips a message that its process cannot read, perhaps because a newer one published it. The reader fails
  * with `Undecodable` there, and continues once it is upgraded.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all.
  */
 export interface DTopic<in out A, out R = Store> {
   readonly name: string
-  /** Adds a message. Readers see it once the transaction has committed. */
+  /**
+   * Adds a message. Readers see it once the transaction has committed.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 append per message, and no read.
+   */
   readonly publish: (value: A) => Effect.Effect<void, StoreError, R>
-  /** Adds messages, in order. */
+  /**
+   * Adds messages, in order.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 append per message, and no read.
+   */
   readonly publishAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
   /**
    * Streams messages: those published from now on, or from a position on. Fails with `InvalidInput` if the position is of
    * another store, or an import has replaced its message.
+   *
+   * - Conflicts: none, each page is a transaction of its own.
+   * - Cost: 1 read and up to 2 ranges per page of at most 256 messages.
    */
   readonly messages: (options?: { readonly from?: From | undefined }) => Stream.Stream<Message<A>, StoreError, R>
   /**
    * Returns the subscription called `name`. If there is none, creates it, beginning with messages published from now
    * on, or at `from`. It keeps its position across restarts.
+   *
+   * - Conflicts: writers of this subscription. If it is new and begins now or at `last`, also publishers.
+   * - Cost: 1 read. A new one costs 2 writes, and the search for its position, which reads the `last` messages.
    */
   readonly subscribe: (
     name: string,
     options?: { readonly from?: From | undefined }
   ) => Effect.Effect<Subscription<A, R>, StoreError, R>
-  /** Returns the names of all subscriptions. */
+  /**
+   * Returns the names of all subscriptions.
+   *
+   * - Conflicts: writers of any subscription, also its takes.
+   * - Cost: 1 range.
+   */
   readonly subscriptions: Effect.Effect<ReadonlyArray<string>, StoreError, R>
-  /** Returns up to `limit` (256) of the oldest messages. */
+  /**
+   * Returns up to `limit` (256) of the oldest messages.
+   *
+   * - Conflicts: writers up to the last message returned. With fewer than `limit`, also publishers.
+   * - Cost: 1 range.
+   */
   readonly values: (limit?: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /**
    * Removes old messages, whether or not they were read: all up to a position, included, or all but the newest `last`.
    * You need it only for messages that were published to stay for ever. Outside a transaction it removes them in steps.
+   *
+   * - Conflicts: other removals of these messages. With `last`, also publishers.
+   * - Cost: reads and deletes each message, 256 in a step.
    */
   readonly trim: (to: Exclude<From, "start">) => Effect.Effect<void, StoreError, R>
 }

@@ -72,7 +72,7 @@ export interface MigrateOptions<E, R> {
  *
  * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses three times as long as the
  * step took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
- * what is done. Cost: it reads the collection twice, and writes each old value once.
+ * what is done.
  *
  * **Stop processes with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
  * the migration is gone, reading that value fails with `Undecodable`, and a process that starts then can't open the
@@ -83,6 +83,9 @@ export interface MigrateOptions<E, R> {
  * - `Undecodable`: some values can't be converted. The error names them. It tries the others, up to 100 failures.
  * - `Unavailable`: old values keep appearing, or the store can't be reached.
  * - `InvalidInput`: it was called inside a transaction.
+ *
+ * - Conflicts: writers of the values of a step. The step gives way to them.
+ * - Cost: reads the collection twice, and writes each old value once.
  */
 export const migrate = <C extends Named, E = never, R = never>(
   collection: C,
@@ -122,6 +125,9 @@ export interface DropOptions<E, R, Id> {
  * them fails with `Undecodable`. It fails with `SchemaMismatch` once it meets a value that does not fit its own Schema.
  *
  * Fails with `InvalidInput` inside a transaction.
+ *
+ * - Conflicts: writers of the cells that a step removes.
+ * - Cost: reads and deletes every cell of the collection.
  */
 export const drop = <C extends Named | string, E = never, R = never, Id = Store>(
   collection: C,
@@ -178,8 +184,12 @@ const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
  * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the
  * application can read all that is stored. Use it in CI, against the store of production or a copy of it.
  *
- * It only reads, so the right to read these collections is enough. Cost: one read for each collection, and a few for each index. If you have
- * deleted a migration without `migrate`, it also reads the collection up to its first old value.
+ * It only reads, so the right to read these collections is enough.
+ *
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses. A mismatch is no error.
+ * - Conflicts: none for others, because it only reads.
+ * - Cost: one read for each collection, and a few for each index. If you have deleted a migration without `migrate`, it
+ *   also reads the collection up to its first old value.
  */
 export const check = <const C extends ReadonlyArray<Named>>(
   collections: C
@@ -196,6 +206,8 @@ export const check = <const C extends ReadonlyArray<Named>>(
  * ```ts
  * const Data = Migrations.layerCheck([users, orders]).pipe(Layer.provideMerge(Store.layer(backend)))
  * ```
+ *
+ * - Cost: as `check`.
  */
 export const layerCheck = <const C extends ReadonlyArray<Named>>(
   collections: C

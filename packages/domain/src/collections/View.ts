@@ -38,15 +38,29 @@ interface ComputedView<A> extends QueryResult<A> {
   readonly untilMillis: number
 }
 
-/** A local copy that follows the store. */
+/**
+ * A local copy that follows the store.
+ *
+ * - Errors: those of the effect that it was made of.
+ */
 export interface View<in out A, out R = Store> {
   /** The latest known value, and all later ones. */
   readonly ref: SubscriptionRef.SubscriptionRef<Viewed<A>>
-  /** Returns the value. Inside a transaction the commit validates it. Outside, this is a transaction of its own. */
+  /**
+   * Returns the value. Inside a transaction the commit validates it. Outside, this is a transaction of its own.
+   *
+   * - Conflicts: writers of what that effect reads.
+   * - Cost: no read if the copy is current. Otherwise, or after a write in the same transaction, it runs that effect.
+   */
   readonly get: Effect.Effect<A, StoreError, R>
 }
 
-/** Returns the latest known value from memory, without asking the store. */
+/**
+ * Returns the latest known value from memory, without asking the store.
+ *
+ * - Conflicts: none.
+ * - Cost: no round trip.
+ */
 export const current = <A>(view: View<A, unknown>): Effect.Effect<A> =>
   Effect.map(SubscriptionRef.get(view.ref), ({ value }) => value)
 
@@ -56,6 +70,9 @@ const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.space
 /**
  * Makes a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope closes.
  * Fails with `InvalidInput` if `read` writes. While `read` fails later, the view keeps its last value.
+ *
+ * - Conflicts: none, it only reads.
+ * - Cost: runs `read` now, and again after each change of what it has read.
  */
 export const make = <A, R, Id = Store>(
   read: Effect.Effect<A, StoreError, R>,

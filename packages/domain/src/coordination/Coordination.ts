@@ -62,7 +62,13 @@ export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> =>
   })
 }
 
-/** Returns who holds or waits for any semaphore or lock with modes. `Lock.names` has all other locks. Reads a cell for each. */
+/**
+ * Returns who holds or waits for any semaphore or lock with modes. `Lock.names` has all other locks.
+ *
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses.
+ * - Conflicts: none with the locks, which it only reads.
+ * - Cost: 1 read per request.
+ */
 export const requests: Effect.Effect<ReadonlyArray<NamedStatus>, StoreError, Store> = requestsIn(Store)
 
 const { barrier, election, latch, modes, mutex, readWriteLock, semaphore } = make()

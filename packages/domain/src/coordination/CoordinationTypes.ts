@@ -22,7 +22,13 @@ export interface ReadWriteLock<out R = never> {
   readonly write: AnyLock<R>
 }
 
-/** A number of permits that callers take and return. */
+/**
+ * A number of permits that callers take and return.
+ *
+ * Requests are granted in the order of their arrival. Each costs 1 or 2 commits to take, and 1 to release.
+ *
+ * - Errors: those of `AnyLock`.
+ */
 export interface Semaphore<out R = never> {
   readonly name: string
   /**
@@ -35,7 +41,12 @@ export interface Semaphore<out R = never> {
    * number from 1 to `permits`.
    */
   readonly take: (weight?: number, options?: RequestOptions) => AnyLock<R>
-  /** Returns the number of permits that are not held, at least 0. The first waiter may need more than these. */
+  /**
+   * Returns the number of permits that are not held, at least 0. The first waiter may need more than these.
+   *
+   * - Conflicts: requests and releases of this semaphore.
+   * - Cost: reads all its requests.
+   */
   readonly available: Effect.Effect<number, StoreError, R>
 }
 
@@ -60,7 +71,13 @@ export interface NamedStatus extends ModeStatus {
   readonly name: string
 }
 
-/** A lock with custom modes. */
+/**
+ * A lock with custom modes.
+ *
+ * Requests are granted in the order of their arrival. Each costs 1 or 2 commits to take, and 1 to release.
+ *
+ * - Errors: those of `AnyLock`.
+ */
 export interface ModeLock<in out M extends string, out R = never> {
   readonly name: string
   /**
@@ -69,23 +86,50 @@ export interface ModeLock<in out M extends string, out R = never> {
    * `InvalidInput`.
    */
   readonly lock: (mode: M, options?: ModeOptions) => AnyLock<R>
-  /** Returns all holders and waiters, in the order of their requests. */
+  /**
+   * Returns all holders and waiters, in the order of their requests.
+   *
+   * - Conflicts: requests and releases of this lock.
+   * - Cost: reads all its requests.
+   */
   readonly status: Effect.Effect<ReadonlyArray<ModeStatus<M>>, StoreError, R>
 }
 
-/** Opens after it was counted down to zero, and stays open. */
+/**
+ * Opens after it was counted down to zero, and stays open.
+ *
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   refuses, and `InvalidInput` for a bad argument.
+ */
 export interface Latch<out R = never> {
   readonly name: string
   /**
-   * Counts down, by 1 by default. Counting below zero has no effect. It takes part in the current
-   * transaction and doesn't conflict with other counts.
+   * Counts down, by 1 by default. Counting below zero has no effect. It takes part in the current transaction.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 addition, and no read.
    */
   readonly countDown: (by?: number) => Effect.Effect<void, StoreError, R>
-  /** Returns what is left to count. */
+  /**
+   * Returns what is left to count.
+   *
+   * - Conflicts: counts and resets.
+   * - Cost: 1 read.
+   */
   readonly count: Effect.Effect<number, StoreError, R>
-  /** Waits until the latch is open. Each count wakes the waiters. */
+  /**
+   * Waits until the latch is open. Each count wakes the waiters.
+   *
+   * - Conflicts: counts and resets.
+   * - Cost: 1 read after each count, and no polling.
+   */
   readonly await: Effect.Effect<void, StoreError, R>
-  /** Closes the latch again, with its full count. Waiters keep waiting. */
+  /**
+   * Closes the latch again, with its full count. Waiters keep waiting.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 write.
+   */
   readonly reset: Effect.Effect<void, StoreError, R>
 }
 
@@ -97,16 +141,30 @@ export interface Passage {
   readonly index: number
 }
 
-/** Makes parties wait until all of them have arrived. Can be used again and again. */
+/**
+ * Makes parties wait until all of them have arrived. Can be used again and again.
+ *
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   refuses, and `InvalidInput` for a bad argument. `await` fails with `LockLost` if the process loses its session, and
+ *   with `InvalidInput` if others wait with another number of parties.
+ */
 export interface Barrier<out R = never> {
   readonly name: string
   /** Must be the same in all processes. */
   readonly parties: number
   /**
    * Arrives and waits for the others. A party that is interrupted or dies before the last one arrives doesn't count.
+   *
+   * - Conflicts: other arrivals.
+   * - Cost: 1 commit to arrive, and 1 to continue. It reads the earlier arrivals.
    */
   readonly await: Effect.Effect<Passage, LockError | StoreError, R>
-  /** Returns the number of parties that wait. */
+  /**
+   * Returns the number of parties that wait.
+   *
+   * - Conflicts: arrivals.
+   * - Cost: 1 range of the arrivals.
+   */
   readonly waiting: Effect.Effect<number, StoreError, R>
 }
 
@@ -122,21 +180,38 @@ export interface Term {
   readonly token: number
 }
 
-/** Elects one leader at a time. */
+/**
+ * Elects one leader at a time.
+ *
+ * - Errors: those of `AnyLock`.
+ */
 export interface Election<out R = never> {
   readonly name: string
   /**
    * Waits to become the leader, runs the work, then resigns. Candidates lead in the order in which they asked.
    * Transactions of the work check that it still leads, as under any lock. If it loses the lead, it is interrupted with
    * `LockLost`. `owner` is the leader's name.
+   *
+   * - Conflicts: waits for the leader and all earlier candidates.
+   * - Cost: as `withLock`, and 1 commit per term.
    */
   readonly lead: <A, E, R2>(
     self: (term: Term) => Effect.Effect<A, E, R2>,
     options?: RequestOptions
   ) => Effect.Effect<A, E | LockError | StoreError, R | R2>
-  /** Returns the current term, or `None` if there is no leader. */
+  /**
+   * Returns the current term, or `None` if there is no leader.
+   *
+   * - Conflicts: the start and the end of a term.
+   * - Cost: 2 reads.
+   */
   readonly leader: Effect.Effect<Option.Option<Term>, StoreError, R>
-  /** Emits the current term and each later one, `None` while there is no leader. A slow reader skips to the newest. */
+  /**
+   * Emits the current term and each later one, `None` while there is no leader. A slow reader skips to the newest.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: 2 reads at each change of the leader, and no polling.
+   */
   readonly terms: Stream.Stream<Option.Option<Term>, StoreError, R>
 }
 
@@ -147,8 +222,9 @@ export interface Coordination<out R = never> {
    * request that would close a cycle of waits fails with `Deadlock`.
    */
   readonly mutex: (name: string, options?: RequestOptions) => AnyLock<R>
+  /** Makes a lock for many readers or one writer. Requests are granted in the order of their arrival. */
   readonly readWriteLock: (name: string, options?: RequestOptions) => ReadWriteLock<R>
-  /** `permits` must be a positive safe integer, else every use fails with `InvalidInput`. */
+  /** Makes a semaphore. `permits` must be a positive safe integer, else every use fails with `InvalidInput`. */
   readonly semaphore: (name: string, options: { readonly permits: number }) => Semaphore<R>
   /**
    * Makes a lock from modes and their compatibility functions, such as
@@ -158,10 +234,11 @@ export interface Coordination<out R = never> {
     name: string,
     modes: { readonly [K in M]: Compatible<NoInfer<M>> }
   ) => ModeLock<M, R>
-  /** `count` must be a safe integer of at least 0. */
+  /** Makes a latch. `count` must be a safe integer of at least 0. */
   readonly latch: (name: string, options: { readonly count: number }) => Latch<R>
-  /** `parties` must be a whole number from 1 to 1,000. */
+  /** Makes a barrier. `parties` must be a whole number from 1 to 1,000. */
   readonly barrier: (name: string, options: { readonly parties: number }) => Barrier<R>
+  /** Makes an election. All processes that use this name compete for one lead. */
   readonly election: (name: string) => Election<R>
 }
 

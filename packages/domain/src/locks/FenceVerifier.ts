@@ -20,14 +20,25 @@ export class StaleToken extends Schema.TaggedError<StaleToken>()("StaleToken", {
   token: Schema.Number
 }) {}
 
+/**
+ * Protects a resource outside the store from a holder that has lost its lock. It lives in memory, next to the resource.
+ */
 export interface FenceVerifier {
   /**
    * Accepts and records the token, or fails with `StaleToken`. Synchronous: call it in the same turn as the use of the
    * resource, or while nothing else can use it. Fails with `InvalidInput` if the token is not a safe integer, and with
    * `LimitExceeded` if there are too many resources.
+   *
+   * - Conflicts: refuses a writer after a later writer or reader, and a reader after a later writer.
+   * - Cost: 1 look-up in a map.
    */
   readonly admit: (resource: string, use: Use, token: number) => Effect.Effect<void, StaleToken | StoreError.StoreError>
-  /** Returns the greatest tokens seen, by resource. */
+  /**
+   * Returns the greatest tokens seen, by resource.
+   *
+   * - Conflicts: none.
+   * - Cost: no round trip.
+   */
   readonly seen: Effect.Effect<ReadonlyMap<string, Maxima>>
 }
 

@@ -51,7 +51,11 @@ export class LockError extends Schema.TaggedError<LockError>()("LockError", {
 /** A path of the default tree. `"/a/b"` and `["a", "b"]` are the same path; `"/"` and `[]` are the root. */
 export type Path = string | ReadonlyArray<Part>
 
-/** A lock of any kind that is held until its scope closes. */
+/**
+ * A lock of any kind that is held until its scope closes.
+ *
+ * - Errors: `LockError` with the reason `LockLost`, and those of the work.
+ */
 export interface Hold<out R = never> {
   /**
    * Fencing token, greater than that of every lock that this one waited for. Pass it to resources outside of Weft and
@@ -61,18 +65,34 @@ export interface Hold<out R = never> {
   /**
    * Runs work under the lock. Its transactions check that the lock is still held, and losing the lock interrupts it.
    * Work in the scope that runs without `guard` is not checked. Fails with `LockLost` after the release.
+   *
+   * - Conflicts: a transaction of the work can't commit once the lock is lost.
+   * - Cost: 1 more read in each transaction of the work.
    */
   readonly guard: <A, E, R2>(self: Effect.Effect<A, E, R2>) => Effect.Effect<A, E | LockError, R | R2>
 }
 
-/** A lock on paths that is held until its scope closes. */
+/**
+ * A lock on paths that is held until its scope closes.
+ *
+ * - Errors: `LockError` with the reason `LockLost` after the lock was lost or released, and `StoreError` as for
+ *   `AnyLock`.
+ */
 export interface Held<in P = Path, out R = never> extends Hold<R> {
   /**
    * Extends the lock. Waits for conflicting locks that are already held, but goes ahead of requests that are still
    * waiting. If two holders upgrade the same path, the second fails with `Deadlock`.
+   *
+   * - Conflicts: holders of locks that exclude the new claims.
+   * - Cost: 2 commits.
    */
   readonly upgrade: (claims: Claims<P>) => Effect.Effect<void, LockError | StoreError, R>
-  /** Reduces the lock to these paths. They must be covered by what is held. */
+  /**
+   * Reduces the lock to these paths. They must be covered by what is held.
+   *
+   * - Conflicts: none. Requests that waited for the released paths go on.
+   * - Cost: 1 commit.
+   */
   readonly downgrade: (claims: Claims<P>) => Effect.Effect<void, LockError | StoreError, R>
 }
 
@@ -89,25 +109,57 @@ export interface RequestOptions {
   readonly owner?: string | undefined
 }
 
-/** A lock of any kind. It can be used any number of times. */
+/**
+ * A lock of any kind. It can be used any number of times.
+ *
+ * Costs are those in a store. A lock of `LocalLock` needs no round trip.
+ *
+ * - Errors: `LockError`, with the reasons `LockLost`, `Deadlock`, `AlreadyHeld`, and `LockTimeout` if the request has a
+ *   `timeout`. `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   refuses, and `InvalidInput` for a bad argument. `LimitExceeded` if more than `maxWaiters` requests wait.
+ */
 export interface AnyLock<out R = never> {
   /**
    * Waits for the lock, runs the work, then releases the lock even if the work fails or is interrupted. The work may
    * take further locks; a cycle of waits fails with `Deadlock`. Locks are not re-entrant: a request that conflicts with
    * a lock of its own caller fails with `AlreadyHeld`. Fibers that were forked under a lock count as the same caller.
+   * Returns the result of the work.
+   *
+   * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
+   * - Cost: for a free lock, 1 commit to take it and 1 to release it. Each transaction of the work has 1 more read.
+   *   Waiting costs no polling.
    */
   readonly withLock: <A, E, R2>(self: Effect.Effect<A, E, R2>) => Effect.Effect<A, E | LockError | StoreError, R | R2>
-  /** Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it. */
+  /**
+   * Runs the work if the lock is free now, else returns `None`, also if the caller itself holds it.
+   *
+   * - Conflicts: returns `None` instead of waiting.
+   * - Cost: as `withLock` for a free lock.
+   */
   readonly withLockIfFree: <A, E, R2>(
     self: Effect.Effect<A, E, R2>
   ) => Effect.Effect<Option.Option<A>, E | LockError | StoreError, R | R2>
-  /** Holds the lock until the scope closes. Meanwhile it counts as held by the fiber that took it, in this scope. */
+  /**
+   * Holds the lock until the scope closes. Meanwhile it counts as held by the fiber that took it, in this scope.
+   *
+   * - Conflicts: as `withLock`.
+   * - Cost: as `withLock`. Only work under `guard` has the extra read.
+   */
   readonly scoped: Effect.Effect<Hold<R>, LockError | StoreError, R | Scope.Scope>
 }
 
-/** A lock on paths. */
+/**
+ * A lock on paths.
+ *
+ * - Errors: those of `AnyLock`.
+ */
 export interface Lock<in P = Path, out R = never> extends AnyLock<R> {
-  /** Holds the lock until the scope closes. */
+  /**
+   * Holds the lock until the scope closes.
+   *
+   * - Conflicts: as `withLock`.
+   * - Cost: a free lock on a path of depth d costs d ranges and d + 1 writes, and as many deletions to release it.
+   */
   readonly scoped: Effect.Effect<Held<P, R>, LockError | StoreError, R | Scope.Scope>
 }
 
@@ -121,13 +173,30 @@ export interface LockStatus {
   readonly stamp: number
 }
 
-/** A tree of locks, in a store or in one process. */
+/**
+ * A tree of locks, in a store or in one process.
+ *
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   refuses, and `InvalidInput` for a bad argument.
+ */
 export interface Tree<in P = Path, out R = never> {
   readonly name: string
+  /**
+   * Makes a shared lock on these paths and everything below them. It excludes write locks above, on and below them.
+   */
   readonly read: (...paths: readonly [P, ...Array<P>]) => Lock<P, R>
+  /**
+   * Makes an exclusive lock on these paths and everything below them. It excludes all locks above, on and below them.
+   */
   readonly write: (...paths: readonly [P, ...Array<P>]) => Lock<P, R>
+  /** Makes a lock on several paths, shared or exclusive, which are all locked at once. */
   readonly request: (claims: Claims<P>, options?: RequestOptions) => Lock<P, R>
-  /** Returns all holders and waiters, in path order. */
+  /**
+   * Returns all holders and waiters, in path order.
+   *
+   * - Conflicts: none with the locks, which it only reads.
+   * - Cost: reads every request of the tree.
+   */
   readonly status: Effect.Effect<ReadonlyArray<LockStatus>, StoreError, R>
 }
 

@@ -55,7 +55,13 @@ export interface Options<P, Id = Store> {
 export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P, Id> = {}): Lock.Tree<P, Id> =>
   withLockDescription(new StoreTree(name, options), { ...options, kind: "tree", name, store: options.store ?? Store })
 
-/** Returns the names of all trees in which somebody holds or waits for a lock. Reads one cell for each. */
+/**
+ * Returns the names of all trees in which somebody holds or waits for a lock.
+ *
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses.
+ * - Conflicts: none with the locks, which it only reads.
+ * - Cost: 1 read per tree.
+ */
 export const names = <Id = Store>(options: { readonly store?: StoreKey<Id> | undefined } = {}) =>
   outsideLocks(
     // Without a store among the options, Id is Store.

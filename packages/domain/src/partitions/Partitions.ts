@@ -48,7 +48,13 @@ export interface Partitions<out E> {
   readonly relay: Relay<E>
 }
 
-/** The class that `Service` makes. `E` and `R` are those of the backends. */
+/**
+ * The class that `Service` makes. `E` and `R` are those of the backends.
+ *
+ * - Errors: those of the backends and of the work that you pass, and `StoreError`: `Unavailable` if a partition does
+ *   not answer.
+ * - Conflicts: none between partitions. No transaction spans two of them.
+ */
 export interface PartitionsClass<in out Self, Id extends string, in out E, in out R> extends Context.ServiceClass<
   Self,
   Id,
@@ -58,27 +64,46 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
   /**
    * Opens all partitions. Fails with `InvalidInput` if a store has another count or index, belongs to another set, or is
    * empty though the others are in use. After the first start, it succeeds while some partitions don't answer.
+   *
+   * - Cost: opens `count` stores.
    */
   readonly layer: Layer.Layer<Self, E | StoreError, R>
-  /** The store of the partition that has a key. Fails with `InvalidInput` for anything that is no `PartitionKey`. */
+  /**
+   * The store of the partition that has a key. Fails with `InvalidInput` for anything that is no `PartitionKey`.
+   *
+   * - Cost: 1 hash, and no round trip once the partition is open.
+   */
   readonly get: (key: PartitionKey) => Layer.Layer<Store, E | StoreError, Self>
-  /** The store of the partition with this index, for a backup or a migration. */
+  /**
+   * The store of the partition with this index, for a backup or a migration.
+   *
+   * - Errors: `InvalidInput` unless the index is from 0 to `count - 1`.
+   * - Cost: no round trip once the partition is open.
+   */
   readonly at: (index: number) => Layer.Layer<Store, E | StoreError, Self>
   /**
    * Runs an effect in every partition at the same time, and returns the results by index. This is no snapshot: each
    * partition is read at a moment of its own. If one fails, the others are interrupted, and what they have committed stays.
+   *
+   * - Cost: runs the effect `count` times.
    */
   readonly all: <A, X, R2>(
     self: Effect.Effect<A, X, R2>
   ) => Effect.Effect<ReadonlyArray<A>, X | E | StoreError, Self | Exclude<R2, Store>>
-  /** Runs a stream in every partition, and merges them. Only the elements of one partition keep their order. */
+  /**
+   * Runs a stream in every partition, and merges them. Only the elements of one partition keep their order.
+   *
+   * - Cost: runs `count` streams at once.
+   */
   readonly merge: <A, X, R2>(
     self: Stream.Stream<A, X, R2>
   ) => Stream.Stream<A, X | E | StoreError, Self | Exclude<R2, Store>>
   /**
    * Adds a job in the partition of `key`, exactly once, if the present transaction commits. The job arrives a few round
-   * trips later, in no particular order. If this process dies first, a `worker` brings it there within 5 seconds. Reads
-   * nothing. Fails with `InvalidInput` unless the present store is one of the partitions.
+   * trips later, in no particular order. If this process dies first, a `worker` brings it there within 5 seconds. Fails
+   * with `InvalidInput` unless the present store is one of the partitions.
+   *
+   * - Cost: no read. The job is stored in the present partition, added in the other one, and then removed here.
    */
   readonly send: <A, B, R2>(
     jobs: DJobs<A, B, R2>,
@@ -88,6 +113,8 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
   /**
    * Runs the jobs of a queue in all partitions, as `DJobs.worker` does in one. `concurrency` is one limit for all, and busy
    * partitions take turns. A handler has the store of its job's partition. The queue's own limits hold in each partition.
+   *
+   * - Cost: a worker in each partition.
    */
   readonly worker: <A, B, R2, X, R3>(
     jobs: DJobs<A, B, R2>,

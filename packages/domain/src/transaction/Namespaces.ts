@@ -27,7 +27,13 @@ export interface Options<K, E, R> {
   readonly store?: StoreOptions | undefined
 }
 
-/** Makes the base class of a service that opens one store per name. */
+/**
+ * Makes the base class of a service that opens one store per name. `get(name)` is the Layer of that store.
+ *
+ * - Errors: `get` fails as the namespace's backend does when it opens.
+ * - Conflicts: none between namespaces. No transaction spans two of them.
+ * - Cost: each open namespace is a store with its own caches.
+ */
 export const Service =
   <Self>() =>
   <const Id extends string, K, E, R>(

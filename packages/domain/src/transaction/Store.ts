@@ -61,29 +61,51 @@ export type Contents<C> = {
 type ReadableServices<C> =
   ReadableEffect<C[keyof C]> extends infer Eff ? (Eff extends Effect.Effect<any, any, infer R> ? R : never) : never
 
-/** The static members of every store class. */
+/**
+ * The static members of every store class.
+ *
+ * - Errors: `StoreError`, with the reasons `Unavailable`, `Overloaded` and `Denied` if the store does not answer or
+ *   refuses.
+ */
 export interface StoreStatics<Id> {
   /**
    * Opens a store on a backend. The same backend Layer gives the same store Layer, so everything below one
    * `Effect.provide` shares one store. Two calls of `Effect.provide` beside each other open two.
+   *
+   * - Errors: those of the backend's Layer.
+   * - Cost: opens the backend. Collections are opened at their first operation.
    */
   readonly layer: <E, R>(backend: Layer.Layer<Backend, E, R>, options?: StoreOptions) => Layer.Layer<Id, E, R>
   /**
    * A store in memory, for everything below one `Effect.provide`. Its data is lost when that ends. The next one begins
    * with an empty store.
+   *
+   * - Cost: all data is in the heap of this process.
    */
   readonly layerMemory: Layer.Layer<Id>
   /**
    * Returns the outcome of a commit that failed with `CommitUnknown`. The result is final: an id that the store has
    * never seen is rejected from then on.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 round trip.
    */
   readonly outcome: (id: CommitId) => Effect.Effect<Outcome, StoreError, Id>
   /**
    * Streams commits in order. If the store has forgotten some of them, the stream says so with a gap. Ends only by
    * failure or interruption.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed.
    */
   readonly changes: (options?: ChangesOptions) => Stream.Stream<Change, StoreError, Id>
-  /** Reads several collections at one version, in one transaction. */
+  /**
+   * Reads several collections at one version, in one transaction. Returns their contents under the same names.
+   *
+   * - Errors: also those of the collections, such as `Undecodable`.
+   * - Conflicts: writers of any of these collections.
+   * - Cost: reads all of them into memory.
+   */
   readonly snapshot: <const C extends Readonly<Record<string, unknown>>>(
     collections: C & { readonly [K in keyof C]: Readable<any, any> }
   ) => Effect.Effect<Contents<C>, StoreError, Id | Needs<ReadableServices<C>, Id>>
@@ -91,6 +113,10 @@ export interface StoreStatics<Id> {
    * Runs an effect as a transaction while all other writers wait, including those of other processes. They wait for at
    * most about ten times `priorityLeaseMillis`. After that the transaction competes with them as usual. Use it for
    * maintenance only.
+   *
+   * - Errors: as `Tx.transact`.
+   * - Conflicts: none while the others wait.
+   * - Cost: that of the transaction, and round trips to stop the others and let them go on.
    */
   readonly runLocked: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E | StoreError, Id | Needs<R, Id>>
 }
@@ -128,17 +154,17 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
 export class Store extends Context.Service<Store, StoreShape>()("@weft/Store/default") {
   private static readonly statics: StoreStatics<Store> = statics<Store>(() => Store)
 
-  /** See `StoreStatics`. */
+  /** See {@link StoreStatics.layer}. */
   static readonly layer: StoreStatics<Store>["layer"] = Store.statics.layer
-  /** See `StoreStatics`. */
+  /** See {@link StoreStatics.layerMemory}. */
   static readonly layerMemory: StoreStatics<Store>["layerMemory"] = Store.statics.layerMemory
-  /** See `StoreStatics`. */
+  /** See {@link StoreStatics.outcome}. */
   static readonly outcome: StoreStatics<Store>["outcome"] = Store.statics.outcome
-  /** See `StoreStatics`. */
+  /** See {@link StoreStatics.changes}. */
   static readonly changes: StoreStatics<Store>["changes"] = Store.statics.changes
-  /** See `StoreStatics`. */
+  /** See {@link StoreStatics.snapshot}. */
   static readonly snapshot: StoreStatics<Store>["snapshot"] = Store.statics.snapshot
-  /** See `StoreStatics`. */
+  /** See {@link StoreStatics.runLocked}. */
   static readonly runLocked: StoreStatics<Store>["runLocked"] = Store.statics.runLocked
 
   /**

@@ -71,6 +71,12 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  * Nested transactions may run concurrently (`Effect.forEach` with `concurrency`, `Effect.race`). Each sees the writes
  * of the others only after they have ended. Its body may run again if another one has changed what it read. In a race,
  * wrap each side in `transact`, so that the loser leaves no writes.
+ *
+ * - Errors: those of the effect, and `StoreError`. After `CommitUnknown`, ask `Store.outcome`. After every other error,
+ *   nothing was written.
+ * - Conflicts: commits that change what the effect has read. Then it runs again, until it commits.
+ * - Cost: the reads of the effect, and 1 commit if it writes. Transactions of a process share their round trips to
+ *   commit.
  */
 export const transact = <A, E, R>(
   self: Effect.Effect<A, E, R>
@@ -78,7 +84,14 @@ export const transact = <A, E, R>(
 
 const noOptions = {}
 
-/** Runs a transaction with options. In a nested transaction they have no effect, but their errors stay in the type. */
+/**
+ * Runs a transaction with options. In a nested transaction they have no effect, but their errors stay in the type.
+ *
+ * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was
+ *   written then.
+ * - Conflicts: as `transact`.
+ * - Cost: as `transact`.
+ */
 export const transactWith: {
   <const O extends Options>(
     options: O
@@ -100,6 +113,10 @@ export const transactWith: {
  * const { value, version } = yield* Tx.versioned(users.entries())
  * const later = users.changes({ from: version })
  * ```
+ *
+ * - Errors: as `transactWith`.
+ * - Conflicts: as `transact`.
+ * - Cost: as `transact`.
  */
 export const versioned = <A, E, R, const O extends Options = {}>(
   self: Effect.Effect<A, E, R>,
@@ -140,11 +157,15 @@ export interface LiveOptions<A, Id = Store> {
  *
  * Each result is of one state of the store, and none is older than the one before. The body runs again only when
  * something that it read has changed or expired, and only when the consumer asks for the next result. So a slow consumer
- * gets the newest result, and misses those in between. While it waits, a query costs commits of other keys O(log n)
- * for n live queries.
+ * gets the newest result, and misses those in between.
  *
  * The stream fails if the body does. It fails with `InvalidInput` if the body writes, and nothing is written. After its
  * first result it outlasts an outage of the store. Can't run inside another transaction.
+ *
+ * - Errors: those of the body, and `StoreError` as for `transact`.
+ * - Conflicts: none for others, because it only reads.
+ * - Cost: the reads of the body for each run. While it waits, it costs commits of other keys O(log n) for n live
+ *   queries.
  */
 export const live = <A, E, R, Id = Store>(
   self: Effect.Effect<A, E, R>,
@@ -192,6 +213,10 @@ type EffR<Eff> = [Eff] extends [never] ? never : [Eff] extends [Effect.Effect<in
  * `const signUp = Tx.fn("signUp")(function*(user: User) { ... })`.
  *
  * Functions after the body get the whole transaction: `Tx.fn("signUp")(body, Effect.retry({ times: 3 }))`.
+ *
+ * - Errors: each call fails as `transactWith` does.
+ * - Conflicts: as `transact`.
+ * - Cost: as `transact`, for each call.
  */
 export const fn: {
   (name: string): Fn<{}>
@@ -215,18 +240,30 @@ export const fn: {
  *
  * `retry` never returns, and catching its cause doesn't prevent the wait. In a forked fiber it only fails that fiber.
  * So `Effect.race(a.take, b.take)` takes from `b` while `a` is empty, and waits when both are empty.
+ *
+ * - Conflicts: none while it waits. The writes of the attempt are dropped.
+ * - Cost: no polling. Each change of what it has read costs another attempt.
  */
 export const retry: Effect.Effect<never, never, Transaction> = Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
   current(fiber).addWaitingFiber(fiber)
   return retryExit
 })
 
-/** Continues if the condition is true, otherwise calls `retry`. */
+/**
+ * Continues if the condition is true, otherwise calls `retry`.
+ *
+ * - Conflicts: as `retry`.
+ * - Cost: nothing if the condition is true, otherwise as `retry`.
+ */
 export const check = (condition: boolean): Effect.Effect<void, never, Transaction> => (condition ? Effect.void : retry)
 
 /**
  * Runs `that` if `self` calls `retry`, and drops the writes of `self`. If both retry, the transaction waits for a
  * change of anything that either has read. Each runs as a nested transaction.
+ *
+ * - Errors: those of the side that ran.
+ * - Conflicts: writers of what either side has read, also of a side that retried.
+ * - Cost: the reads of each side that ran, and no commit of its own.
  */
 export const orElse: {
   <B, E2, R2>(
@@ -245,6 +282,9 @@ export const orElse: {
 /**
  * Runs an effect once after the transaction has committed, before the caller gets the result. It does not run if the
  * transaction does not commit. If it dies, the defect is logged and the commit remains.
+ *
+ * - Conflicts: none, the effect runs after the transaction.
+ * - Cost: the caller waits for the effect.
  */
 export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Effect<void, never, R | Transaction> =>
   Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
@@ -255,7 +295,12 @@ export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Ef
     return Effect.void
   })
 
-/** Returns the number of this attempt, counted from 1, and why the previous one ended. */
+/**
+ * Returns the number of this attempt, counted from 1, and why the previous one ended.
+ *
+ * - Conflicts: none.
+ * - Cost: no read.
+ */
 export const attempt: Effect.Effect<
   { readonly number: number; readonly reason: "conflict" | "retry" | undefined },
   never,

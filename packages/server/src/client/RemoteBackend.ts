@@ -55,10 +55,22 @@ export interface Options {
   readonly headers?: Readonly<Record<string, string>> | undefined
 }
 
-/** Opens the remote store. Fails with a `StoreError` if the server does not answer or speaks another protocol. */
+/**
+ * Opens the remote store, over any protocol of `effect/rpc`.
+ *
+ * - Errors: `Unavailable` if the server does not answer or serves no store. `Denied` if it refuses the caller, or has
+ *   no protocol in common with it.
+ * - Cost: 1 round trip to open. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
+ */
 export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError.StoreError, RpcClient.Protocol> =>
   Layer.effect(Backend, make(options))
 
+/**
+ * Opens the remote store until the scope closes.
+ *
+ * - Errors: as `layer`.
+ * - Cost: as `layer`.
+ */
 export const make = Effect.fnUntraced(function* (options: Options = {}) {
   yield* checkFormat
   yield* checkFailover(options.failoverMillis)

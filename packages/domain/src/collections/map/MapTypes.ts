@@ -46,32 +46,81 @@ export interface Page<out A> {
  *
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store. With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   decode fails with `Undecodable`, unless the operation says otherwise. A write fails with `NotUnique` if another
+ *   entry has its key in a unique index.
  */
 export interface DMap<in out K, in out V, out R = Store> {
   readonly name: string
-  /** Returns the value, or `None` if it is absent or expired. One read. */
+  /**
+   * Returns the value, or `None` if it is absent or expired.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read.
+   */
   readonly get: (key: K) => Effect.Effect<Option.Option<V>, StoreError, R>
-  /** Like `get` for each of the keys, in their order, at one version and in one round trip. */
+  /**
+   * Like `get` for each of the keys, in their order, at one version and in one round trip.
+   *
+   * - Conflicts: writers of the keys.
+   * - Cost: 1 read per key.
+   */
   readonly getMany: (keys: Iterable<K>) => Effect.Effect<ReadonlyArray<Option.Option<V>>, StoreError, R>
-  /** Whether the key is there. Does not decode the value. One read. */
+  /**
+   * Whether the key is there. Does not decode the value.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read.
+   */
   readonly has: (key: K) => Effect.Effect<boolean, StoreError, R>
-  /** Returns the value and the version of its commit, which `compareAndSet` expects. */
+  /**
+   * Returns the value and the version of its commit, which `compareAndSet` expects.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read.
+   */
   readonly getVersioned: (key: K) => Effect.Effect<Option.Option<Versioned<V>>, StoreError, R>
   /**
-   * Sets a value. If it does not fit its Schema, fails with `InvalidInput` and writes nothing. It reads nothing from a
-   * file or a server, so it costs no round trip before the commit, and conflicts with no other writer. With an index
-   * or a time to live it reads the entry.
+   * Sets a value.
+   *
+   * - Errors: `InvalidInput` if the value does not fit its Schema.
+   * - Conflicts: none, the later commit wins. With an index or a time to live, writers of the key.
+   * - Cost: 1 write, and no round trip before the commit. With an index or a time to live, also 1 read.
    */
   readonly set: (key: K, value: V, options?: SetOptions) => Effect.Effect<void, StoreError, R>
-  /** Like `set`, and returns the previous value, or `None` if there was none or this process cannot read it. One read. */
+  /**
+   * Like `set`, and returns the previous value, or `None` if there was none or this process cannot read it.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read, 1 write. A new key also adds to the size.
+   */
   readonly getAndSet: (key: K, value: V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
-  /** Sets all entries or none, like `set`. If a key occurs twice, its last entry counts. */
+  /**
+   * Sets all entries or none, like `set`. If a key occurs twice, its last entry counts.
+   *
+   * - Conflicts: as `set`, for each key.
+   * - Cost: 1 write per key. With an index or a time to live, also 1 read per key.
+   */
   readonly setMany: (entries: Iterable<readonly [K, V]>, options?: SetOptions) => Effect.Effect<void, StoreError, R>
-  /** Returns the value of a key. If there is none, sets the given one and returns it. */
+  /**
+   * Returns the value of a key. If there is none, sets the given one and returns it.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read, at most 1 write.
+   */
   readonly getOrSet: (key: K, value: () => V, options?: SetOptions) => Effect.Effect<V, StoreError, R>
   /**
    * Sets the value only if its version is `expected` (`"empty"`: absent or expired). Returns whether it did. The
    * version is as of the start of the transaction.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read, at most 1 write.
    */
   readonly compareAndSet: (
     key: K,
@@ -82,43 +131,105 @@ export interface DMap<in out K, in out V, out R = Store> {
   /**
    * Removes a key and returns its value, or `None` if there was none or this process cannot read it. To remove only
    * what you can read, call `get` first in the same transaction.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read, 1 write, 1 addition to the size.
    */
   readonly remove: (key: K) => Effect.Effect<Option.Option<V>, StoreError, R>
-  /** Removes keys, including those whose values this process cannot read. Returns how many there were. */
+  /**
+   * Removes keys, including those whose values this process cannot read. Returns how many there were.
+   *
+   * - Conflicts: writers of the keys.
+   * - Cost: as `remove` for each key, with all reads in one round trip.
+   */
   readonly removeMany: (keys: Iterable<K>) => Effect.Effect<number, StoreError, R>
   /**
    * Replaces an existing value by `f` of it and returns the previous one. Keeps its expiry time unless `options` has a
-   * time to live.
+   * time to live. Returns `None` and writes nothing if the key is absent.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read, 1 write.
    */
   readonly modify: (key: K, f: (value: V) => V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
    * Calls `f` with the current value, then sets the result (`Some`) or removes the key (`None`). Keeps the expiry time
    * as `modify` does.
+   *
+   * - Conflicts: writers of the key.
+   * - Cost: 1 read, 1 write.
    */
   readonly modifyAt: (
     key: K,
     f: (value: Option.Option<V>) => Option.Option<V>,
     options?: SetOptions
   ) => Effect.Effect<void, StoreError, R>
-  /** Returns the entries in key order. Later changes do not affect the result. */
+  /**
+   * Returns the entries in key order. Later changes do not affect the result.
+   *
+   * - Conflicts: writers in the range, up to the last key returned.
+   * - Cost: 1 range, with all its entries in memory.
+   */
   readonly entries: (range?: Range<K>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
-  /** Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure. */
+  /**
+   * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure.
+   *
+   * - Conflicts: writers in the range, up to the last key returned.
+   * - Cost: 1 range, with all its entries in memory.
+   */
   readonly results: (
     range?: Range<K>
   ) => Effect.Effect<ReadonlyArray<readonly [K, Result.Result<V, StoreError>]>, StoreError, R>
   /**
    * Returns one page of entries in key order. While others write, paging returns each entry once that is there all the
-   * time. Fails with `InvalidInput` for a cursor of another map. Reads `limit` + 1 entries.
+   * time.
+   *
+   * - Errors: `InvalidInput` for a cursor of another map.
+   * - Conflicts: writers within the page, up to the next entry.
+   * - Cost: 1 range of `limit` + 1 entries.
    */
   readonly page: (options: PageOptions<K>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
+  /**
+   * Returns the keys in order. Does not decode the values.
+   *
+   * - Conflicts: writers in the range, up to the last key returned.
+   * - Cost: 1 range, as for `entries`.
+   */
   readonly keys: (range?: Range<K>) => Effect.Effect<ReadonlyArray<K>, StoreError, R>
+  /**
+   * Returns the values in key order.
+   *
+   * - Conflicts: writers in the range, up to the last key returned.
+   * - Cost: 1 range, with all its entries in memory.
+   */
   readonly values: (range?: Range<K>) => Effect.Effect<ReadonlyArray<V>, StoreError, R>
-  /** Returns the entry with the lowest key of the range, or the highest if `reverse` is set. */
+  /**
+   * Returns the entry with the lowest key of the range, or the highest if `reverse` is set. Returns `None` if the range
+   * is empty.
+   *
+   * - Conflicts: writers in the range, up to the last key returned.
+   * - Cost: 1 range of 1 entry.
+   */
   readonly first: (range?: Range<K>) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
-  /** Removes the first entry and returns it. */
+  /**
+   * Removes the entry that `first` finds, and returns it. Returns `None` if the range is empty, and does not wait.
+   *
+   * - Conflicts: writers in the range, up to the last key returned.
+   * - Cost: 1 range of 1 entry, 1 write, 1 addition to the size.
+   */
   readonly takeFirst: (range?: Range<K>) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
-  /** Returns the number of keys. One read, and one more for each expired item that is not deleted yet. */
+  /**
+   * Returns the number of keys.
+   *
+   * - Conflicts: added and removed keys, but not updates.
+   * - Cost: 1 read, and 1 for each expired entry that is not deleted yet.
+   */
   readonly size: Effect.Effect<number, StoreError, R>
+  /**
+   * Returns whether the map has no entry.
+   *
+   * - Conflicts: writers up to the first key.
+   * - Cost: 1 range of 1 entry.
+   */
   readonly isEmpty: Effect.Effect<boolean, StoreError, R>
   /**
    * Removes everything. Inside a transaction this is one step. It fails with `LimitExceeded` if there are more keys
@@ -126,23 +237,40 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * Outside a transaction, a map of more than 1,024 items is cleared in many short transactions, in key order. Others
    * may see it partly cleared. Entries that they add behind the current position remain.
+   *
+   * - Conflicts: none. In steps, writers of the keys that a step removes.
+   * - Cost: 1 read, 3 range deletions, and more for indexes. In steps, it reads every entry.
    */
   readonly clear: Effect.Effect<void, StoreError, R>
   /**
    * Deletes up to `limit` (256) expired items and returns how many. You need not call it: the store deletes them soon
    * after their expiry time.
+   *
+   * - Conflicts: writers of the expired entries.
+   * - Cost: 2 writes per entry.
    */
   readonly evictExpired: (limit?: number) => Effect.Effect<number, StoreError, R>
   /**
    * Streams the entries in key order, all of one version, whatever others write meanwhile. For maps that are too large
    * for `entries`. It joins no transaction. Needs memory for about 1,000 entries.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 range per page. It also reads the changes that commit meanwhile.
    */
   readonly stream: (range?: Bounds<K>) => Stream.Stream<readonly [K, V], StoreError, R>
-  /** Streams every change in commit order, from now on or after a version. */
+  /**
+   * Streams every change in commit order, from now on or after a version.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
+   */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<K, V>, StoreError, R>
   /**
    * Streams a `Snapshot` of the entries in a range, by default all, then every change in it. After a gap in the changes,
    * it begins again with another snapshot. So you can keep a copy with two cases: replace everything, and apply one change.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: reads the range for each snapshot, and follows the store's change feed.
    */
   readonly follow: (range?: Bounds<K>) => Stream.Stream<Changes.Followed<K, V>, StoreError, R>
 }
@@ -180,22 +308,38 @@ export interface IndexOptions<S extends Schema.Constraint, K, V> {
  * Finds the entries of a map by something that their values contain. Entries with equal index keys are in the order of
  * their own keys.
  *
- * A read never misses an entry. It fails with `Undecodable` if this process cannot index an entry that may belong to the
- * result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not built
- * yet, the read builds it first. For a user who may only read, it then fails with `Denied`.
+ * A read never misses an entry. It fails with `Undecodable` if this process cannot index an entry that may belong to
+ * the result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not
+ * built yet, the read builds it first. For a user who may only read, it then fails with `Denied`.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store. A read first indexes the entries that processes without this index have changed.
+ *
+ * - Errors: those of `DMap`, and the ones above.
  */
 export interface MapIndex<in out I, in out K, in out V, out R = Store> {
-  /** Returns the entries with this index key. At most one if the index is unique, and always was. */
+  /**
+   * Returns the entries with this index key. At most one if the index is unique, and always was.
+   *
+   * - Conflicts: writers that add or remove this index key, and writers of the entries returned.
+   * - Cost: 1 range, and 1 read per entry.
+   */
   readonly get: (key: I) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
    * Returns entries in the order of their index keys. An entry with several of them occurs several times. `after` skips
    * all entries with that index key, so use `page` to read in parts.
+   *
+   * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
+   * - Cost: 1 range, and 1 read per entry.
    */
   readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
    * Returns the entries like `entries`, but if this process cannot read a value, only that value is a failure. Those
    * whose index keys are unknown for this reason come last, whatever the bounds and the limit. For one index key, pass
    * it as `from` and `through`.
+   *
+   * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
+   * - Cost: 1 range, and 1 read per entry.
    */
   readonly results: (
     range?: Range<I>
@@ -203,13 +347,19 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
   /**
    * Returns one page of `entries`. A page may end among equal index keys. While others write, paging returns each entry
    * once for each index key that it has all the time. Fails with `InvalidInput` for a cursor of another index, or from
-   * before a change that built this one anew. Reads `limit` + 1 entries.
+   * before a change that built this one anew.
+   *
+   * - Conflicts: as `entries`, for the page and the next entry.
+   * - Cost: reads `limit` + 1 entries.
    */
   readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
   /**
    * Streams a `Snapshot` of the entries with an index key in a range, each once, then how they change. An entry that
    * enters the range is `Added`. One that leaves it or expires is `Deleted`. A slow consumer gets one difference for
-   * several commits. It is a live query, so each change within the range costs a read of the whole range.
+   * several commits.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: it is a live query, so each change within the range costs a read of the whole range.
    */
   readonly follow: (range?: Range<I>) => Stream.Stream<Changes.Snapshot<K, V> | Changes.Difference<K, V>, StoreError, R>
 }

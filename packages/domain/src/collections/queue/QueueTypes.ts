@@ -94,6 +94,14 @@ export interface Undelivered<out A> {
  *
  * If you interrupt a take, a poll or a stream, no item is lost. An item whose commit was in flight goes back to its
  * position.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has happened once or not at all. A take of more than 10,000 items is
+ *   `InvalidInput`. Takes skip items that this process can't read.
  */
 export interface DQueue<in out A, out R = Store> {
   readonly name: string
@@ -103,13 +111,22 @@ export interface DQueue<in out A, out R = Store> {
    *
    * If you interrupt it, the item may or may not have been added. For a time limit, use `Tx.transactWith({ timeout })`,
    * which never interrupts a commit in flight.
+   *
+   * - Conflicts: none if the queue is unbounded. Otherwise writers of one of its 16 capacity counters, and of more if
+   *   it is nearly full.
+   * - Cost: 1 append, 1 addition. If the queue is bounded, also 2 reads.
    */
   readonly offer: {
     (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
     /** For `Effect.forEach(values, queue.offer)`, which also passes an index. */
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
-  /** Appends an item only if there is capacity. Returns whether it did. Never waits, and never drops another item. */
+  /**
+   * Appends an item only if there is capacity. Returns whether it did. Never waits, and never drops another item.
+   *
+   * - Conflicts: as `offer`.
+   * - Cost: as `offer`.
+   */
   readonly offerIfRoom: {
     (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
     (value: A): Effect.Effect<boolean, StoreError, R>
@@ -117,48 +134,111 @@ export interface DQueue<in out A, out R = Store> {
   /**
    * Appends items in order, in one transaction. With `suspend` it waits until all fit. With `dropping` it returns those
    * that did not fit.
+   *
+   * - Errors: `InvalidInput` with `suspend`, if there are more items than the capacity.
+   * - Conflicts: as `offer`.
+   * - Cost: as `offer`, with 1 append per item.
    */
   readonly offerAll: (values: Iterable<A>, options?: OfferOptions) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
-  /** Takes the oldest item. Waits for one. */
+  /**
+   * Takes the oldest item. Waits for one.
+   *
+   * - Conflicts: other takers. While the queue is empty, also offers.
+   * - Cost: 2 ranges, 1 write, 1 addition. Takes of one process share their commits.
+   */
   readonly take: Effect.Effect<A, StoreError, R>
   /**
    * Takes exactly `count` items. Waits until there are enough. Fails with `LimitExceeded` if they are larger than
    * `requestBytes` together. The other takes return fewer items then.
+   *
+   * - Conflicts: other takers. If it finds fewer items than it asks for, also offers.
+   * - Cost: 2 ranges, and 1 write and 1 addition per item.
    */
   readonly takeN: (count: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
-  /** Takes between `min` and `max` items. Waits until there are at least `min`. */
+  /**
+   * Takes between `min` and `max` items. Waits until there are at least `min`.
+   *
+   * - Conflicts: other takers. If it finds fewer items than it asks for, also offers.
+   * - Cost: 2 ranges, and 1 write and 1 addition per item.
+   */
   readonly takeBetween: (min: number, max: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
-  /** Takes the oldest item, or returns `None` if there is none. */
+  /**
+   * Takes the oldest item, or returns `None` if there is none.
+   *
+   * - Conflicts: other takers. If the queue is empty, also offers.
+   * - Cost: 2 ranges, 1 write, 1 addition.
+   */
   readonly poll: Effect.Effect<Option.Option<A>, StoreError, R>
-  /** Takes up to `max` items without waiting. */
+  /**
+   * Takes up to `max` items without waiting.
+   *
+   * - Conflicts: other takers. If it finds fewer items than it asks for, also offers.
+   * - Cost: 2 ranges, and 1 write and 1 addition per item.
+   */
   readonly pollUpTo: (max: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
-  /** Returns the oldest item without taking it, or `None`. */
+  /**
+   * Returns the oldest item without taking it, or `None`.
+   *
+   * - Conflicts: takers. If the queue is empty, also offers.
+   * - Cost: 2 ranges of 1 item.
+   */
   readonly peek: Effect.Effect<Option.Option<A>, StoreError, R>
   /**
    * Returns the available items, oldest first, without taking them. Like `take` and `peek`, it skips items that this
    * program cannot read. They count in `size`.
+   *
+   * - Conflicts: takers. If it finds fewer than `limit` items, also offers.
+   * - Cost: 2 ranges, with all their items in memory.
    */
   readonly values: (limit?: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /**
    * Returns the number of waiting items. It includes delayed and expired items, but not those being processed. An item
    * counts until its take has ended, although `values` and `peek` may miss it a round trip earlier.
+   *
+   * - Conflicts: offers, takes and acknowledgements.
+   * - Cost: 1 range of at most 17 counters, 1 read.
    */
   readonly size: Effect.Effect<number, StoreError, R>
-  /** Whether no item is available now. */
+  /**
+   * Returns whether no item is available now.
+   *
+   * - Conflicts: as `peek`.
+   * - Cost: as `peek`.
+   */
   readonly isEmpty: Effect.Effect<boolean, StoreError, R>
-  /** Whether the queue has no capacity for another item. Always `false` if it is unbounded. */
+  /**
+   * Whether the queue has no capacity for another item. Always `false` if it is unbounded.
+   *
+   * - Conflicts: if the queue is bounded, offers, takes and acknowledgements.
+   * - Cost: 1 range of counters, or nothing if the queue is unbounded.
+   */
   readonly isFull: Effect.Effect<boolean, StoreError, R>
   /**
    * Removes all waiting items, including delayed ones. More than 1,024 items take several transactions, oldest first,
    * as in `DMap.clear`.
+   *
+   * - Errors: `LimitExceeded` inside a transaction, if there are more than `deleteRangeKeys` items.
+   * - Conflicts: writers that change the number of items being processed or dead. In steps, takers of the items of a
+   *   step.
+   * - Cost: as `size`, and a few range deletions. In steps, it reads every item.
    */
   readonly clear: Effect.Effect<void, StoreError, R>
-  /** Takes items as a stream, each in its own transaction. */
+  /**
+   * Takes items as a stream, each in its own transaction.
+   *
+   * - Conflicts: as `take`.
+   * - Cost: as `take`, for each item.
+   */
   readonly stream: Stream.Stream<A, StoreError, R>
   /**
    * Takes an item, waiting for one, and runs `handler` with it. If the handler succeeds, the item is removed
    * permanently. If it fails, the item is delivered again after `redeliverAfter`. If you interrupt it, the item is
-   * available again at once. After the last of `maxDeliveries`, it becomes a dead letter in both cases.
+   * available again at once. After the last of `maxDeliveries`, it becomes a dead letter in both cases. Returns the
+   * handler's result.
+   *
+   * - Errors: also those of the handler.
+   * - Conflicts: as `take`. The handler does not run again for a conflict.
+   * - Cost: 2 transactions, and a session for the process.
    */
   readonly process: <B, E, R2>(
     handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>
@@ -166,16 +246,25 @@ export interface DQueue<in out A, out R = Store> {
   /**
    * Takes an item until the scope closes. If the scope closes with success, the item is removed permanently. Otherwise
    * it is delivered again, as with `process`.
+   *
+   * - Conflicts: as `take`.
+   * - Cost: 2 transactions, and a session for the process.
    */
   readonly takeAcknowledged: Effect.Effect<Delivery<A>, StoreError, R | Scope.Scope>
   /**
    * Returns up to `limit` (256) items that are not due yet, earliest first. They were offered with a delay, or wait for
    * their next delivery.
+   *
+   * - Conflicts: writers of such items, up to the last one returned.
+   * - Cost: 1 range.
    */
   readonly delayed: (limit?: number) => Effect.Effect<ReadonlyArray<Undelivered<A>>, StoreError, R>
   /**
    * Returns up to `limit` (256) dead letters, oldest first. These items failed `maxDeliveries` times. For the next
    * page, pass the last stamp as `after`.
+   *
+   * - Conflicts: writers of such items, up to the last one returned.
+   * - Cost: 1 range.
    */
   readonly deadLetters: (page?: {
     readonly after?: Stamp | undefined
@@ -184,13 +273,24 @@ export interface DQueue<in out A, out R = Store> {
   /**
    * Requeues dead letters at their old positions and resets their deliveries. Takes a number (256 by default) or a list
    * of stamps. Returns how many it revived.
+   *
+   * - Conflicts: writers of these dead letters.
+   * - Cost: 1 range, or 1 per stamp. 2 writes per item.
    */
   readonly reviveDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
-  /** Deletes dead letters. Takes a number (256 by default) or a list of stamps. Returns how many it deleted. */
+  /**
+   * Deletes dead letters. Takes a number (256 by default) or a list of stamps. Returns how many it deleted.
+   *
+   * - Conflicts: writers of these dead letters.
+   * - Cost: 1 range, or 1 per stamp. 1 write per item, and additions to the counters.
+   */
   readonly clearDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
   /**
    * Streams items that become available (`Added`) and that are taken (`Deleted`), in commit order. The key is the
    * stamp. An item with a delay, or after a failed delivery, does not come back into this stream.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed, and decodes each change that it emits.
    */
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<Stamp, A>, StoreError, R>
 }
@@ -204,15 +304,37 @@ export interface PriorityOptions extends OfferOptions {
 /**
  * A queue whose items have priorities. It has all methods of `DQueue`. Items of one priority are taken in the order of
  * their offers. An item that was delayed, or waits for its next delivery, has its old position when it is due.
+ *
+ * A take also conflicts with an offer whose item comes before those that it takes.
+ *
+ * - Errors: those of `DQueue`, and `InvalidInput` for a priority that is no number.
  */
 export interface DPriorityQueue<in out A, out R = Store> extends DQueue<A, R> {
+  /**
+   * Like `DQueue.offer`, with a priority.
+   *
+   * - Conflicts: as `DQueue.offer`.
+   * - Cost: as `DQueue.offer`.
+   */
   readonly offer: {
     (value: A, options?: PriorityOptions): Effect.Effect<boolean, StoreError, R>
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
+  /**
+   * Like `DQueue.offerIfRoom`, with a priority.
+   *
+   * - Conflicts: as `DQueue.offer`.
+   * - Cost: as `DQueue.offer`.
+   */
   readonly offerIfRoom: {
     (value: A, options?: PriorityOptions): Effect.Effect<boolean, StoreError, R>
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
+  /**
+   * Like `DQueue.offerAll`, with one priority for all items.
+   *
+   * - Conflicts: as `DQueue.offer`.
+   * - Cost: as `DQueue.offerAll`.
+   */
   readonly offerAll: (values: Iterable<A>, options?: PriorityOptions) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
 }

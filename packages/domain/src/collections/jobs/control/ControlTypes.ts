@@ -22,21 +22,48 @@ export interface Limits {
   readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | null | undefined
 }
 
-/** Each of these reads and writes one cell, and holds for all processes, also for those that start later. */
+/**
+ * Each of these reads and writes one cell, and holds for all processes, also for those that start later.
+ *
+ * A change of the controls makes the next take of each worker conflict once.
+ *
+ * - Errors: those of `DJobs`.
+ */
 export interface QueueControls<out R> {
   /**
    * Pauses the queue. No job becomes active after this has committed. Active jobs go on, and so do `add` and schedules.
+   *
+   * - Conflicts: other changes of the controls.
+   * - Cost: 1 read, at most 1 write.
    */
   readonly pause: Effect.Effect<void, StoreError, R>
-  /** Ends a pause and a hold. */
+  /**
+   * Ends a pause and a hold.
+   *
+   * - Conflicts: other changes of the controls.
+   * - Cost: 1 read, at most 1 write.
+   */
   readonly resume: Effect.Effect<void, StoreError, R>
-  /** Pauses the queue for a time, for example after an HTTP 429. It does not shorten a longer hold, or end a pause. */
+  /**
+   * Pauses the queue for a time, for example after an HTTP 429. It does not shorten a longer hold, or end a pause.
+   *
+   * - Conflicts: other changes of the controls.
+   * - Cost: 1 read, at most 1 write.
+   */
   readonly hold: (duration: Duration.Input) => Effect.Effect<void, StoreError, R>
   /**
    * Replaces all limits that were set before. For one that you leave out, the option of `make` counts again. Active jobs go
    * on if they are more than `maxActive`. Fails (`InvalidInput`) unless the numbers are whole and at least 1.
+   *
+   * - Conflicts: other changes of the controls.
+   * - Cost: 1 read, at most 1 write. A rate limit adds 1 read and 1 range deletion.
    */
   readonly setLimits: (limits: Limits) => Effect.Effect<void, StoreError, R>
-  /** Returns whether the queue is paused or held, and what `setLimits` has set. */
+  /**
+   * Returns whether the queue is paused or held, and what `setLimits` has set.
+   *
+   * - Conflicts: changes of the controls.
+   * - Cost: 1 read.
+   */
   readonly controls: Effect.Effect<Controls, StoreError, R>
 }
