@@ -1,4 +1,5 @@
 /** `npm run check:conventions`: checks the few rules that oxlint has no rule for. Prints one line per violation. */
+import { incompleteDocstrings } from "./docs/docstrings.ts"
 import { type Source, sources } from "./files.ts"
 
 interface Rule {
@@ -17,7 +18,7 @@ const rules: ReadonlyArray<Rule> = [
     message: "this path or host exists only on one machine: use a relative path or a setting"
   },
   {
-    files: /^package-lock\.json$/,
+    files: /(^|\/)package-lock\.json$/,
     line: /"resolved": "https?:/,
     message: "the lock file names a registry: install with omit-lockfile-registry-resolved=true (.npmrc)"
   },
@@ -48,8 +49,21 @@ export const violations = ({ path, text }: Source): ReadonlyArray<string> => {
     )
 }
 
+/** Compares the index of `findings` with the scripts in that folder. */
+export const unlistedFindings = (all: ReadonlyArray<Source>): ReadonlyArray<string> => {
+  const index = "findings/README.md"
+  const text = all.find(({ path }) => path === index)?.text ?? ""
+  const listed = Array.from(text.matchAll(/^\| \[.+?\]\((.+?)\)/gm), ([, name]) => `findings/${name}`)
+  const scripts = all.map(({ path }) => path).filter((path) => path.startsWith("findings/") && path !== index)
+  return [
+    ...scripts.filter((path) => !listed.includes(path)).map((path) => `${index} has no row for ${path}`),
+    ...listed.filter((path) => !scripts.includes(path)).map((path) => `${index} lists ${path}, which does not exist`)
+  ]
+}
+
 if (import.meta.main) {
-  const found = sources().flatMap(violations)
+  const all = sources()
+  const found = [...all.flatMap(violations), ...all.flatMap(incompleteDocstrings), ...unlistedFindings(all)]
   console.log([...found, `${found.length} violations of the conventions`].join("\n"))
   process.exitCode = found.length === 0 ? 0 : 1
 }

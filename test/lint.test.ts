@@ -4,7 +4,8 @@ import * as Fs from "node:fs"
 import { tmpdir } from "node:os"
 import { dirname, join } from "node:path"
 import { assert, beforeAll, describe, it } from "@effect/vitest"
-import { violations } from "../scripts/conventions.ts"
+import { unlistedFindings, violations } from "../scripts/conventions.ts"
+import { incompleteDocstrings } from "../scripts/docs/docstrings.ts"
 import { root } from "../scripts/files.ts"
 
 /** A path under `packages`, in which `*` makes the name unique, and the text of that file. */
@@ -128,4 +129,36 @@ describe("conventions", () => {
   for (const [path, text] of bad) it(`rejects ${text}`, () => assert.lengthOf(violations({ path, text }), 1))
   it("accepts a cast that says why", () =>
     assert.isEmpty(violations({ path: "a.ts", text: "// Checked by the guard.\nconst a = b as any" })))
+})
+
+describe("docstrings", () => {
+  const path = "packages/domain/src/collections/DNew.ts"
+  const result = "Effect.Effect<void, StoreError>"
+  const lacks = (text: string) => incompleteDocstrings({ path, text }).map((line) => line.split("lacks: ")[1])
+  const parts = ["Returns nothing.", "- Errors: `Denied`.", "- Conflicts: none.", "- Cost: 1 read."]
+  const docstring = (lines: ReadonlyArray<string>) => `/**\n${lines.map((line) => ` * ${line}\n`).join("")} */\n`
+
+  it("names the part that is missing", () => {
+    const declared = (lines: ReadonlyArray<string>) => `${docstring(lines)}export const a = (): ${result} => b`
+    assert.isEmpty(lacks(declared(parts)))
+    assert.deepEqual(
+      parts.flatMap((_, i) => lacks(declared(parts.toSpliced(i, 1)))),
+      ["its result", "- Errors:", "- Conflicts:", "- Cost:"]
+    )
+  })
+
+  it("lets an interface state errors and conflicts, but not results and costs", () => {
+    const members = [`a: ${result}`, `b: () => ${result}`, `c: { (): ${result} }`, `d(): ${result}`, "name: string"]
+    const found = lacks(`${docstring(parts)}export interface DNew {\n${members.join("\n")}\n}`)
+    assert.deepEqual(found, Array(4).fill("its result - Cost:"))
+  })
+})
+
+it("the index of findings has a row for each script", () => {
+  const index = { path: "findings/README.md", text: "| [a](a.sh) | x |\n| [b](b.sh) | y |" }
+  const scripts = ["a", "c"].map((name) => ({ path: `findings/${name}.sh`, text: "" }))
+  assert.deepEqual(unlistedFindings([index, ...scripts]), [
+    "findings/README.md has no row for findings/c.sh",
+    "findings/README.md lists findings/b.sh, which does not exist"
+  ])
 })
