@@ -37,7 +37,7 @@ if (process.argv[1] === import.meta.filename) {
   const workers = [parts.worker(runPart, { concurrency: 16 }), sums.worker(runSum, { concurrency: 2 })]
   await Effect.all(workers, { concurrency: 2 }).pipe(
     Effect.provide(storeAt(process.argv[2]!)),
-    Effect.provideService(Sessions.Lease, "2 seconds"),
+    Effect.provideService(Sessions.Lease, "5 seconds"),
     Effect.runPromise
   )
 }

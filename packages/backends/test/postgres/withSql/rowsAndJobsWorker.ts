@@ -28,8 +28,8 @@ const run = Effect.fnUntraced(function* ({ place, transactions }: Load) {
   const body = Effect.fnUntraced(function* (name: string, fate: Fate) {
     const write = (text: string) => Effect.andThen(insert(text), jobs.add(text))
     yield* write(name)
-    if (fate === "rollback") yield* Effect.fail("rollback")
-    else if (fate === "savepoint")
+    if (fate === "rollback") return yield* Effect.fail("rollback")
+    if (fate === "savepoint")
       yield* Effect.ignore(sql.withTransaction(Effect.all([write("dropped"), sql`select 1 / 0`])))
     else if (fate === "terminated") yield* Effect.ignore(sql`select pg_terminate_backend(pg_backend_pid())`)
     else if (fate === "killed") kill()

@@ -145,7 +145,7 @@ onPostgres("PostgresTx", (on) => {
     const body = Effect.gen(function* () {
       yield* Effect.andThen(names.get("hot"), t.write("slow"))
       if ((yield* Tx.attempt).number < 3) return yield* elsewhere(t.place, names.set("hot", 0))
-      yield* Effect.andThen(Deferred.succeed(isSlow, undefined), Effect.never)
+      return yield* Effect.andThen(Deferred.succeed(isSlow, undefined), Effect.never)
     })
     const patient = storeLayer(t.place, { keyHoldMillis: 3_600_000, priorityHoldMillis: 3_600_000 })
     yield* Effect.gen(function* () {
@@ -229,7 +229,7 @@ onPostgres("PostgresTx", (on) => {
         yield* t.insert(`${i} first`)
         yield* t.sql.withTransaction(t.insert(`${i} second`))
         yield* names.set("count", count + 1)
-        if (i % 2 === 1) yield* Effect.fail("no")
+        if (i % 2 === 1) return yield* Effect.fail("no")
       })
     const branches = [0, 1, 2, 3].map((i) => Effect.ignore(Tx.transact(branch(i))))
     const others = [t.insert("outer"), t.sql.withTransaction(t.insert("nested"))]
