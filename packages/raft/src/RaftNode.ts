@@ -130,6 +130,7 @@ export interface RaftNode {
    * machine at once. `lease` saves a round trip at the leader, if `leaseDriftBound` is set. Default `readIndex`.
    */
   readonly read: (mode?: "readIndex" | "lease") => Effect.Effect<void, RaftError>
+  /** Returns the state of this node, as it sees itself. */
   readonly status: Effect.Effect<NodeStatus>
   /**
    * With the option `stepped`: handles the messages, timers and requests that wait, and applies commands. Synchronous, and

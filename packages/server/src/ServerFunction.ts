@@ -57,6 +57,11 @@ export interface Options<
 /**
  * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
  * directly, also within a transaction.
+ *
+ * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
+ *   right.
+ * - Conflicts: writers of what `run` reads. Then it runs again on the server.
+ * - Cost: 1 round trip for a client, and the transaction on the server.
  */
 export const make = <
   const F extends Schema.Struct.Fields,

@@ -50,6 +50,10 @@ export interface Options<
 /**
  * Makes a query. A user needs its name among the `functions` of `Rights.rights`, and no right to the collections that it
  * reads. Each run checks the right first, and a stream ends with `Denied` when the user loses it.
+ *
+ * - Errors: the declared `error`, or `StoreError` as for a transaction. `Denied` without the right.
+ * - Conflicts: none for others, because it only reads.
+ * - Cost: the reads of `run` on the server. `live` repeats them after each change of what it has read.
  */
 export const make = <
   const F extends Schema.Struct.Fields,

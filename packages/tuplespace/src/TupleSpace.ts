@@ -56,7 +56,7 @@ export type Notice<A> =
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all. A tuple or a template that does not fit
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all. A tuple or a template that does not fit
  *   the space is `InvalidInput`.
  */
 export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never> {

@@ -38,6 +38,9 @@ type Collections = ReadonlyArray<{ readonly name: string }>
  * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, or with `Unavailable` if the
  * store forgets the version of the export or is being restored. Then the last line, `{"end":true}`, is missing, and an
  * import fails.
+ *
+ * - Conflicts: none, it joins no transaction.
+ * - Cost: reads each cell of the collections once, and the changes that commit meanwhile.
  */
 const exportLines = <const C extends Collections>(
   collections: C
@@ -72,6 +75,9 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
  * Fails with `ImportError` at a line that is wrong, and if the last line is missing. Steps before it remain stored, so
  * check a text with `dryRun` before you `replace` something by it. Fails before it changes anything with `InvalidInput`
  * if a collection is not empty, and with `SchemaMismatch` if the store has another kind or other keys under its name.
+ *
+ * - Conflicts: writers of these collections.
+ * - Cost: writes each line's cells, in many transactions.
  */
 const importLines = <const C extends Collections, E, R>(
   collections: C,

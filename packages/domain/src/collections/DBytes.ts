@@ -38,7 +38,7 @@ export interface Part {
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all.
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all.
  */
 export interface DBytes<out R = Store> {
   readonly name: string

@@ -23,7 +23,7 @@ import { InvalidInput, make as storeError, type StoreError } from "../backend/St
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all. A number or a result that is no safe
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all. A number or a result that is no safe
  *   integer is `InvalidInput`.
  */
 export interface DCounter<out R = Store> {

@@ -46,7 +46,7 @@ export type Part<A, K extends keyof NonNullable<A>> =
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
  *   decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DDoc<in out A, out R = Store> {

@@ -36,7 +36,7 @@ export { migration, type Migration } from "./schema/SchemaRegistry.ts"
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
  *   decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DRef<in out A, out R = Store> {

@@ -35,7 +35,7 @@ import type { Item, TxView } from "../transaction/run/TxView.ts"
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
  *   decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DStruct<in out A extends object, out R = Store> {

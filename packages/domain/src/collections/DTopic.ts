@@ -110,7 +110,7 @@ export interface Subscription<out A, out R = Store> {
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all.
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all.
  */
 export interface DTopic<in out A, out R = Store> {
   readonly name: string

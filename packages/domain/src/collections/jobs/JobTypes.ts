@@ -179,7 +179,7 @@ export interface WorkerOptions {
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all.
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all.
  */
 export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown> extends QueueControls<R> {
   readonly name: string

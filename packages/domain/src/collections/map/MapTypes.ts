@@ -52,7 +52,7 @@ export interface Page<out A> {
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all. A read of a value that this process can't
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
  *   decode fails with `Undecodable`, unless the operation says otherwise. A write fails with `NotUnique` if another
  *   entry has its key in a unique index.
  */

@@ -100,7 +100,7 @@ export interface Undelivered<out A> {
  *
  * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
  *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has happened once or not at all. A take of more than 10,000 items is
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all. A take of more than 10,000 items is
  *   `InvalidInput`. Takes skip items that this process can't read.
  */
 export interface DQueue<in out A, out R = Store> {
