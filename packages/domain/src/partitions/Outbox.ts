@@ -31,6 +31,9 @@ export interface End {
   readonly store: StoreShape
 }
 
+/** Number of jobs that this process has put. Not one for each outbox, because a queue may have several handles. */
+let putCount = 0
+
 export class Outbox<A> {
   readonly #jobs: DJobs<A, any, any>
   readonly #base: Collection<A>
@@ -38,8 +41,6 @@ export class Outbox<A> {
   readonly #waiting: DMap.DMap<readonly [number, string], Uint8Array>
   /** By source. */
   readonly #receipts: DMap.DMap<number, ReadonlyArray<string>>
-  /** Number of jobs that were put. */
-  #count = 0
 
   constructor(jobs: DJobs<A, any, any>, base: Collection<A>) {
     this.#jobs = jobs
@@ -56,7 +57,7 @@ export class Outbox<A> {
       const job = base.encode(tx, value, base.items)
       checkRoomToGrow(tx, base.items, job, maxRecordBytes)
       // The time comes first, so that old jobs leave first.
-      const id = `${Math.floor(tx.nowMillis()).toString(36).padStart(9, "0")}${engine.clientId}${(this.#count++).toString(36)}`
+      const id = `${Math.floor(tx.nowMillis()).toString(36).padStart(9, "0")}${engine.clientId}${(putCount++).toString(36)}`
       return { id, bytes: job.bytes }
     })
     return Effect.flatMap(encoded, ({ bytes, id }) => this.#waiting.set([target, id], bytes))

@@ -105,3 +105,14 @@ it("a worker brings over the jobs that a sender has left behind, also more than 
       assert.deepStrictEqual([ran.length, new Set(ran).size], [600, 600])
     })
   ))
+
+it("jobs that are sent in one millisecond through different handles of a queue all arrive", () => {
+  const Shards = new Servers().partitions(2)
+  const send = (value: number) => Shards.send(DJobs.make("jobs", { value: Schema.Int }), keysOf(2)[1]!, value)
+  const test = Effect.gen(function* () {
+    yield* Effect.provide(Tx.transact(Effect.forEach([1, 2, 3], send)), Shards.at(0))
+    yield* Effect.sleep("1 minute")
+    assert.strictEqual((yield* Effect.provide(jobs.counts, Shards.at(1))).waiting, 3)
+  })
+  return simulate(Effect.provide(test, Shards.layer))
+})
