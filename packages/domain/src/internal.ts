@@ -23,7 +23,7 @@ export { beginSavepoint, endSavepoint, transactExternally } from "./transaction/
 export type { Attempt } from "./transaction/run/Attempt.ts"
 export { NamespaceMismatch } from "./transaction/run/defects.ts"
 export { type InTurn, liveQuery, readOnly } from "./transaction/run/liveQuery.ts"
-export { attemptOf } from "./transaction/run/runTransaction.ts"
+export { attemptOf, isInTransaction } from "./transaction/run/runTransaction.ts"
 export { isPauseNear, withoutYield } from "./transaction/run/withoutYield.ts"
 export { outsideTransactions } from "./transaction/run/outsideTransactions.ts"
 export * as ClientLocks from "./coordination/internal/ClientLocks.ts"

@@ -28,11 +28,10 @@ import {
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import type { Key, Stamp } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
-import { outsideTransactions, recoverAbandoned } from "@weft/domain/internal"
+import { isInTransaction, outsideTransactions, recoverAbandoned } from "@weft/domain/internal"
 import { transactWith } from "@weft/domain/Tx"
 import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
-import { Transaction } from "@weft/domain/Transaction"
 import * as Template from "./core/Template.ts"
 import type { Compiled, Match, Predicates } from "./core/Template.ts"
 import * as SpaceWatcher from "./internal/SpaceWatcher.ts"
@@ -261,7 +260,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     template: P
   ): Effect.Effect<Leased<Match<T, P>>, StoreError.StoreError, Id | Scope.Scope> =>
     Effect.flatMap(Effect.context<never>(), (context) => {
-      if (Context.getOrUndefined(context, Transaction) !== undefined) {
+      if (isInTransaction(context)) {
         return Effect.die(
           new Error(
             "A leased take can't run inside a transaction, because its steps are separate transactions. Use `take` there: the tuple goes back if the transaction fails"
@@ -395,8 +394,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     withinTransaction: (tx: TxView, compiled: Compiled, watcher: SpaceWatcher.SpaceWatcher<T>) => A
   ): Effect.Effect<A, StoreError.StoreError, any> {
     return Effect.withFiber((fiber) => {
-      if (Context.getOrUndefined(fiber.context, Transaction) !== undefined)
-        return this.readOperation("waiting", template, withinTransaction)
+      if (isInTransaction(fiber.context)) return this.readOperation("waiting", template, withinTransaction)
       const compiled = this.compileOrError(template)
       if (compiled instanceof StoreError.StoreError) return Effect.fail(compiled)
       const store: StoreShape = Context.getUnsafe(fiber.context, this.base.store)

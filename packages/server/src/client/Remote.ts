@@ -17,9 +17,8 @@ import type * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { wholeOption } from "@weft/domain/extension"
-import { NamespaceMismatch } from "@weft/domain/internal"
+import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
 import { CommitUnknown, make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
-import { Transaction } from "@weft/domain/Transaction"
 import { CallIds } from "./CallIds.ts"
 import { type Client, make as makeClient, noHeaders } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
@@ -173,7 +172,7 @@ const isTooLong = (error: unknown): boolean =>
 
 /** The defect of a remote call inside a transaction, which it can't join. */
 const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>
-  Context.getOrUndefined(context, Transaction) === undefined ? undefined : new NamespaceMismatch(tag, Remote.key)
+  isInTransaction(context) ? new NamespaceMismatch(tag, Remote.key) : undefined
 
 const unavailable = (tag: string, loss: string): StoreError =>
   storeError(new Unavailable({ message: `${tag} was not answered: ${loss}. Nothing was changed; try again later` }))

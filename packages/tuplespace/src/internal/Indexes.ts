@@ -8,9 +8,8 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { inSmallSteps, type StoreShape } from "@weft/domain/extension"
-import { IsYielding } from "@weft/domain/internal"
+import { isInTransaction, IsYielding } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import { Transaction } from "@weft/domain/Transaction"
 import type { Compiled } from "../core/Template.ts"
 import { maxTuplesPerStep, type SpaceCells } from "./SpaceCells.ts"
 import type { BuildProgress } from "./SpaceTypes.ts"
@@ -38,8 +37,7 @@ export class Indexes<T extends ReadonlyArray<unknown>> {
   /** Registers the template's mask and indexes existing tuples, in steps. Does nothing within a transaction, or for a caller that may only read. */
   register(compiled: Compiled, { engine }: StoreShape): Effect.Effect<void, StoreError, any> {
     return Effect.flatMap(Effect.context<never>(), (context) => {
-      if (Context.getOrUndefined(context, Transaction) !== undefined || Context.get(context, IsYielding))
-        return Effect.void
+      if (isInTransaction(context) || Context.get(context, IsYielding)) return Effect.void
       let known = this.#known.get(engine)
       if (known === undefined) this.#known.set(engine, (known = new Map()))
       const name = nameOf(compiled)

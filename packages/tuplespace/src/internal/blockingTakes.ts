@@ -3,18 +3,16 @@
  * taker's ticket is removed, and a tuple that it was given goes back to its old position. Numbers in brackets are steps
  * of the algorithm in docs/internals/TUPLES.md.
  */
-import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
 import { outsideLocks, releaseInBackground, retry, shapeOf, versionedOf, type TxView } from "@weft/domain/extension"
-import { withoutYield } from "@weft/domain/internal"
+import { isInTransaction, withoutYield } from "@weft/domain/internal"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Sessions from "@weft/domain/Sessions"
 import * as StoreError from "@weft/domain/StoreError"
-import { Transaction } from "@weft/domain/Transaction"
 import { isNewFor } from "../core/matchTakers.ts"
 import { type Compiled, doesMatch, keyOfPlainTemplate, fieldToText, PredicateFailed } from "../core/Template.ts"
 import type { SpaceWatcher, Reader } from "./SpaceWatcher.ts"
@@ -117,7 +115,7 @@ export const takeFound = <T extends ReadonlyArray<unknown>>(
   taken: StoreEffect<ReadonlyArray<Taken<T>>>
 ): StoreEffect<ReadonlyArray<Taken<T>>> =>
   Effect.withFiber(({ context }) => {
-    if (Context.getOrUndefined(context, Transaction) !== undefined) return taken
+    if (isInTransaction(context)) return taken
     return Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(taken, (found) => keepOrRequeue(cells, found, restore))
     )

@@ -222,6 +222,22 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual([yield* t.written, hooks], [both("a", "b", "c"), ["a", "b", "c"]])
   })
 
+  test("sql.afterCommit may use the store, and runs once for each branch that is kept", function* (t) {
+    const later = (name: string) => t.sql.afterCommit(Effect.orDie(PostgresTx.transact(t.write(name))))
+    const counter = DCounter.make("counter")
+    const rival = (name: string) => Tx.transact(Effect.all([counter.get, later(name), t.sql`select`, counter.add(1)]))
+    const body = Effect.gen(function* () {
+      yield* later("a")
+      yield* t.sql.afterCommit(Effect.orDie(Lock.write("/a").withLock(t.write("b"))))
+      yield* Effect.ignore(Tx.transact(Effect.andThen(later("x1"), Effect.fail("no"))))
+      yield* Effect.ignore(t.sql.withTransaction(Effect.andThen(Tx.transact(later("x2")), Effect.fail("no"))))
+      yield* Tx.orElse(Effect.andThen(t.sql.withTransaction(later("x3")), Tx.retry), () => later("c"))
+      yield* Effect.all([rival("d"), rival("e")], { concurrency: 2 })
+    })
+    yield* PostgresTx.transact(body)
+    assert.deepStrictEqual(yield* t.written, both("a", "b", "c", "d", "e"))
+  })
+
   test("concurrent branches that fail or run again neither leave nor double a row", function* (t) {
     const branch = (i: number) =>
       Effect.gen(function* () {
@@ -248,7 +264,7 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test("statements that would end the transaction behind its back are not sent", function* (t) {
-    for (const statement of ["commit", " /* now */ ROLLBACK", "savepoint a"]) {
+    for (const statement of ["commit", "; commit", " /* now */ ROLLBACK", "savepoint a"]) {
       const error = yield* Effect.flip(PostgresTx.transact(Effect.andThen(t.write("a"), t.sql.unsafe(statement))))
       assert.include(error.message, "can't run inside PostgresTx.transact")
     }

@@ -7,7 +7,6 @@
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
@@ -19,7 +18,7 @@ import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
 import { GroupTakes, type Source } from "../../transaction/run/GroupTake.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import { withoutYield } from "../../transaction/run/withoutYield.ts"
-import { Transaction } from "../../transaction/Transaction.ts"
+import { isInTransaction } from "../../transaction/run/runTransaction.ts"
 import type { Collection } from "../Collection.ts"
 import type { QueueClaims } from "../queue/QueueClaims.ts"
 import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
@@ -155,7 +154,7 @@ export class LeasedHandlers<H extends LeasedItem> {
 
   /** Takes one item under the session of this process. Waits for one. */
   readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber(({ context }) => {
-    if (Context.getOrUndefined(context, Transaction) !== undefined) return dieInsideTransaction
+    if (isInTransaction(context)) return dieInsideTransaction
     return Effect.flatMap(this.#groupTakes.takeOne, (taken) =>
       isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(this.handleMissing(taken), this.take)
     )

@@ -12,7 +12,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { WaitList } from "../../core/WaitList.ts"
-import { Transaction } from "../Transaction.ts"
+import { isInTransaction } from "./runTransaction.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { Attempt } from "./Attempt.ts"
 import type { TxView } from "./TxView.ts"
@@ -213,8 +213,7 @@ export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, sto
   const shape: StoreShape = Context.getUnsafe(context, store)
   const { engine } = shape
   if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined
-  if (Context.getOrUndefined(context, Transaction) !== undefined || fencesOf(context, engine).length > 0)
-    return undefined
+  if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
   if (engine.backend.external?.refuseWrite(context) !== undefined) return undefined
   return Context.get(context, Clock.Clock) === engine.clock ? shape : undefined
 }

@@ -14,7 +14,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Conflict, Policy } from "../RetryPolicy.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
-import type { AttemptState, TransactionState } from "../engine/AttemptState.ts"
+import type { AttemptState, CommitHook, TransactionState } from "../engine/AttemptState.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { PrioritizedTransaction } from "../engine/LocalPriority.ts"
 import { labelOf, type OperationEffect } from "./OperationSpec.ts"
@@ -36,11 +36,17 @@ export interface TransactOptions {
   readonly external?: ExternalOptions | undefined
 }
 
+interface Branch {
+  readonly onCommit: (hook: CommitHook) => void
+}
+
 /** How the owner of an external transaction changes the contexts that the engine makes inside it. */
 export interface ExternalOptions {
-  readonly contextOfBranch: (context: Context.Context<never>) => Context.Context<never>
+  readonly contextOfBranch: (context: Context.Context<never>, branch: Branch) => Context.Context<never>
   /** For effects that run after the commit, when the external transaction has ended. */
   readonly contextAfterCommit: (context: Context.Context<never>) => Context.Context<never>
+  /** Whether a context is that of an effect that the external transaction itself runs after its commit. */
+  readonly isAfterCommit: (context: Context.Context<never>) => boolean
 }
 
 const noOptions: TransactOptions = {}

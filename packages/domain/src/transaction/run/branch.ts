@@ -25,7 +25,7 @@ export const branch = (
   orElse?: () => AnyEffect
 ): AnyEffect => {
   const { context } = fiber
-  const inner = parent.transaction.options.external?.contextOfBranch(context) ?? context
+  const { external } = parent.transaction.options
   let attempt = parent
   const discard = (): void => {
     if (attempt !== parent) attempt.discard()
@@ -34,7 +34,7 @@ export const branch = (
     discard()
     parent.check()
     attempt = new Attempt(parent.engine, parent.transaction, parent)
-    fiber.setContext(Context.add(inner, Transaction, attempt))
+    fiber.setContext(Context.add(external?.contextOfBranch(context, attempt) ?? context, Transaction, attempt))
     return Effect.matchCauseEffect(self, {
       onSuccess: (value) => end(Exit.succeed(value)),
       onFailure: (cause) => end(Exit.failCause(cause))

@@ -37,10 +37,20 @@ import { waitForChange, waitsForNothing } from "./waitForChange.ts"
 type AnyFiber = Fiber.Fiber<any, any>
 type AnyEffect = Effect.Effect<any, any, any>
 
+const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
+  // Only `startAttempt` and `branch` provide this service, and they provide an `Attempt`.
+  const attempt = Context.getOrUndefined(context, Transaction) as Attempt | undefined
+  // `sql.afterCommit` runs its effect with the context in which it was called.
+  const isLeftOver = attempt?.active === false && attempt.transaction.options.external?.isAfterCommit(context) === true
+  return isLeftOver ? undefined : attempt
+}
+
+/** Whether an effect with this context is part of a transaction. */
+export const isInTransaction = (context: Context.Context<never>): boolean => attemptIn(context) !== undefined
+
 /** Returns the attempt in which a fiber runs, if any. */
 export const attemptOf = (fiber: AnyFiber): Attempt | undefined => {
-  // Only `startAttempt` provides this service, and it provides an `Attempt`.
-  let attempt = Context.getOrUndefined(fiber.context, Transaction) as Attempt | undefined
+  let attempt = attemptIn(fiber.context)
   while (attempt?.savepoint?.isInside(fiber) === true) attempt = attempt.savepoint.branch
   return attempt
 }

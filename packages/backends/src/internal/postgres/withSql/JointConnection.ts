@@ -28,7 +28,7 @@ type Transform = Parameters<Connection["execute"]>[2]
 const nestedControl = /^(SAVEPOINT|ROLLBACK TO SAVEPOINT|RELEASE SAVEPOINT) effect_sql_(\d+)$/
 
 /** Statements that would end the transaction, or a part of it, without the store. */
-const ownControl = /^\s*(abort|commit|end|prepare\s+transaction|release|rollback|savepoint)\b/i
+const ownControl = /^[\s;]*(abort|commit|end|prepare\s+transaction|release|rollback|savepoint)\b/i
 
 const comments = /--[^\n]*|\/\*[^]*?\*\//g
 

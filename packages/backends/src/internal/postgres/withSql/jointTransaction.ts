@@ -2,7 +2,7 @@
  * Runs each attempt of `PostgresTx.transact` in a SQL transaction of its own. Effect's `makeWithTransaction` manages that,
  * so spans, `BeginTransaction` and `sql.afterCommit` work as in `sql.withTransaction`. Only its `COMMIT` differs.
  */
-import { attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
+import { type Attempt, attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as Cause from "effect/Cause"
@@ -11,6 +11,7 @@ import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
 import { makeWithTransaction, SqlClient } from "effect/sql/SqlClient"
 import { isSqlError, type SqlError } from "effect/sql/SqlError"
+import { withOwnAfterCommit } from "./afterCommit.ts"
 import { type DriverConnection, JointConnection } from "./JointConnection.ts"
 import { invalid, isOpen, type StoreInDatabase, storeInDatabase } from "./StoreInDatabase.ts"
 
@@ -33,8 +34,14 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     const outside = Context.omit(client.transactionService)
     const run = Effect.flatMap(nestingKeyOf(client), (nesting) => {
       const withOwnNesting = (context: Context.Context<never>) => Context.add(context, nesting, Semaphore.makeUnsafe(1))
-      // Concurrent branches take turns by `Savepoints`. With one semaphore for all, each could wait for the other.
-      const external = { contextOfBranch: withOwnNesting, contextAfterCommit: outside }
+      const external = {
+        // Concurrent branches take turns by `Savepoints`. With one semaphore for all, each could wait for the other.
+        contextOfBranch: (context: Context.Context<never>, branch: Pick<Attempt, "onCommit">) =>
+          withOwnAfterCommit(client, withOwnNesting(context), branch),
+        contextAfterCommit: outside,
+        isAfterCommit: (context: Context.Context<never>) =>
+          !(Context.getOrUndefined(context, client.transactionService)?.[0] instanceof JointConnection)
+      }
       const inside = Effect.updateContext(body, withOwnNesting)
       return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })
     })

@@ -1,0 +1,46 @@
+/**
+ * Lets `sql.afterCommit` follow the branches of a transaction, as `Tx.onCommit` does. Effect keeps its effects in a list
+ * that only `makeWithTransaction` can make and run. So each branch has a transaction that sends nothing, just for that
+ * list. It commits in a hook of the branch. If the branch is dropped, nothing refers to it any more.
+ */
+import type { Attempt } from "@weft/domain/internal"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import { CurrentLoggers, TracerEnabled } from "effect/References"
+import { makeWithTransaction, type SqlClient } from "effect/sql/SqlClient"
+
+const nothing = () => Effect.void
+
+/** Returns the context for a branch. */
+export const withOwnAfterCommit = (
+  { transactionService }: SqlClient,
+  context: Context.Context<never>,
+  branch: Pick<Attempt, "onCommit">
+): Context.Context<never> => {
+  let transaction = Context.getUnsafe(context, transactionService)
+  const [connection] = transaction
+  const withTransaction = makeWithTransaction({
+    transactionService,
+    spanAttributes: [],
+    acquireConnection: () => Effect.succeed(connection),
+    begin: nothing,
+    commit: nothing,
+    rollback: nothing,
+    savepoint: nothing,
+    rollbackSavepoint: nothing
+  })
+  const isCommitted = Latch.makeUnsafe()
+  const hold = Effect.withFiber((fiber) => {
+    transaction = Context.getUnsafe(fiber.context, transactionService)
+    return isCommitted.await
+  })
+  // With the default scheduler, it has reached `hold` when this returns.
+  const untraced = Context.add(Context.pick(CurrentLoggers)(context), TracerEnabled, false)
+  const holder = Effect.runForkWith(untraced)(withTransaction(hold))
+  branch.onCommit({ effect: Effect.andThen(isCommitted.open, Fiber.await(holder)) })
+  // The effects inherit from `untraced` what their own context lacks.
+  const traced = Context.add(context, TracerEnabled, Context.get(context, TracerEnabled))
+  return Context.add(traced, transactionService, transaction)
+}
