@@ -71,6 +71,22 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
     })
   )
 
+  it.live("the printed SQL grants all of Weft in a schema, and nothing else there", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      yield* ask(`create role guest; create schema ${schema}; create table ${schema}.salaries ();
+        alter default privileges revoke execute on functions from public;
+        create function ${schema}.pay() returns int return 1`)
+      yield* ask(PostgresBackend.migrationSql({ schema, role: "guest" }))
+      const denied = yield* ask(`
+        select relname as name from pg_class where relnamespace = '${schema}'::regnamespace and relkind in ('r', 'v')
+          and not has_table_privilege('guest', oid, 'select')
+        union select proname from pg_proc where pronamespace = '${schema}'::regnamespace
+          and not has_function_privilege('guest', oid, 'execute') order by name`)
+      assert.deepStrictEqual(denied, [{ name: "pay" }, { name: "salaries" }])
+    })
+  )
+
   it.live("a schema of a newer format is refused, and stays as it is", () =>
     Effect.gen(function* () {
       const options = fresh()

@@ -93,10 +93,18 @@ left join lateral (
 ) l on true;
 `
 
+const functionsSql = (schema: string): string =>
+  [openSql, readSql, commitSql, commitWithSql].map((each) => each(schema)).join("")
+
+/** Lists the tables, views and functions that some SQL creates. */
+const createdBy = (sql: string): string =>
+  Array.from(sql.matchAll(/^create [a-z ]+ ("[^"]+"\.\w+)/gm), ([, name]) => name).join(", ")
+
+/** Names each object, because the schema may have others, as `public` does. */
 const grantsSql = (schema: string, role: string): string => `
 grant usage on schema ${schema} to ${role};
-grant select, insert, update, delete on all tables in schema ${schema} to ${role};
-grant execute on all functions in schema ${schema} to ${role};
+grant select, insert, update, delete on ${createdBy(tablesSql(schema))} to ${role};
+grant execute on function ${createdBy(functionsSql(schema))} to ${role};
 `
 
 /**
@@ -124,7 +132,7 @@ ${tablesSql(schema)}
 end if;
 
 if installed < ${schemaFormat} then
-${[openSql, readSql, commitSql, commitWithSql].map((functionsSql) => functionsSql(schema)).join("")}
+${functionsSql(schema)}
 update ${schema}.format set version = ${schemaFormat};
 end if;
 ${role === undefined ? "" : grantsSql(schema, quoted(role))}end $weft$;
