@@ -14,7 +14,7 @@ import * as Backup from "@weft/domain/Backup"
 import * as Version from "@weft/domain/core/commits/Version"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
-import { fileOf, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import { checkAddress, fileOf, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
 import { settingsOf } from "./file.ts"
 import { printRows } from "./output.ts"
 import { progress } from "./progress.ts"
@@ -100,7 +100,10 @@ export const backup = Command.make(
       return yield* salvaged === undefined ? onStore(options, copy) : Effect.provide(copy, Store.layer(salvaged))
     }).pipe(
       Effect.scoped,
-      Effect.flatMap((summary) => printSummary(json, to, summary)),
+      Effect.tap((summary) => printSummary(json, to, summary)),
+      Effect.flatMap(({ records }) =>
+        records > 0 ? Effect.void : Console.error(`The backup is empty. ${checkAddress}`)
+      ),
       (self) => showFileError(self, () => "No backup was made"),
       showStoreError
     )

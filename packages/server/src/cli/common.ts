@@ -127,6 +127,9 @@ export interface Target extends Credentials {
   readonly create?: boolean
 }
 
+/** What to tell somebody who finds a store empty. PostgreSQL and Redis make a new store for a mistyped name. */
+export const checkAddress = "If you expect data, check the address of the store, and its namespace."
+
 /** The settings of a file store, and `undefined` for other stores. */
 export const fileOf = (store: string): Pick<FileBackend.Options, "path" | "journal" | "mode"> | undefined => {
   if (!store.startsWith("file:")) return undefined

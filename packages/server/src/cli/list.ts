@@ -7,7 +7,7 @@ import type * as Catalog from "@weft/domain/Catalog"
 import * as Shape from "@weft/domain/core/values/Shape"
 import { describe } from "@weft/domain/core/values/ShapeDifference"
 import { readable } from "./collections.ts"
-import { onStore, showStoreError, target } from "./common.ts"
+import { checkAddress, onStore, showStoreError, target } from "./common.ts"
 import { printRows, type Row } from "./output.ts"
 
 const textOf = (schema: Schema.Constraint | undefined) => schema && describe(Shape.of(schema))
@@ -22,7 +22,7 @@ export const list = Command.make(
   target,
   Effect.fnUntraced(function* ({ json, ...options }) {
     const entries = yield* onStore(options, readable)
-    if (entries.length === 0) return yield* Console.error("The store has no collections.")
+    if (entries.length === 0) return yield* Console.error(`The store has no collections. ${checkAddress}`)
     yield* printRows(json, entries.map(rowOf))
   }, showStoreError)
 ).pipe(Command.withDescription("Lists the collections of a store, and what they contain"))

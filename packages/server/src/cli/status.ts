@@ -19,6 +19,7 @@ import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
 import { readable } from "./collections.ts"
 import {
+  checkAddress,
   connectionTo,
   credentials,
   fileOf,
@@ -110,11 +111,14 @@ export const problems = Command.make(
       const isCluster = server !== undefined && (yield* Store).capabilities.name.startsWith("raft")
       const cluster = isCluster ? yield* clusterAt(server) : undefined
       const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
+      const entries = yield* readable
       // The server checks the rights, so this process need not.
-      return yield* statusOf(administrator, yield* readable, cluster?.problems ?? ofDisk)
+      const status = yield* statusOf(administrator, entries, cluster?.problems ?? ofDisk)
+      return { found: status.problems, isEmpty: entries.length === 0 }
     })
-    const found = (yield* onStore(options, read)).problems
-    if (found.length === 0) return yield* Console.error("Nothing is wrong.")
+    const { found, isEmpty } = yield* onStore(options, read)
+    if (found.length === 0)
+      return yield* Console.error(isEmpty ? `The store has no collections. ${checkAddress}` : "Nothing is wrong.")
     const rows = found.map(({ collection, detail, level, message }) => ({ level, collection, message, detail }))
     yield* printRows(json, json ? found : rows)
     if (found.some(({ level }) => level === "error")) return yield* new HasProblems()

@@ -47,6 +47,15 @@ withBackup("a backup is private, is never overwritten, and can be checked withou
   })
 )
 
+withBackup("an empty store, as behind a mistyped namespace, does not pass in silence", (file) =>
+  Effect.gen(function* () {
+    const warns = { exitCode: 0, errors: expect.stringContaining("check the address") }
+    expect(yield* weft("memory", "backup", `${file}.empty`)).toMatchObject(warns)
+    expect(yield* weft("memory", "problems")).toMatchObject(warns)
+    expect(yield* weft(`file:${file}`, "list")).toMatchObject({ errors: "" })
+  })
+)
+
 withBackup("a backup that was cut off replaces nothing, and creates nothing", (file, backup) =>
   Effect.gen(function* () {
     fs.truncateSync(backup, fs.statSync(backup).size - 1)
