@@ -13,12 +13,15 @@ const pathsOf = (patterns: Array<string>, cwd: string): Array<string> =>
 const placeIn = (name: string, path: string): string => {
   if (path.startsWith(`packages/${name}/`)) return path.slice(`packages/${name}/`.length)
   if (path === "README.md") return "docs/README.md"
+  if (path.startsWith("apps/billing")) return path.replace("apps", "docs")
   return path.replace(/^packages\/(\w+)\/README\.md$/, "docs/packages/$1.md")
 }
 
 /** Copies the documentation to the package in `to`. A link to a file that it lacks, such as a test, becomes text. */
 export const stageDocs = (name: string, to: string): void => {
-  const paths = pathsOf(["README.md", "CHANGELOG.md", "packages/*/README.md", "docs/**", "deploy/**"], root)
+  // The guide "Your first service" shows only parts of these files.
+  const example = "apps/billing/{README.md,src/*.ts,test/*.ts}"
+  const paths = pathsOf(["README.md", "CHANGELOG.md", "packages/*/README.md", "docs/**", "deploy/**", example], root)
   const files = paths.filter((path) => statSync(join(root, path)).isFile())
   for (const path of files) {
     mkdirSync(join(to, posix.dirname(placeIn(name, path))), { recursive: true })
