@@ -365,7 +365,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       if (isFailure && (isByItself || job.isPostponed)) yield* this.#observer.failed(observedOf(job), cause)
       if (isOurs && isFailure && backoff === undefined) {
         yield* Effect.logWarning(
-          `${this.#label}: ${job.label} is dead after ${attemptsOf(job.record)} attempts. \`retry\` starts it again. ${reason.message}`
+          `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.record)}. \`retry\` starts it again. ${reason.message}`
         )
       }
       return isOurs
