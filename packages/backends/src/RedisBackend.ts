@@ -161,14 +161,14 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
 const topologies = new SharedResources<Topology, Cause.UnknownError>()
 
 const openConnection = Effect.fnUntraced(function* (options: Options) {
-  const { keys, storeLabel, target } = yield* locate(options)
+  const { database, keys, storeLabel, target } = yield* locate(options)
   const settings = { ...target, replyMillis: options.replyMillis ?? 3000 }
   const discovered = Effect.acquireRelease(
     retryWhileUnreachable(() => discover(settings)),
     (topology) => Effect.sync(topology.close)
   )
   const topology = yield* Effect.mapError(topologies.use([settings], discovered), openingError(storeLabel))
-  const connected = retryWhileUnreachable(() => connect(topology, keys, settings.replyMillis))
+  const connected = retryWhileUnreachable(() => connect(topology, keys, settings.replyMillis, database))
   const connection = yield* Effect.mapError(connected, openingError(storeLabel))
   yield* Effect.addFinalizer(() => Effect.sync(() => connection.close()))
   const runSync = Effect.runSyncWith(yield* Effect.context<never>())

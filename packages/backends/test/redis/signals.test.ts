@@ -1,9 +1,11 @@
 /** Idle job workers on Redis wait for signals, not for all commits. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Queue, Schema } from "effect"
+import { Effect, Layer, Queue, Schema, Stream } from "effect"
+import { createClient } from "redis"
 import { DJobs, Store } from "@weft/domain"
+import { channelOf, signalPart } from "@weft/domain/core/keys/Signals"
 import * as RedisBackend from "../../src/RedisBackend.ts"
-import { ask, serverOf } from "./support.ts"
+import { ask, open as openClient, serverOf } from "./support.ts"
 
 const jobs = DJobs.make("mails", { value: Schema.Int })
 
@@ -62,6 +64,30 @@ it.live(
   () =>
     Effect.scoped(
       Effect.flatMap(scenario("resetchannels"), ({ run }) => Effect.forEach([1, 2, 3], run, { discard: true }))
+    ),
+  120_000
+)
+
+it.live(
+  "a store hears no signal of one with the same name in another database",
+  () =>
+    Effect.scoped(
+      Effect.gen(function* () {
+        const url = `redis://127.0.0.1:${(yield* serverOf()).port}`
+        const [other, own] = [yield* openClient({ url }), yield* openClient({ url: `${url}/1` })]
+        const byClient = yield* openClient({ client: createClient({ url: `${url}/1` }) })
+        const signal = signalPart("mails")
+        const heard = yield* Queue.unbounded<unknown>()
+        const signals = own.store.signals!(channelOf(signal)!, 0)
+        yield* Effect.forkScoped(Stream.runForEach(signals, ({ keys }) => Queue.offer(heard, keys)))
+        // The first one comes when it has subscribed.
+        assert.strictEqual(yield* Queue.take(heard), "unknown")
+        yield* other.store.raiseEpoch!(yield* other.version)
+        yield* other.set(`other${signal}`, "")
+        // A read of the version may overtake a push, and take its place.
+        const write = Effect.andThen(byClient.set(`own${signal}`, ""), Queue.take(heard))
+        assert.deepStrictEqual(yield* Effect.repeat(write, { while: (keys) => keys === "unknown" }), [`own${signal}`])
+      })
     ),
   120_000
 )

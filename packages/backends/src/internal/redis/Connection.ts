@@ -28,21 +28,26 @@ const maxBlockMillis = 1000
 export const connect = async (
   topology: Topology,
   keys: ReadonlyArray<string>,
-  replyMillis: number
+  replyMillis: number,
+  database = 0
 ): Promise<Connection> => {
+  // All databases of a server have the same channels.
+  const channel = database === 0 ? keys[1]! : `${keys[1]}@${database}`
   const route = await topology.routeTo(keys[0]!)
   const { ask } = route.primary()
   const [, hasSignals] = await Promise.all([
     checkCommands(ask, keys, topology.isCluster),
-    mayUseChannels(ask, [keys[1]!, `${keys[1]}:0`], topology.isCluster)
+    mayUseChannels(ask, [channel, `${channel}:0`], topology.isCluster)
   ])
-  return new Connection({ topology, route, keys, hasSignals, replyMillis })
+  return new Connection({ topology, route, keys, channel, hasSignals, replyMillis })
 }
 
 interface Options {
   readonly topology: Topology
   readonly route: Route
   readonly keys: ReadonlyArray<string>
+  /** The channel of the stream of changes. Those of signals begin with it. */
+  readonly channel: string
   /** Whether the user may use the channels of signals. */
   readonly hasSignals: boolean
   readonly replyMillis: number
@@ -55,7 +60,7 @@ interface Subscription {
 
 export class Connection {
   private readonly options: Options
-  /** The name of the stream of changes, and of its channel. */
+  /** The name of the stream of changes. */
   private readonly changes: string
   /** In a cluster, PUBLISH would send each message to all nodes. */
   private readonly publish: string
@@ -75,7 +80,7 @@ export class Connection {
       this.subscribeToSignals = async (name, ...listeners) => {
         // Any command with a key finds the primary of a slot that has moved.
         if (options.topology.isCluster) await this.send(["EXISTS", this.changes], false)
-        return this.subscribe(`${this.changes}:${name}`, ...listeners)
+        return this.subscribe(`${options.channel}:${name}`, ...listeners)
       }
   }
 
@@ -131,8 +136,8 @@ export class Connection {
   async listen(listener: (value: Buffer) => void, onLost: () => void): Promise<boolean> {
     try {
       // If this user may not publish, the other processes probably may not either.
-      await this.send([this.publish, this.changes, ""], false)
-      this.unsubscribeFromChanges = await this.subscribe(this.changes, listener, onLost)
+      await this.send([this.publish, this.options.channel, ""], false)
+      this.unsubscribeFromChanges = await this.subscribe(this.options.channel, listener, onLost)
       return true
     } catch (error) {
       if (/^(NOPERM|ERR)\b/.test(textOf(error))) return false
@@ -161,10 +166,10 @@ export class Connection {
   }
 
   private evaluate(command: string, script: string, argument: Buffer): Promise<Buffer> {
-    const { keys, route } = this.options
+    const { channel, keys, route } = this.options
     // A former primary may keep a subscription, and push nothing. A store that waits runs a script every few seconds.
     for (const { lose, primary } of this.subscriptions) if (primary !== route.primary()) lose()
-    const args: Args = [command, script, String(keys.length), ...keys, argument, this.changes, this.publish]
+    const args: Args = [command, script, String(keys.length), ...keys, argument, channel, this.publish]
     // Both scripts return a string.
     return this.send(args, true) as Promise<Buffer>
   }

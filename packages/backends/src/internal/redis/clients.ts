@@ -121,6 +121,7 @@ export const clusterOf = (redis: typeof Redis, urls: ReadonlyArray<string>, opti
 
 interface OwnSettings {
   readonly socket?: object
+  readonly database?: number
   readonly defaults?: OwnSettings
   readonly keyPrefix?: string | Buffer
 }
