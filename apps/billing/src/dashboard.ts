@@ -1,9 +1,8 @@
 /** A web page that follows a live query. Whichever process changes an invoice, every browser shows it at once. */
-import { Effect, Layer, Stream } from "effect"
+import { Effect, Layer, Option, Stream } from "effect"
 import { HttpRouter, HttpServerResponse } from "effect/http"
 import { Tx } from "@weft/domain"
-import { getCustomer } from "./billing.ts"
-import { invoices, paidCents } from "./data.ts"
+import { customers, invoices, paidCents } from "./data.ts"
 import { dollars } from "./model.ts"
 
 /** Emits the overview now, and again whenever something changes that it has read. */
@@ -11,7 +10,10 @@ export const overview = Tx.live(
   Effect.gen(function* () {
     const newest = yield* invoices.entries({ reverse: true, limit: 10 })
     const rows = yield* Effect.forEach(newest, ([id, { cents, customerId, status }]) =>
-      Effect.map(getCustomer(customerId), ({ name }) => [id, name, dollars(cents), status])
+      Effect.map(customers.get(customerId), (customer) => {
+        const name = Option.isSome(customer) ? customer.value.name : "(removed)"
+        return [id, name, dollars(cents), status]
+      })
     )
     return { paid: dollars(yield* paidCents.get), rows }
   })

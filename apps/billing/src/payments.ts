@@ -36,13 +36,23 @@ export const collect = Tx.fn("collect")(function* (customerId: number) {
 
 export const chargeInvoices = charges.worker(
   Effect.fnUntraced(function* (id, run) {
-    const { cents, customerId } = Option.getOrThrow(yield* invoices.get(id))
+    const invoice = Effect.map(invoices.get(id), Option.getOrThrow)
+    const { cents, customerId, status } = yield* invoice
+    // Somebody may have retried a completed job, or marked the invoice as paid.
+    if (status === "paid") return 0
     // Outside the transaction, because Weft runs a transaction again after a conflict.
     yield* (yield* Cards).charge({ customerId, cents, idempotencyKey: `invoice-${id}` })
     // The job ends in the transaction that books the payment, so the payment counts once.
-    const markPaid = invoices.modify(id, (invoice) => ({ ...invoice, status: "paid" }))
-    yield* Tx.transact(Effect.all([markPaid, paidCents.add(cents), run.complete(cents)]))
-    return cents
+    return yield* Tx.transact(
+      Effect.gen(function* () {
+        // An invoice that somebody has opened again may have two jobs.
+        const booked = (yield* invoice).status === "paid" ? 0 : cents
+        yield* invoices.modify(id, (current) => ({ ...current, status: "paid" }))
+        yield* paidCents.add(booked)
+        yield* run.complete(booked)
+        return booked
+      })
+    )
   }),
   { concurrency: 10 }
 )

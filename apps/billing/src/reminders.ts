@@ -1,9 +1,8 @@
 /** Reminds customers of overdue invoices, once a week. One process does it at a time: the leader. */
-import { DateTime, Effect, Schedule } from "effect"
+import { DateTime, Effect, Option, Schedule } from "effect"
 import { Tx } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
-import { getCustomer } from "./billing.ts"
-import { invoices, mails } from "./data.ts"
+import { customers, invoices, mails } from "./data.ts"
 
 export const leader = Coordination.election("reminders")
 
@@ -12,9 +11,10 @@ const remindSome = Tx.fn("remindSome")(function* () {
   const now = yield* DateTime.now
   const overdue = yield* invoices.by.remindAt.entries({ through: now, limit: 100 })
   for (const [id, invoice] of overdue) {
-    const { email } = yield* getCustomer(invoice.customerId)
     yield* invoices.set(id, { ...invoice, remindAt: DateTime.add(now, { days: 7 }) })
-    yield* mails.add({ to: email, subject: `Invoice ${id} is overdue` })
+    // A failure for one removed customer would stop the reminders of all others.
+    const customer = yield* customers.get(invoice.customerId)
+    if (Option.isSome(customer)) yield* mails.add({ to: customer.value.email, subject: `Invoice ${id} is overdue` })
   }
   return overdue.length
 })

@@ -95,6 +95,37 @@ it.effect("the receipt waits for all charges, and each invoice is paid once", ()
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
 )
 
+it.effect("an invoice is charged and booked once, although somebody retries its job or marks it as paid", () =>
+  Effect.gen(function* () {
+    yield* signUp(ada)
+    for (const cents of [1000, 250]) yield* issueInvoice(1, cents)
+    yield* collect(1)
+    yield* invoices.modify(2, (invoice) => ({ ...invoice, status: "paid" }))
+    const charged: Array<number> = []
+    const cards = Cards.of({ charge: ({ cents }) => Effect.sync(() => void charged.push(cents)) })
+    yield* Effect.forkScoped(Effect.provideService(chargeInvoices, Cards, cards))
+    const allCompleted = until(charges.counts, ({ completed }) => completed === 2)
+    yield* allCompleted
+    for (const { id } of yield* charges.list("completed")) assert.isTrue(yield* charges.retry(id))
+    yield* allCompleted
+    assert.deepStrictEqual([charged, yield* paidCents.get], [[1000], 1000])
+  }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
+)
+
+it.effect("a removed customer stops neither the reminders of others nor the overview", () =>
+  Effect.gen(function* () {
+    yield* signUp(ada)
+    yield* signUp({ name: "Bob", email: "bob@example.com" })
+    for (const id of [1, 2]) yield* issueInvoice(id, 100)
+    yield* customers.remove(1)
+    const { rows } = Option.getOrThrow(yield* Stream.runHead(overview))
+    assert.strictEqual(rows[1]![1], "(removed)")
+    yield* TestClock.adjust("14 days")
+    yield* Effect.forkScoped(remind)
+    yield* until(subjects, (all) => all.includes("Invoice 2 is overdue"))
+  }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
+)
+
 it.effect("the overview follows invoices and the names of their customers", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
