@@ -9,6 +9,7 @@ import { link } from "./route.ts"
 const linkOf = ({ collection, kind }: Problem, { user }: Status): string => {
   if (kind === "store") return link(user === undefined ? "load" : "overview")
   if (kind === "deadJobs") return link("jobs", { queue: collection, state: "dead" })
+  if (kind === "lostWorker") return link("jobs", { queue: collection, state: "active" })
   if (kind === "lateJobs" || kind === "pausedQueue") return link("jobs", { queue: collection, state: "waiting" })
   return link("data", { name: collection, part: kind === "deadLetters" ? "dead" : undefined })
 }

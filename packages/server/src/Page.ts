@@ -6,7 +6,7 @@
  * ```
  *
  * With tokens, the page first asks for one, and a user sees and changes only what `Rights.rights` allows. Otherwise,
- * whoever reaches the port can use the page. Requests that other web sites make in somebody's browser are refused.
+ * whoever connects from this machine can use the page. Requests that other web sites make in somebody's browser are refused.
  */
 import * as ByteSize from "effect/ByteSize"
 import * as Context from "effect/Context"
@@ -29,6 +29,7 @@ import { headers, type LoginOptions, makeLogin } from "./admin/login.ts"
 import { OwnHandles } from "./admin/maps.ts"
 import { pageFiles } from "./admin/pageFiles.ts"
 import type { Identity } from "./auth/Authenticator.ts"
+import { duplicateProblem, refuseFor } from "./auth/safety.ts"
 import type * as Tokens from "./auth/Tokens.ts"
 import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
@@ -105,13 +106,14 @@ const serversOf = Effect.fnUntraced(function* ({ audit, collections = [], file, 
  * Adds the page to an HTTP server. The browser needs only plain requests, so `HttpRouter.toWebHandler` can serve it,
  * too. Programs may also call `AdminRpcs` over a WebSocket at `rpc`.
  *
- * - Errors: with `audit`, `Unavailable` if the store does not answer.
+ * - Errors: `Denied` if two users have the same token. With `audit`, `Unavailable` if the store does not answer.
  * - Cost: an open page reads what it shows from the store.
  */
 export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> =>
   HttpRouter.use(
     Effect.fnUntraced(function* (router) {
       const { token, users } = options
+      yield* refuseFor(duplicateProblem({ token, users }))
       const updates = options.updates?.pipe(
         Stream.map((update) => ({ token: update.token, users: users && update.users })),
         Stream.filter((update) => update.token !== undefined || update.users !== undefined)

@@ -30,6 +30,19 @@ export const sessions: Effect.Effect<ReadonlyArray<Process>, StoreError, Store> 
     })
 )
 
+/** Returns the number of the last heartbeat of each session. Reads one cell for each. */
+export const heartbeats: Effect.Effect<ReadonlyMap<string, number>, StoreError, Store> = Operation.make(
+  Store,
+  "inspect.heartbeats",
+  (tx) =>
+    new Map(
+      tx.peek(Cells.rangeOf(Cells.prefixes.heartbeat, undefined)).flatMap(({ key, value }) => {
+        const session = Cells.trySidOf(key, Cells.prefixes.heartbeat)
+        return session === undefined ? [] : [[session, Cells.heartbeatOf(value)] as const]
+      })
+    )
+)
+
 /** Returns the first `limit` things that a session must release when it ends. */
 export const holdingsOf = (
   session: string,

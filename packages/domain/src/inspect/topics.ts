@@ -1,5 +1,6 @@
 /** Reads the newest messages of a topic, and how far its subscriptions are behind. It moves no reader. */
 import * as Effect from "effect/Effect"
+import * as Order from "effect/Order"
 import type * as Result from "effect/Result"
 import type { StoreError } from "../backend/StoreError.ts"
 import * as Description from "../collections/Description.ts"
@@ -52,7 +53,10 @@ export interface Lag {
   readonly oldestMillis: number | undefined
 }
 
-/** Returns the lag of the first `maxSubscriptions`. Reads up to `maxUnread` messages for each. */
+/**
+ * Returns the lag of the `maxSubscriptions` that are farthest behind, by name. Reads one cell for each subscription, and up
+ * to `maxUnread` messages for each that it returns.
+ */
 export const lags = (
   topic: object,
   maxSubscriptions: number,
@@ -61,16 +65,20 @@ export const lags = (
   const { base } = Description.of(topic)!
   const { items } = base
   const prefix = subscriptionPrefixOf(base.index)
-  const subscriptions = base.operation("lag", (tx) =>
-    tx.peek({ start: prefix, end: prefixEnd(prefix), limit: maxSubscriptions })
-  )
+  const subscriptions = base.operation("lag", (tx) => {
+    const all = tx
+      .peek({ start: prefix, end: prefixEnd(prefix) })
+      .map(({ key, value }) => ({ key, cursor: cursorOf(value) }))
+    const farthest = new Set(all.toSorted((a, b) => Order.String(a.cursor, b.cursor)).slice(0, maxSubscriptions))
+    return all.filter((each) => farthest.has(each))
+  })
   return Effect.flatMap(subscriptions, (found) =>
     Effect.forEach(
       found,
-      ({ key, value }) =>
+      ({ cursor, key }) =>
         inSmallSteps(maxUnread, (limit) =>
           base.operation("lag", (tx): Lag => {
-            const start = successor(items + cursorOf(value))
+            const start = successor(items + cursor)
             const unread = liveItems(base, tx, { start, end: prefixEnd(items), limit: limit() })
             return {
               subscription: String(decodePart(key, prefix.length).part),

@@ -17,6 +17,7 @@ import { partsOf } from "./contents.ts"
 import { diskProblems } from "./disk.ts"
 import { changeQueue, jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { loadOf } from "./load.ts"
+import { watchWorkers } from "./lostWorkers.ts"
 import { editEntry, entryOf } from "./maps.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, lockRequests, processNames, spaces } from "./processes.ts"
@@ -34,6 +35,7 @@ export const makeShared = Effect.fnUntraced(function* (file: string | undefined)
       ...problems,
       ...ofDisk
     ]),
+    lostWorkers: Effect.provideService(yield* watchWorkers, Store, store),
     samples: yield* sampleEachSecond(yield* overviewOf(yield* loadOf)),
     throughput: yield* makeThroughput
   }
@@ -41,13 +43,14 @@ export const makeShared = Effect.fnUntraced(function* (file: string | undefined)
 
 type Shared = Effect.Success<ReturnType<typeof makeShared>>
 
-const status = Effect.fnUntraced(function* ({ asServer, storeName, storeProblems }: Shared, viewer: Viewer) {
+const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
+  const { asServer, lostWorkers, storeName, storeProblems } = shared
   const problems = yield* storeProblems
   const names = (yield* asServer(Catalog.names)).filter((name) => mayRead(viewer, name))
   const entries = yield* withoutPatterns(Effect.forEach(names, Catalog.get, { concurrency: 16 }))
   // These messages name nodes and files.
   const shown = viewer.user === undefined ? problems : problems.slice(0, 1).map(() => hiddenProblem)
-  return { ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown)), store: storeName }
+  return { ...(yield* statusOf(viewer, entries.flatMap(Option.toArray), shown, lostWorkers)), store: storeName }
 })
 
 const hiddenProblem = "The store has a problem. An administrator can see what it is"

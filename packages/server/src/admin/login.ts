@@ -10,6 +10,7 @@ import * as HttpIncomingMessage from "effect/http/HttpIncomingMessage"
 import type { HttpServerRequest } from "effect/http/HttpServerRequest"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import * as UrlParams from "effect/http/UrlParams"
+import { isLoopback } from "@weft/raft/internal"
 import type { Authenticator, Identity } from "../auth/Authenticator.ts"
 import { hashOf, presented } from "../protocol/tokenProof.ts"
 import { refusals } from "../serve/refusals.ts"
@@ -47,7 +48,14 @@ const loginPage = (status: number, problem = "") =>
   )
 
 const crossSiteMessage =
-  "This request may come from another web site, so it was refused. Open the page by the server's IP address or localhost, or add its name to the option `names`"
+  "This request may come from another web site, so it was refused. Open the page by the server's IP address or localhost, or add its name to the option `names` (--http-name)"
+
+const noTokenMessage =
+  "This page has no token, so only its own machine may use it. Nothing was read or changed. Set the option `token`"
+
+/** A web handler is not told the address. A server on `::` sees an IPv4 address with a prefix. */
+const isFromAnotherMachine = ({ peerAddress, remoteAddress }: HttpServerRequest): boolean =>
+  [peerAddress, remoteAddress].some(Option.exists((address) => !isLoopback(address.replace(/^::ffff:/i, ""))))
 
 /**
  * Whether the request comes from this page. Another site's script can send requests here, and can even let its own name
@@ -82,10 +90,12 @@ export interface LoginOptions {
    * of the others. Default: a new one, so logins end with the process.
    */
   readonly secret?: Redacted.Redacted | undefined
+  /** Lets other machines use a page that has no tokens. Only for a server that has a login of its own before the page. */
+  readonly allowAnyone?: boolean | undefined
 }
 
 /** Returns the handlers of the login, and a guard for all others. */
-export const makeLogin = (authenticator: Authenticator, { names, secret }: LoginOptions) => {
+export const makeLogin = (authenticator: Authenticator, { allowAnyone, names, secret }: LoginOptions) => {
   const refused = refusals()
   const key = (secret && Redacted.value(secret)) || randomBytes(32)
   const cookieOf = (hash: Buffer) => createHmac("sha256", key).update(hash).digest("base64url")
@@ -106,6 +116,12 @@ export const makeLogin = (authenticator: Authenticator, { names, secret }: Login
     answer: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>
   ) =>
     fromThisPage((request) => {
+      if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request)) {
+        return Effect.as(
+          refused({ what: "client", reason: "Denied", who: addressOf(request), message: noTokenMessage }),
+          HttpServerResponse.text(noTokenMessage, { status: 403 })
+        )
+      }
       const cookie = request.cookies[cookieName(request)] ?? ""
       const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
       // Only a WebSocket must be closed when its token is revoked. A proxy may use other connections for several people.

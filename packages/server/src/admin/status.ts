@@ -9,6 +9,7 @@ import type { Collection, Status, Subscription } from "../protocol/AdminAnswers.
 import { maxRows, pageRows, Problem, Queue } from "../protocol/AdminAnswers.ts"
 import { partsOf } from "./contents.ts"
 import { summaryOf } from "./jobs.ts"
+import type { LostWorkers } from "./lostWorkers.ts"
 import { isSpace } from "./processes.ts"
 import { type EntryOf, mayWrite, type Read, type Viewer } from "./Viewer.ts"
 
@@ -18,7 +19,7 @@ const lateMillis = 60_000
 /** Unread messages that are counted for each subscription. Each is read. */
 const maxUnread = 500
 
-/** Returns how far the first `maxRows` subscriptions of a topic are behind. */
+/** Returns how far the subscriptions of a topic are behind: the `maxRows` that are farthest. */
 export const subscriptionsOf = ({ handle }: EntryOf<"DTopic">, most = maxUnread): Read<ReadonlyArray<Subscription>> =>
   Effect.zipWith(InspectTopics.lags(handle, maxRows, most), Clock.currentTimeMillis, (lags, now) =>
     lags.map(({ hasMore, oldestMillis, subscription, unread }) => ({
@@ -124,23 +125,42 @@ const check = (viewer: Viewer, entry: Catalog.Entry | Catalog.Unreadable): Read<
   )
 }
 
+const checkWorkers = Effect.fnUntraced(function* (queues: ReadonlyArray<Queue>, lostWorkers: Read<LostWorkers>) {
+  const busy = queues.filter(({ counts }) => counts.active > 0)
+  if (busy.length === 0) return []
+  // A client with a user's token may not read the sessions. But then its server gives the jobs back.
+  const lost = yield* Effect.catchReason(lostWorkers, "StoreError", "Denied", () => Effect.undefined)
+  return busy
+    .filter(({ name }) => lost?.queues.has(name))
+    .map(({ counts, name }): Problem => ({
+      kind: "lostWorker",
+      level: "error",
+      collection: name,
+      message: `a worker has died, with ${some(counts.active, "job")} active`,
+      detail: "It sends no heartbeat, and no other process has taken over. Start a worker"
+    }))
+})
+
 /** Checks the given collections. `ofStore`: what is wrong with the store itself, in words. */
 export const statusOf = Effect.fnUntraced(function* (
   viewer: Viewer,
   entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>,
-  ofStore: ReadonlyArray<string>
+  ofStore: ReadonlyArray<string>,
+  lostWorkers: Read<LostWorkers>
 ) {
   const others = entries.filter((entry) => entry.kind !== "unreadable" || !isSpace(entry.storedKind))
   const findings = yield* Effect.forEach(others, (entry) => check(viewer, entry), { concurrency: 16 })
+  const queues = findings.flatMap(({ queue }) => queue ?? [])
   const problems = [
     ...ofStore.map((message): Problem => ({ kind: "store", level: "error", message })),
+    ...(yield* checkWorkers(queues, lostWorkers)),
     ...findings.flatMap((each) => each.problems)
   ]
   return {
     user: viewer.user?.name,
     mayWrite: !viewer.isReadOnly && (viewer.user === undefined || entries.some(({ name }) => mayWrite(viewer, name))),
     problems: problems.sort((a, b) => Number(a.level === "warning") - Number(b.level === "warning")),
-    queues: findings.flatMap(({ queue }) => queue ?? []),
+    queues,
     collections: findings.flatMap(({ collection }) => collection ?? []),
     hasSpaces: others.length < entries.length
   } satisfies Omit<Status, "store">

@@ -21,7 +21,6 @@ const makeOne = "Make one with `weft token create`"
 
 /** Returns why a server must not accept these tokens. */
 export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Problem | undefined => {
-  const hashes = new Set<string>()
   for (const [identity, token] of tokensOf(identities)) {
     const [text, hash] = [Redacted.value(token), Redacted.value(Tokens.hash(token))]
     const subject = `A token of ${nameOf(identity)}`
@@ -33,7 +32,16 @@ export const tokenProblem = ({ host = "127.0.0.1", ...identities }: Options): Pr
         danger: `${subject} has fewer than ${Tokens.minLength} characters, so whoever reaches ${host} could guess it`,
         advice: makeOne
       }
-    if (hashes.has(hash))
+  }
+  return duplicateProblem(identities)
+}
+
+/** Returns the problem if two clients have the same token. An empty one lets nobody in, so it does not count. */
+export const duplicateProblem = (identities: Identities): Problem | undefined => {
+  const hashes = new Set<string>()
+  for (const [identity, token] of tokensOf(identities)) {
+    const hash = Redacted.value(Tokens.hash(token))
+    if (Redacted.value(token) !== "" && hashes.has(hash))
       return {
         danger: `Two entries have the same token, so ${nameOf(identity)} could get the rights of another`,
         advice: "Give each one its own"
@@ -64,8 +72,11 @@ const problemOf = (options: Options): Problem | undefined => {
 }
 
 /** Fails with `Denied` if anyone could use a server with these options, guess a token, or act as another user. */
-export const checkSafety = (options: Options): Effect.Effect<void, StoreError.StoreError> => {
-  const problem = problemOf(options)
+export const checkSafety = (options: Options): Effect.Effect<void, StoreError.StoreError> =>
+  refuseFor(problemOf(options))
+
+/** Fails with `Denied` if there is a problem. */
+export const refuseFor = (problem: Problem | undefined): Effect.Effect<void, StoreError.StoreError> => {
   if (problem === undefined) return Effect.void
   const message = `${problem.danger}. The server was not started. ${problem.advice}`
   return Effect.fail(StoreError.make(new StoreError.Denied({ message })))

@@ -122,6 +122,10 @@ const options = {
     Flag.withDescription("Address of the HTTP port. Whoever reaches it gets the responses"),
     Flag.withDefault("127.0.0.1")
   ),
+  names: Flag.String("http-name").pipe(
+    Flag.withDescription("A host name under which browsers reach the web page. IP addresses and localhost always work"),
+    Flag.atLeast(0)
+  ),
   traces: Flag.Boolean("traces").pipe(
     Flag.withDescription("Records a span for each call. This takes up to half of the server's speed"),
     Flag.withDefault(false)
@@ -158,7 +162,7 @@ const untilStopped = Effect.flatMap(Backend, ({ read }) =>
 
 /** Runs the servers until the process or the store is stopped. */
 const run = Effect.fnUntraced(function* (given: ServeOptions) {
-  const { allowAnyone, audit, httpHost, httpPort, json, store } = given
+  const { allowAnyone, audit, httpHost, httpPort, json, names, store } = given
   if (/^wefts?:/i.test(store)) {
     return yield* refuse(
       `${Backends.withoutPassword(store)} is a server, so nothing was started. Name the store to serve, such as file:PATH.`
@@ -182,7 +186,9 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const file = store.startsWith("raft:")
     ? (new URLSearchParams(splitAddress(store).query).get("path") ?? undefined)
     : path
-  const page = hasPage ? Page.routes({ token, users, audit, collections, file, updates: pageTokens }) : Layer.empty
+  const page = hasPage
+    ? Page.routes({ token, users, allowAnyone, names, audit, collections, file, updates: pageTokens })
+    : Layer.empty
   const monitoring = Option.match(httpPort, {
     onNone: () => Layer.empty,
     onSome: (port) =>

@@ -12,6 +12,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { Store } from "@weft/domain/Store"
 import { diskProblems } from "../admin/disk.ts"
+import { awaitWorkers } from "../admin/lostWorkers.ts"
 import * as Processes from "../admin/processes.ts"
 import { statusOf } from "../admin/status.ts"
 import { administrator } from "../admin/Viewer.ts"
@@ -113,7 +114,7 @@ export const problems = Command.make(
       const ofDisk = yield* diskProblems(fileOf(options.store)?.path)
       const entries = yield* readable
       // The server checks the rights, so this process need not.
-      const status = yield* statusOf(administrator, entries, cluster?.problems ?? ofDisk)
+      const status = yield* statusOf(administrator, entries, cluster?.problems ?? ofDisk, awaitWorkers)
       return { found: status.problems, isEmpty: entries.length === 0 }
     })
     const { found, isEmpty } = yield* onStore(options, read)

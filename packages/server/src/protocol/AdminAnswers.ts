@@ -15,7 +15,16 @@ export const maxRows = 200
 // What is wrong ------------------------------------------------------------------------------------------------------
 
 export const Problem = Struct({
-  kind: Literals(["store", "unreadable", "deadJobs", "lateJobs", "pausedQueue", "deadLetters", "lateSubscription"]),
+  kind: Literals([
+    "store",
+    "unreadable",
+    "deadJobs",
+    "lateJobs",
+    "lostWorker",
+    "pausedQueue",
+    "deadLetters",
+    "lateSubscription"
+  ]),
   /** `warning`: it may be intended, or pass by itself. */
   level: Literals(["error", "warning"]),
   collection: optional(Text),

@@ -1,12 +1,13 @@
 /** What the web page answers about jobs, data and processes, and what it costs. */
 import { assert, describe, it } from "@effect/vitest"
-import { Array, Clock, DateTime, Effect, Layer, Logger, Option, Schedule, Schema } from "effect"
+import { Array, Clock, DateTime, Deferred, Effect, Fiber, Layer, Logger, Option, Schedule, Schema } from "effect"
 import { Backend, DJobs, DMap, DTopic, Migrations, Sessions, Store } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import * as Coordination from "@weft/domain/Coordination"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { format } from "@weft/domain/core/keys/KeyDecode"
+import { InspectProcesses } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -14,8 +15,10 @@ import type { RpcClientError } from "effect/rpc/RpcClientError"
 import { TestClock } from "effect/testing"
 import { diskProblem } from "../../src/admin/disk.ts"
 import { keyInWords } from "../../src/admin/keyNames.ts"
+import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator } from "../../src/admin/Viewer.ts"
+import { maxRows } from "../../src/protocol/AdminAnswers.ts"
 import { client, served } from "./servedPage.ts"
 
 const mails = DJobs.make("mails", { value: Schema.String })
@@ -35,11 +38,15 @@ const addDead = (id: string) => Effect.andThen(mails.add("hello", { id, maxAttem
 const whyNot = <A, E, R>(call: Effect.Effect<A, E, R>) =>
   Effect.map(Effect.flip(call), (error) => (error as StoreError).reason.message)
 
+const problemsBy = (lostWorkers: typeof awaitWorkers) =>
+  Effect.flatMap(Catalog.list, (entries) => statusOf(administrator, entries, [], lostWorkers)).pipe(
+    Effect.map(({ problems }) => problems.map(({ level, message }) => `${level}: ${message}`))
+  )
+
 describe("what is wrong", () => {
   it.effect("is dead and late jobs and late subscribers, and a pause is not lateness", () =>
     Effect.gen(function* () {
-      const status = Effect.flatMap(Catalog.list, (entries) => statusOf(administrator, entries, []))
-      const problems = Effect.map(status, (each) => each.problems.map(({ level, message }) => `${level}: ${message}`))
+      const problems = problemsBy(awaitWorkers)
       const reader = yield* news.subscribe("archive")
       yield* Effect.all([mails.add("now"), mails.add("later", { delay: "1 day" }), news.publish("hello")])
       assert.deepStrictEqual(yield* problems, [])
@@ -47,6 +54,48 @@ describe("what is wrong", () => {
       assert.deepStrictEqual(yield* problems, ["error: jobs are 2m late", 'warning: subscriber "archive" is 2m behind'])
       yield* Effect.all([addDead("m1"), mails.pause, reader.process(() => Effect.void)])
       assert.deepStrictEqual(yield* problems, ["error: 1 dead job", "warning: paused, with 1 job waiting"])
+    }).pipe(Effect.provide(Store.layerMemory))
+  )
+
+  it.effect("is a job whose worker has died, but not one that takes long", () =>
+    Effect.gen(function* () {
+      // The worker has a store and a clock of its own. While that clock stands still, it sends no heartbeat.
+      const clock = yield* TestClock.make()
+      const started = yield* Deferred.make<void>()
+      yield* mails.add("slow")
+      yield* mails
+        .process(() => Effect.andThen(Deferred.succeed(started, undefined), Effect.never))
+        .pipe(
+          Effect.provide(Store.layer(Layer.succeed(Backend, yield* Backend)), { local: true }),
+          Effect.provideService(Clock.Clock, clock),
+          Effect.forkScoped
+        )
+      yield* Deferred.await(started)
+      const problems = problemsBy(yield* watchWorkers)
+      const later = Effect.andThen(TestClock.adjust("25 seconds"), problems)
+      assert.deepStrictEqual(yield* problems, [])
+      yield* Effect.repeat(Effect.andThen(clock.adjust(100), InspectProcesses.heartbeats), {
+        until: (heartbeats) => [...heartbeats.values()].includes(1)
+      })
+      assert.deepStrictEqual(yield* later, [])
+
+      const died = ["error: a worker has died, with 1 job active"]
+      assert.deepStrictEqual(yield* later, died)
+      const command = yield* Effect.forkScoped(problemsBy(awaitWorkers))
+      yield* Effect.repeat(TestClock.adjust("1 second"), { until: () => command.pollUnsafe() !== undefined })
+      assert.deepStrictEqual(yield* Fiber.join(command), died)
+    }).pipe(
+      Effect.scoped,
+      Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), MemoryBackend.layer()))
+    )
+  )
+
+  it.effect("is a late subscriber, however many others there are", () =>
+    Effect.gen(function* () {
+      yield* Effect.andThen(news.subscribe("z"), news.publish("hello"))
+      yield* Effect.forEach(Array.range(1, maxRows), (n) => news.subscribe(`a${n}`))
+      yield* TestClock.adjust("2 minutes")
+      assert.deepStrictEqual(yield* problemsBy(awaitWorkers), ['warning: subscriber "z" is 2m behind'])
     }).pipe(Effect.provide(Store.layerMemory))
   )
 

@@ -1,4 +1,5 @@
 /** The web page: its files, who may use it, and the calls behind it, over a real HTTP server. */
+import { get } from "node:http"
 import { assert, describe, it } from "@effect/vitest"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
@@ -19,6 +20,7 @@ import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { audit } from "../../src/auth/Rights.ts"
 import { serve } from "../support/served.ts"
+import { serveHere } from "../support/serveHere.ts"
 import { ask, client, served, socketClient } from "./servedPage.ts"
 
 /** A store in which single cells of the queue `inbox` are corrupted. */
@@ -164,6 +166,17 @@ describe("the page", () => {
       assert.strictEqual((yield* ask("/")).status, 200)
       assert.strictEqual((yield* ask("/rpc", { headers: { origin: "http://example.org" } })).status, 403)
     }).pipe(Effect.scoped, Effect.provide(served()))
+  )
+
+  it.live("is reached under the names that `weft serve` was given, and no others", () =>
+    Effect.gen(function* () {
+      const { httpUrl } = yield* serveHere({}, "--http-name", "weft.shop.example")
+      const statusFor = (host: string) =>
+        Effect.callback<number | undefined>((resume) => {
+          get(httpUrl, { headers: { host } }, (response) => resume(Effect.succeed(response.resume().statusCode)))
+        })
+      assert.deepStrictEqual(yield* Effect.forEach(["weft.shop.example", "other.example"], statusFor), [200, 403])
+    }).pipe(Effect.scoped)
   )
 
   it.live("asks for the token", () =>

@@ -1,11 +1,15 @@
 /** Who may see and change what on the web page, and the page in another HTTP server. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Redacted, Schema, Stream } from "effect"
+import { Effect, Layer, Logger, Option, Redacted, Schema, Stream } from "effect"
 import * as HttpRouter from "effect/http/HttpRouter"
+import * as HttpServerRequest from "effect/http/HttpServerRequest"
+import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import { DJobs, DMap, DQueue, Sessions } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { StoreError } from "@weft/domain/StoreError"
+import { type LoginOptions, makeLogin } from "../../src/admin/login.ts"
+import { Authenticator } from "../../src/auth/Authenticator.ts"
 import { audit, rights } from "../../src/auth/Rights.ts"
 import * as Page from "../../src/Page.ts"
 import { loggedIn, served } from "./servedPage.ts"
@@ -90,6 +94,28 @@ it.live("a page that only reads lets not even an administrator write", () =>
     assert.isFalse((yield* root["Admin.status"]()).mayWrite)
     yield* assertDenied(changes(root, (yield* note(root)).version))
   }).pipe(Effect.scoped, Effect.provide(served({ token, readOnly: true })))
+)
+
+it.effect("a page without tokens refuses other machines, and two users can't have one token", () =>
+  Effect.gen(function* () {
+    const statusFor = (address: string, options: LoginOptions = {}) =>
+      makeLogin(new Authenticator({}), options)
+        .guard(401, () => Effect.succeed(HttpServerResponse.text("")))(
+          HttpServerRequest.fromWeb(new Request("http://localhost/", { headers: { host: "localhost" } })).modify({
+            remoteAddress: Option.some(address)
+          })
+        )
+        .pipe(Effect.map(({ status }) => status))
+    const addresses = ["127.0.0.1", "::1", "::ffff:127.0.0.1", "192.0.2.1", "::ffff:192.0.2.1"]
+    assert.deepStrictEqual(yield* Effect.forEach(addresses, (each) => statusFor(each)), [200, 200, 200, 403, 403])
+    assert.strictEqual(yield* statusFor("192.0.2.1", { allowAnyone: true }), 200)
+
+    const page = Layer.provide(Page.routes({ users: { ...users, bob: users.ada } }), [
+      HttpRouter.layer,
+      MemoryBackend.layer()
+    ])
+    assert.include((yield* Effect.flip(Layer.build(page))).message, "the same token")
+  }).pipe(Effect.scoped, Effect.provide(Logger.layer([])))
 )
 
 it("the page works below a path, as a web handler, and in several processes with one secret", async ({
