@@ -125,7 +125,11 @@ describe("the page", () => {
       yield* hasChanged.open
       const found = yield* admin["Admin.history"]({ afterMillis: 0 }).pipe(
         Effect.map((states) => states.at(-1)?.contended.find(({ label }) => label === "birthday")),
-        Effect.repeat({ until: (each) => each !== undefined, schedule: Schedule.spaced(100) })
+        // The server names the keys of a new collection only when it has looked up its kind.
+        Effect.repeat({
+          until: (each) => each !== undefined && each.keys[0] !== "people",
+          schedule: Schedule.spaced(100)
+        })
       )
       assert.strictEqual(found?.attempts, 2)
       assert.deepStrictEqual(found?.keys, ["people: ada"])

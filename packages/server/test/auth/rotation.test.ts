@@ -73,7 +73,7 @@ describe.concurrent("while clients run", { timeout: 120_000 }, () => {
           })
         const isIn = (cookie: string) =>
           Effect.tryPromise(
-            async () => !(await (await fetch(httpUrl, { headers: { cookie } })).text()).includes("/login")
+            async () => !(await (await fetch(httpUrl, { headers: { cookie } })).text()).includes('action="login"')
           ).pipe(
             // The server closes the connections of a revoked token.
             Effect.retry({ times: 3 })
