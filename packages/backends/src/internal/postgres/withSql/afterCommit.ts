@@ -10,6 +10,8 @@ import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import { CurrentLoggers, TracerEnabled } from "effect/References"
 import { makeWithTransaction, type SqlClient } from "effect/sql/SqlClient"
+import { JointConnection } from "./JointConnection.ts"
+import { isOpen } from "./StoreInDatabase.ts"
 
 const nothing = () => Effect.void
 
@@ -19,8 +21,11 @@ export const withOwnAfterCommit = (
   context: Context.Context<never>,
   branch: Pick<Attempt, "onCommit">
 ): Context.Context<never> => {
-  let transaction = Context.getUnsafe(context, transactionService)
-  const [connection] = transaction
+  const outer = Context.getOrUndefined(context, transactionService)
+  // The caller has left the SQL transaction, or has outlived its savepoint.
+  if (!(outer?.[0] instanceof JointConnection) || !isOpen(outer)) return context
+  let transaction = outer
+  const [connection] = outer
   const withTransaction = makeWithTransaction({
     transactionService,
     spanAttributes: [],
