@@ -85,12 +85,12 @@ export class Reference {
     this.require(!running.some(({ id }) => id === job.id), job, "started beside a job with its id")
     this.require(running.length < maxActive, job, "started beyond maxActive")
     this.require(now - (starts.at(-2) ?? -Infinity) >= rateMillis - slackMillis, job, "started beyond the rate limit")
-    for (const child of job.children)
-      this.require(
-        job.needsChildren ? child.hasSucceeded : mayHaveEnded(child),
-        job,
-        `started before its child ${child.id}`
-      )
+    for (const child of job.children) {
+      // The retry of a dead child does not hold back a parent that has gone on without it.
+      const wasDead = child.wasRetried && child.failures >= 2
+      const isDone = job.needsChildren ? child.hasSucceeded : wasDead || mayHaveEnded(child)
+      this.require(isDone, job, `started before its child ${child.id}`)
+    }
     if (job.group !== undefined) this.#checkGroup(job, running)
     starts.push(now)
     job.starts++

@@ -23,7 +23,8 @@ it(
       const { faults } = history.reference
       await new Sim({ seed }).run(played).catch((error: unknown) => faults.push(String(error)))
       const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run jobs/model`
-      expect(faults, `${history.log.join("\n")}\nreplay: ${replay}`).toEqual([])
+      // A long run goes on, and reports all its faults.
+      expect.soft(faults, `${history.log.join("\n")}\nreplay: ${replay}`).toEqual([])
       if ((seed - first) % 1000 === 999) console.log(`${seed - first + 1} of ${count} histories`)
     }
   }
