@@ -30,6 +30,12 @@ const record = Tx.fn("record")(function* (n: number, run: DJobs.Run<number>) {
   yield* run.complete(n)
 })
 
+/** With conflicts, `record` can take so long that the time limit of its job ends it. */
+const noteTimeout = (job: Entry, startMillis: number) =>
+  Effect.map(Clock.currentTimeMillis, (now) => {
+    job.wasTooSlow ||= job.script === "hangs" && now - startMillis >= timeoutMillis
+  })
+
 interface Worker {
   readonly process: Process
   readonly fiber: Fiber.Fiber<unknown, unknown>
@@ -202,7 +208,8 @@ export class History {
     const unlessKilled = Effect.suspend(() => (process.state.isKilled ? Effect.never : Effect.void))
     return Effect.gen({ self: this }, function* () {
       yield* unlessKilled
-      this.reference.start(job, yield* this.#note(`start ${job.id} (${n})`))
+      const startMillis = yield* this.#note(`start ${job.id} (${n})`)
+      this.reference.start(job, startMillis)
       runs.add(end)
       const script = job.starts === 1 || job.script === "fails" ? job.script : "succeeds"
       yield* Effect.sleep(script === "hangs" ? 60_000 : this.#random.pick([0, 3, 10, 30]))
@@ -220,7 +227,7 @@ export class History {
         )
       job.hasSucceeded = true
       // The others are completed by their worker, together with its next take.
-      if (n % 2 === 0) yield* record(n, run)
+      if (n % 2 === 0) yield* Effect.onInterrupt(record(n, run), () => noteTimeout(job, startMillis))
       return n
     }).pipe(Effect.onExit(() => Effect.map(this.#note(`end ${job.id}`), end)))
   }

@@ -33,6 +33,8 @@ export interface Entry extends Planned {
   running: number
   failures: number
   hasSucceeded: boolean
+  /** Whether its time limit has ended a run that was about to complete it. */
+  wasTooSlow?: boolean
   /** Whether `retry` may have put it behind later jobs of its group. */
   wasRetried: boolean
   /** Whether a cancel or a removal was sent, and when one has returned `true`. */
@@ -132,6 +134,7 @@ export class Reference {
     const isLost = children.some(({ state }) => state === "cancelled" || state === "removed")
     if (job.needsChildren && isLost) return ["dead"]
     if (children.some(({ state }) => state === "pending")) return ["blocked"]
+    if (job.wasTooSlow === true) return ["dead", "completed"]
     return [job.script === "fails" ? "dead" : "completed"]
   }
 
