@@ -176,6 +176,22 @@ for (const setup of setups) {
         })
       ))
 
+    it("no loser of a race merges, although the interruption of one ends the read that another waits for", () =>
+      run(
+        Effect.gen(function* () {
+          const contestant = (name: string, first: Effect.Effect<unknown, unknown, Store>) =>
+            Tx.transact(Effect.as(Effect.andThen(first, raw.set(`won/${name}`, 1)), name))
+          // After the write of "b", the second needs no store any more.
+          const race = Effect.raceAll([
+            contestant("sender", raw.get("a")),
+            contestant("waiter", raw.get("b")),
+            contestant("writer", Effect.andThen(Effect.yieldNow, raw.set("b", 1)))
+          ])
+          const winner = yield* Tx.transact(race)
+          expect(yield* raw.keys("won/", "won0")).toEqual([`won/${winner}`])
+        })
+      ))
+
     it("used after its end by a forked fiber, a branch is a named defect, too", () =>
       run(
         Effect.gen(function* () {

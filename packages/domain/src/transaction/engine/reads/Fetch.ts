@@ -17,7 +17,7 @@ export class Fetch {
   behind: PendingCommit | undefined = undefined
   isSent = false
   exit: Exit.Exit<void, StoreError> | undefined = undefined
-  readonly waiters: Array<(exit: Exit.Exit<void, StoreError>) => void> = []
+  readonly waiters: Array<(next: Effect.Effect<void, StoreError>) => void> = []
   /** Its keys in `Fetcher.loading`. */
   readonly loads: Array<string> = []
 

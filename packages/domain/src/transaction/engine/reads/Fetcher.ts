@@ -100,9 +100,10 @@ export class Fetcher {
     for (const name of fetch.loads) if (this.loading.get(name) === fetch) this.loading.delete(name)
     // If only the sender is concerned, the others run again, and one of them sends the next request.
     const error = Exit.findErrorOption(exit)
-    const isOwn = Exit.hasInterrupts(exit) || (error._tag === "Some" && isBatchRefused(error.value))
-    fetch.exit = isOwn ? Exit.void : exit
-    for (const resume of fetch.waiters) resume(fetch.exit)
+    const isInterrupted = Exit.hasInterrupts(exit)
+    fetch.exit = isInterrupted || (error._tag === "Some" && isBatchRefused(error.value)) ? Exit.void : exit
+    // A race interrupts its losers one after the other. If the next one ran now, it could merge although it has lost.
+    for (const resume of fetch.waiters) resume(isInterrupted ? Effect.yieldNow : fetch.exit)
   }
 
   // Reading ----------------------------------------------------------------------------------------------------------
