@@ -42,10 +42,14 @@ const priorityAfterManyKeys = 2
 
 /**
  * Priority over other processes holds them up for several round trips, so it is only for transactions that starve. One
- * gets it after so many conflicts with them, if the first one was so long ago, in milliseconds.
+ * gets it after so many conflicts with them, if the first one was so long ago, in milliseconds. A shorter time feeds
+ * itself on a slow network or a busy machine: ordinary retries reach it, and their priorities slow down the rest.
  */
 const sharedPriorityAfter = 2
-const sharedPriorityMillis = 100
+const sharedPriorityMillis = 500
+
+/** The time if processes take turns. Then one that has lost so long is too slow for a turn. */
+const sharedPriorityMillisInTurns = 100
 
 /** It needn't wait that long if it has read more keys than this, or has lost this often. */
 const manyKeys = 64
@@ -115,10 +119,11 @@ const starves = (
   { foreign, foreignSinceMillis }: Conflicts,
   read: Footprint
 ): boolean => {
-  if (transaction.clock().currentTimeMillisUnsafe() - foreignSinceMillis >= sharedPriorityMillis) return true
-  // If processes take turns, a short transaction commits in the next turn of its own.
+  const lostMillis = transaction.clock().currentTimeMillisUnsafe() - foreignSinceMillis
   const { backend, sync } = transaction.engine
-  if (backend.hasTurn !== undefined) return false
+  // If processes take turns, a short transaction commits in the next turn of its own.
+  if (backend.hasTurn !== undefined) return lostMillis >= sharedPriorityMillisInTurns
+  if (lostMillis >= sharedPriorityMillis) return true
   return sync !== undefined || foreign >= manyConflicts || read.coversAll || read.keys.size > manyKeys
 }
 
