@@ -101,8 +101,8 @@ export const defaults = {
   recentBytes: 64 * 1024 * 1024
 }
 
-/** Reads of one store that are in flight at once. With two, a read need not wait for the round trip of another. */
-const maxReadCalls = 2
+/** Reads of one store that are in flight at once. A call costs the server as much as a hundred keys in it. */
+const maxReadCalls = 1
 
 /**
  * Opens the store. Fails with `InvalidInput` for a bad option, with `Unavailable` if the server can't be reached within

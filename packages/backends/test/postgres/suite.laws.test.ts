@@ -1,20 +1,18 @@
 /**
  * The PostgreSQL store against the contract: behind PgBouncer with small limits, so that it forgets, and some themes
- * directly. `WEFT_SCALE=full`: all themes, both ways and with both limits.
+ * directly. `WEFT_SUITES=all`: all themes, both ways and with both limits.
  */
 import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
-import { onPgBouncer, onPostgres, type OnPostgres } from "../services/onPostgres.ts"
-
-const isFull = process.env["WEFT_SCALE"] === "full"
+import { onPgBouncer, onPostgres, type OnPostgres, runsAllSuites } from "../services/onPostgres.ts"
 
 let namespaces = 0
 
 const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBackend.Options["limits"]): void =>
   BackendSuite.suite(name, {
     methods: ["effect"],
-    themes: isFull || limits !== undefined ? undefined : ["takes", "changes", "epochs"],
+    themes: runsAllSuites || limits !== undefined ? undefined : ["takes", "changes", "epochs"],
     layer: () => {
       const options = { url: url(), namespace: `suite ${++namespaces}`, limits, pollMillis: 10 }
       const layer = () => Layer.fresh(PostgresBackend.layer(options))
@@ -26,10 +24,10 @@ const suite = (name: string, { server, url }: OnPostgres, limits?: PostgresBacke
 
 onPostgres("the contract on PostgreSQL", (on) => {
   suite("postgres", on)
-  if (isFull) suite("postgres, small limits", on, BackendSuite.smallLimits)
+  if (runsAllSuites) suite("postgres, small limits", on, BackendSuite.smallLimits)
 })
 
 onPgBouncer("the contract behind PgBouncer", (on) => {
   suite("pgbouncer, small limits", on, BackendSuite.smallLimits)
-  if (isFull) suite("pgbouncer", on)
+  if (runsAllSuites) suite("pgbouncer", on)
 })

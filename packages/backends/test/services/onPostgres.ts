@@ -47,13 +47,16 @@ export const onPgBouncer = (name: string, register: (on: OnPostgres) => void): v
 export const withPostgres = (name: string, register: () => void, options: TestOptions = {}): void =>
   describeUnless(withoutPostgres(), name, register, options)
 
+/** Whether all suites run, directly and behind PgBouncer. `WEFT_SUITES=all` keeps their short form, and takes minutes. */
+export const runsAllSuites = process.env["WEFT_SUITES"] === "all" || process.env["WEFT_SCALE"] === "full"
+
 /**
- * Registers a suite of laws on a server, and with `WEFT_SCALE=full` also behind PgBouncer. `address` names an empty store
+ * Registers a suite of laws on a server, and with `runsAllSuites` also behind PgBouncer. `address` names an empty store
  * at each call. All are in one schema, which is cheaper than one for each.
  */
 export const onBothWays = (name: string, register: (address: () => string) => void): void => {
   let namespaces = 0
   const suite = ({ url }: OnPostgres) => register(() => `${url()}?pollMillis=10&namespace=test${++namespaces}`)
   onPostgres(name, suite)
-  if (process.env["WEFT_SCALE"] === "full") onPgBouncer(`${name}, behind PgBouncer`, suite)
+  if (runsAllSuites) onPgBouncer(`${name}, behind PgBouncer`, suite)
 }

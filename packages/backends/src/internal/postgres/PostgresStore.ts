@@ -17,6 +17,7 @@ import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/dom
 import * as StoreError from "@weft/domain/StoreError"
 import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
+import { Fronts } from "./Fronts.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
 import type { Server } from "./Server.ts"
@@ -63,7 +64,7 @@ interface CellsRow extends Missed {
   readonly found_positions: Column<number>
   readonly found_keys: ReadonlyArray<Uint8Array>
   readonly found_versions: ReadonlyArray<Version>
-  readonly found_values: ReadonlyArray<Uint8Array>
+  readonly found_values: ReadonlyArray<Uint8Array | null>
 }
 
 /** A result of `read_log`. */
@@ -97,6 +98,7 @@ export class PostgresStore {
   isClosed = false
   private readonly options: Options
   private readonly settings: string
+  private readonly fronts = new Fronts(this.cache)
   /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */
   private seen: Version = -1
 
@@ -137,14 +139,17 @@ export class PostgresStore {
   encode(requests: ReadonlyArray<CommitRequest>, seen: Version = this.seen): EncodedBatch {
     const { announce, limits, namespace } = this.options
     const refused = requests.map((request, i) => Limits.check(limits, request, i))
+    const cached = this.cache.version()
+    const batch = encodeBatch(requests, refused, (start) => this.fronts.at(start, cached))
     return {
-      params: [namespace, String(seen), String(this.cache.version()), this.settings, ...encodeBatch(requests, refused)],
+      params: [namespace, String(seen), String(cached), this.settings, ...batch],
       accept: (row) => {
         const { store_version: version } = row
         const replies = decodeReplies(row, requests, refused, limits)
         const own = recentKeysOf(row.change_keys, row.change_versions)
         const recentKeys = [...recentKeysOf(row.missed_keys, row.missed_versions), ...own]
         this.cache.addCommits(requests, replies, { version, recentKeys })
+        this.fronts.addCommits(requests, replies)
         if (own.length > 0 || (seen >= 0 && epochOf(version) !== epochOf(seen))) announce(namespace, version)
         this.see(version)
         return replies
@@ -183,20 +188,29 @@ export class PostgresStore {
     { keys, ranges }: ReadRequest,
     since: Version
   ): Effect.Effect<ReadReply & CacheUpdate, StoreError.StoreError> => {
-    const bounds = [ranges.map(({ start }) => bytesOf(start)), ranges.map(({ end }) => bytesOf(end))]
-    const params = [String(since), keys.map(bytesOf), ...bounds, arrayText(ranges.map(signedLimit))]
-    return Effect.map(this.call<CellsRow>("read_cells($1, $2, $3, $4, $5, $6, $7)", params), ([first]) => {
+    // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
+    const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
+    const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
+    const bounds = [
+      ranges.map(({ start }) => bytesOf(start)),
+      ranges.map(({ start }) => bytesOf(this.fronts.at(start, since))),
+      ranges.map(({ end }) => bytesOf(end))
+    ]
+    const params = [String(since), keys.map(bytesOf), knownVersions, ...bounds, arrayText(ranges.map(signedLimit))]
+    return Effect.map(this.call<CellsRow>("read_cells($1, $2, $3, $4, $5, $6, $7, $8, $9)", params), ([first]) => {
       const row = first!
       const cells: Array<Cell | undefined> = keys.map(() => undefined)
       const found = ranges.map((): Array<Entry> => [])
       row.found_positions?.forEach((position, i) => {
-        const cell = cellOf(row.found_values[i]!, row.found_versions[i]!)!
+        const cell = cellOf(row.found_values[i]!, row.found_versions[i]!) ?? known[position - 1]!
         if (position > 0) cells[position - 1] = cell
         else found[-position - 1]!.push({ key: keyOf(row.found_keys[i]!), cell })
       })
       const { store_version: version } = row
       this.see(version)
-      return { version, cells, ranges: found, recentKeys: recentKeysOf(row.missed_keys, row.missed_versions) }
+      const reply = { version, cells, ranges: found, recentKeys: recentKeysOf(row.missed_keys, row.missed_versions) }
+      this.fronts.addRead(ranges, reply)
+      return reply
     })
   }
 

@@ -52,7 +52,10 @@ export const readFields = ["slot", "version", "after"] as const
 export const rangeFields = ["start", "end", "version", "after", "entries", "entryCount", "writers"] as const
 
 /** `writeOperands` says what they mean for each kind. */
-export const writeFields = ["kind", "key", "value", "amount", "end", "suffix"] as const
+export const writeFields = ["kind", "key", "value", "amount", "end", "suffix", "front"] as const
+
+/** A `Set` or a `Delete` has only so many of them. */
+export const shortWriteLength = 3
 
 export const writeKinds = { Set: 0, Delete: 1, Add: 2, Count: 3, Append: 4, DeleteRange: 5, Take: 6 } as const
 
@@ -91,9 +94,11 @@ class BatchWriter {
   readonly program: Array<number> = []
   private readonly texts = new Map<string, number>()
   private readonly batch: ReadonlyArray<CommitRequest>
+  private readonly frontOf: (start: Key) => Key
 
-  constructor(batch: ReadonlyArray<CommitRequest>) {
+  constructor(batch: ReadonlyArray<CommitRequest>, frontOf: (start: Key) => Key) {
     this.batch = batch
+    this.frontOf = frontOf
   }
 
   request({ base, id, ranges, reads, resolvedBelow, seal, writes }: CommitRequest): void {
@@ -126,26 +131,36 @@ class BatchWriter {
     write: Write,
     writes: ReadonlyArray<Write>,
     index: number
-  ): readonly [key: number, value: number, amount: number, end: number, suffix: number] {
+  ):
+    | readonly [key: number, value: number]
+    | readonly [key: number, value: number, amount: number, end: number, suffix: number, front: number] {
     switch (write._tag) {
       case "Set":
-        return [this.slot(write.key), this.blobs.push(write.value.bytes), 0, 0, 0]
+        return [this.slot(write.key), this.blobs.push(write.value.bytes)]
       case "Delete":
-        return [this.slot(write.key), 0, 0, 0, 0]
+        return [this.slot(write.key), 0]
       case "Add":
-        return [this.slot(write.key), 0, write.delta, 0, 0]
+        return [this.slot(write.key), 0, write.delta, 0, 0, 0]
       case "Count": {
         let counted = 0
         Writes.totalOf(writes, index, () => ++counted > 0)
-        return [this.slot(write.key), counted, write.delta, 0, 0]
+        return [this.slot(write.key), counted, write.delta, 0, 0, 0]
       }
       case "Append":
-        return [this.text(write.prefix), this.blobs.push(write.value.bytes), write.index, 0, this.text(write.suffix)]
+        return [this.text(write.prefix), this.blobs.push(write.value.bytes), write.index, 0, this.text(write.suffix), 0]
       case "DeleteRange":
-        return [this.text(write.start), 0, 0, this.text(write.end), 0]
+        return [this.text(write.start), 0, 0, this.text(write.end), 0, 0]
       case "Take": {
+        const { from, limit, suffix } = write
         const to = write.to === undefined ? 0 : this.text(write.to)
-        return [this.text(write.from), to, write.limit, this.text(prefixEnd(write.from)), this.text(write.suffix)]
+        return [
+          this.text(from),
+          to,
+          limit,
+          this.text(prefixEnd(from)),
+          this.text(suffix),
+          this.text(this.frontOf(from))
+        ]
       }
     }
   }
@@ -174,12 +189,14 @@ const joinEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array =>
 
 /**
  * Returns the arguments `keys`, `blobs`, `program` and `times`. `refused[i]` is the reason why a request is not sent.
+ * `frontOf` returns the front of a range (`Fronts.ts`).
  */
 export const encodeBatch = (
   batch: ReadonlyArray<CommitRequest>,
-  refused: ReadonlyArray<Refused | undefined>
+  refused: ReadonlyArray<Refused | undefined>,
+  frontOf: (start: Key) => Key
 ): ReadonlyArray<unknown> => {
-  const to = new BatchWriter(batch)
+  const to = new BatchWriter(batch, frontOf)
   batch.forEach((request, i) => (refused[i] === undefined ? to.request(request) : to.program.push(1)))
   const times = batch.map(({ atMillis }) => atMillis)
   return [Array.from(to.slots.keys(), bytesOf), to.blobs, arrayText(to.program), arrayText(times)]

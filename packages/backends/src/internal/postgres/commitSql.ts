@@ -12,7 +12,7 @@
 import { field, rangeFields, readFields, replyKinds, requestFields, settingFields } from "./commitCodec.ts"
 import { epochShift, planSettings } from "./openSql.ts"
 import { loadMissedKeys } from "./readSql.ts"
-import { applyWrites, checkUntouched, slotsInRange, writeVariables } from "./writesSql.ts"
+import { applyWrites, checkUntouched, loadCells, slotsInRange, writeVariables } from "./writesSql.ts"
 
 const request = field("program", "request_at", requestFields)
 const read = field("program", "cursor_at", readFields)
@@ -23,7 +23,7 @@ const setting = field("settings", "1", settingFields)
 const lockTimeout = "5s"
 
 /** Estimated bytes of a change in the log, besides its key and values. */
-const changeBytes = 48
+const changeBytes = 36
 
 const variables = (schema: string): string => `
   head ${schema}.heads := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
@@ -31,6 +31,8 @@ const variables = (schema: string): string => `
   -- By slot, beside "keys": the cells as the requests so far have left them. An absent one has 0 and null.
   cell_versions bigint[];
   cell_values bytea[];
+  -- Where the table has each cell, or null. No row moves while this transaction has the lock and uses the table.
+  cell_rows tid[];
   -- The request: its number from 1 on, and where it begins in the program. "cursor_at" moves through its parts.
   request int := 0;
   request_at int;
@@ -66,12 +68,7 @@ const variables = (schema: string): string => `
   old_versions bigint[];
   old_values bytea[];
   new_values bytea[];
-  log_bytes bigint := 0;`
-
-const loadCells = (schema: string): string => `
-  select array_agg(coalesce(c.version, 0)), array_agg(c.value) into cell_versions, cell_values
-  from unnest(keys) k(key)
-  left join lateral (select version, value from ${schema}.cells where store = head.id and key = k.key limit 1) c on true;`
+  log_bytes bigint;`
 
 /** Replaces the row of the client. */
 const saveClient = (schema: string): string => `
@@ -220,8 +217,6 @@ const commitWrites = `
           old_values[change_count] := overwritten[w];
           new_values[change_count] := cell_values[slot];
           cell_versions[slot] := case when cell_values[slot] is null then 0 else current_version + 1 end;
-          log_bytes := log_bytes + ${changeBytes} + length(keys[slot])
-            + coalesce(length(overwritten[w]), 0) + coalesce(length(cell_values[slot]), 0);
         end loop;
         if change_requests[change_count] = request then
           current_version := current_version + 1;
@@ -248,21 +243,26 @@ const recordOutcome = `
       end if;
     end if;`
 
+/** Stores the last change of each key. A row that was loaded needs no second search of the index. */
 const saveChanges = (schema: string): string => `
     if array_position(new_values, null) is not null then
-      -- One lookup for each key. With "key = any", a plan from when the table was nearly empty scans the whole store.
-      delete from ${schema}.cells where ctid = any (array(
-        select (select ctid from ${schema}.cells where store = head.id and key = keys[s])
-        from unnest(change_slots) s where cell_versions[s] = 0
-      ));
+      delete from ${schema}.cells
+      where ctid = any (array(select cell_rows[s] from unnest(change_slots) s where cell_versions[s] = 0));
     end if;
-    with stored as (
-      -- Only the last change of each key.
+    if 0 < any (old_versions) then
+      update ${schema}.cells t set version = change_versions[c], value = new_values[c]
+      from generate_series(1, change_count) c
+      where cell_versions[change_slots[c]] = change_versions[c] and t.ctid = cell_rows[change_slots[c]];
+    end if;
+    if 0 = any (old_versions) then
       insert into ${schema}.cells
-      select head.id, change_keys[c], cell_versions[change_slots[c]], new_values[c] from generate_series(1, change_count) c
-      where cell_versions[change_slots[c]] = change_versions[c]
-      on conflict (store, key) do update set version = excluded.version, value = excluded.value
-    )
+      select head.id, change_keys[c], change_versions[c], new_values[c] from generate_series(1, change_count) c
+      where cell_versions[change_slots[c]] = change_versions[c] and cell_rows[change_slots[c]] is null
+      -- The key of an append was not looked up.
+      on conflict (store, key) do update set version = excluded.version, value = excluded.value;
+    end if;
+    log_bytes := change_count * ${changeBytes} + pg_column_size(change_keys)::bigint
+      + pg_column_size(old_values) + pg_column_size(new_values);
     insert into ${schema}.log values (
       head.id, current_version, head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
       change_keys, change_versions, old_versions, old_values, new_values
@@ -314,7 +314,7 @@ declare${variables(schema)}${writeVariables}
 begin
   replies := '{}';
   ${loadMissedKeys(schema)}
-  ${loadCells(schema)}
+  ${loadCells(schema, "unnest(keys) k(key)", "cell")}
 
   while next_request_at <= cardinality(program) loop
     request := request + 1;

@@ -26,11 +26,22 @@ export const loadMissedKeys = (schema: string): string => `
     ) m having count(*) <= ${maxMissedKeys};
   end if;`
 
+/**
+ * Where to begin the scan of a range whose `front` the process has sent (`Fronts.ts`). That holds at the version `cached`,
+ * so it needs the missed keys.
+ */
+export const firstPossibleKey = (start: string, front: string): string => `case
+        when ${front} > ${start} and missed_keys is not null
+          then least(${front}, (select k from unnest(missed_keys) k where k >= ${start} order by k limit 1))
+        when cached = head.version then ${front}
+        else ${start} end`
+
 const readCells = (schema: string): string => `
 -- Reads keys and ranges. A negative limit reads its range from the end. The "found" arrays have an element for each
--- cell. Its position is that of its key, or minus that of its range.
+-- cell. Its position is that of its key, or minus that of its range. The value of a key is null if the process knows it.
 create or replace function ${schema}.read_cells(
-  namespace text, seen bigint, cached bigint, wanted bytea[], starts bytea[], ends bytea[], limits bigint[],
+  namespace text, seen bigint, cached bigint, wanted bytea[], known_versions bigint[],
+  starts bytea[], fronts bytea[], ends bytea[], limits bigint[],
   out store_version float8, out missed_keys bytea[], out missed_versions float8[],
   out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
 ) language plpgsql stable ${planSettings} as $$
@@ -44,7 +55,8 @@ begin
   store_version := head.version;
   ${loadMissedKeys(schema)}
   if cardinality(wanted) > 0 then
-    select array_agg(w.position), array_agg(null::bytea), array_agg(c.version), array_agg(c.value)
+    select array_agg(w.position), array_agg(null::bytea), array_agg(c.version),
+      array_agg(case when c.version is distinct from known_versions[w.position] then c.value end)
     into found_positions, found_keys, found_versions, found_values
     from unnest(wanted) with ordinality w(key, position),
       lateral (select version, value from ${schema}.cells where store = head.id and key = w.key limit 1) c;
@@ -53,8 +65,9 @@ begin
     select found_positions || array_agg(-r.position::int), found_keys || array_agg(c.key),
       found_versions || array_agg(c.version::float8), found_values || array_agg(c.value)
     into found_positions, found_keys, found_versions, found_values
-    from unnest(starts, ends, limits) with ordinality r(start_key, end_key, most, position), lateral (
-      (select * from ${schema}.cells where r.most > 0 and store = head.id and key >= r.start_key and key < r.end_key
+    from unnest(starts, fronts, ends, limits) with ordinality r(start_key, front, end_key, most, position), lateral (
+      (select * from ${schema}.cells where r.most > 0 and store = head.id and key < r.end_key
+        and key >= ${firstPossibleKey("r.start_key", "r.front")}
         order by key limit abs(r.most))
       union all
       (select * from ${schema}.cells where r.most < 0 and store = head.id and key >= r.start_key and key < r.end_key

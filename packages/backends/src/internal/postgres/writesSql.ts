@@ -4,7 +4,16 @@
  */
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
-import { field, replyKinds, requestFields, settingFields, writeFields, writeKinds } from "./commitCodec.ts"
+import {
+  field,
+  replyKinds,
+  requestFields,
+  settingFields,
+  shortWriteLength,
+  writeFields,
+  writeKinds
+} from "./commitCodec.ts"
+import { firstPossibleKey } from "./readSql.ts"
 
 const request = field("program", "request_at", requestFields)
 const write = field("program", "cursor_at", writeFields)
@@ -33,6 +42,7 @@ export const writeVariables = `
   loaded_keys bytea[];
   loaded_versions bigint[];
   loaded_values bytea[];
+  loaded_rows tid[];
   range_slots int[];
   source_slot int;
   -- By the blob of a range's start: the blob of its end, how many of the batch's first changes are outside it, and
@@ -82,12 +92,23 @@ const put = (slot: string, value: string): string => `
 const refuse = (kind: number, amount = "0"): string =>
   `refusal := array[${kind}, i, ${amount}]::bigint[]; exit each_write;`
 
-/** Sets `slot` to that of a new cell. */
-const addSlot = (key: string, version: string, value: string): string => `
+/** Sets `slot` to that of a further key, whose cell is absent. */
+const addSlot = (key: string, version = "0"): string => `
               keys := array_append(keys, ${key});
               slot := cardinality(keys);
-              cell_versions[slot] := ${version};
-              cell_values[slot] := ${value};`
+              cell_versions[slot] := ${version};`
+
+/** The same for the cell `n` of the loaded ones. */
+const addLoadedSlot = (key: string): string => `${addSlot(key, "loaded_versions[n]")}
+              cell_values[slot] := loaded_values[n];
+              cell_rows[slot] := loaded_rows[n];`
+
+/** Loads the cell of each key `k.key` of a query, into the arrays whose names begin with `into`. */
+export const loadCells = (schema: string, wanted: string, into: "cell" | "loaded"): string => `
+  select array_agg(coalesce(c.version, 0)), array_agg(c.value), array_agg(c.ctid)
+  into ${into}_versions, ${into}_values, ${into}_rows
+  from ${wanted}
+  left join lateral (select version, value, ctid from ${schema}.cells where store = head.id and key = k.key limit 1) c on true;`
 
 const bucketOf = (key: string): string => `hashtext(encode(${key}, 'hex')) & 1023`
 
@@ -106,24 +127,26 @@ const findSlot = `
 
 /**
  * Sets `range_slots` to the first `max_cells` present cells from `start_key` to `end_key`. It loads no more stored cells
- * once their values exceed `maxBytes`.
+ * once their values exceed `maxBytes`. The table has none before the key `first`.
  */
-const loadRange = (schema: string, maxBytes?: number): string => `
-          select array_agg(c.key), array_agg(c.version), array_agg(c.value) into loaded_keys, loaded_versions, loaded_values
+const loadRange = (schema: string, first: string, maxBytes?: number): string => `
+          select array_agg(c.key), array_agg(c.version), array_agg(c.value), array_agg(c.ctid)
+          into loaded_keys, loaded_versions, loaded_values, loaded_rows
           from (
-            select *, sum(length(value)) over (order by key rows unbounded preceding) - length(value) as bytes_before
+            select *, ctid, sum(length(value)) over (order by key rows unbounded preceding) - length(value) as bytes_before
             from ${schema}.cells
-            where store = head.id and key >= start_key and key < end_key and key not in (select keys[s] from (${slotsInRange}) r)
+            where store = head.id and key >= ${first} and key < end_key
+              and key not in (select keys[s] from (${slotsInRange}) r)
             order by key limit max_cells
           ) c${maxBytes === undefined ? "" : ` where c.bytes_before <= ${maxBytes}`};
-          for n in 1 .. coalesce(cardinality(loaded_keys), 0) loop${addSlot("loaded_keys[n]", "loaded_versions[n]", "loaded_values[n]")}
+          for n in 1 .. coalesce(cardinality(loaded_keys), 0) loop${addLoadedSlot("loaded_keys[n]")}
           end loop;
           range_slots := array(${slotsInRange} and cell_values[s] is not null order by keys[s] limit max_cells);`
 
 const deleteRange = (schema: string): string => `
           start_key := blobs[${write.key}];
           end_key := blobs[${write.end}];
-          max_cells := ${setting.deleteRangeKeys} + 1;${loadRange(schema)}
+          max_cells := ${setting.deleteRangeKeys} + 1;${loadRange(schema, "start_key")}
           if cardinality(range_slots) = max_cells then
             ${refuse(replyKinds.tooManyKeys, "max_cells")}
           end if;
@@ -133,7 +156,7 @@ const deleteRange = (schema: string): string => `
 /** For a `Count`, adds the absent keys among the next writes to `delta`. The process has cut their number. */
 const countAbsent = `
           for n in 1 .. ${write.value} loop
-            if cell_values[${field("program", `cursor_at + n * ${writeFields.length}`, writeFields).key}] is null then
+            if cell_values[${field("program", `cursor_at + ${writeFields.length} + (n - 1) * ${shortWriteLength}`, writeFields).key}] is null then
               delta := delta + 1;
             end if;
           end loop;`
@@ -160,11 +183,15 @@ const add = `
 const append = `
           new_key := blobs[${write.key}] || decode('${stampBytes(0, 0).charCodeAt(0).toString(16)}', 'hex')
             || int8send(current_version + 1) || substr(int4send(${write.amount}::int), 3) || blobs[${write.suffix}];${findSlot}
-          if slot is null then${addSlot("new_key", "0", "null")}
+          if slot is null then${addSlot("new_key")}
           elsif appended_by[slot] = request then
             ${refuse(replyKinds.duplicateAppend)}
           end if;
           appended_by[slot] := request;${put("slot", `blobs[${write.value}]`)}`
+
+/** Where a take moves the cell of a slot. */
+const targetOf = (slot: string): string =>
+  `blobs[${write.value}] || substr(keys[${slot}], length(start_key) + 1) || blobs[${write.suffix}]`
 
 const take = (schema: string): string => `
           start_key := blobs[${write.key}];
@@ -178,14 +205,16 @@ const take = (schema: string): string => `
           if is_untouched and was_empty[${write.key}] then
             range_slots := '{}';
           else
-            max_cells := greatest(1, least(${write.amount}, ${maxTakenKeys} - moved_count));${loadRange(schema, maxTakenBytes)}
+            max_cells := greatest(1, least(${write.amount}, ${maxTakenKeys} - moved_count));${loadRange(schema, firstPossibleKey("start_key", `blobs[${write.front}]`), maxTakenBytes)}
             was_empty[${write.key}] := is_untouched and cardinality(range_slots) = 0;
           end if;
-          foreach source_slot in array range_slots loop
+          if ${write.value} > 0 and cardinality(range_slots) > 0 then${loadCells(schema, `(select ${targetOf("s")} as key from unnest(range_slots) s) k`, "loaded")}
+          end if;
+          for n in 1 .. cardinality(range_slots) loop
+            source_slot := range_slots[n];
             new_value := cell_values[source_slot];
-            new_key := case when ${write.value} = 0 then keys[source_slot]
-              else blobs[${write.value}] || substr(keys[source_slot], length(start_key) + 1) || blobs[${write.suffix}] end;
-            exit when source_slot <> range_slots[1] and moved_bytes + length(new_key) + length(new_value) > ${maxTakenBytes};
+            new_key := case when ${write.value} = 0 then keys[source_slot] else ${targetOf("source_slot")} end;
+            exit when n > 1 and moved_bytes + length(new_key) + length(new_value) > ${maxTakenBytes};
             taken_requests := array_append(taken_requests, request);
             taken_writes := array_append(taken_writes, i);
             taken_values := array_append(taken_values, new_value);
@@ -198,9 +227,7 @@ const take = (schema: string): string => `
             moved_count := moved_count + 1;
             moved_bytes := moved_bytes + length(new_key) + length(new_value);${put("source_slot", "null")}
             continue when ${write.value} = 0;${findSlot}
-            if slot is null then
-              select array[c.version], array[c.value] into loaded_versions, loaded_values
-              from ${schema}.cells c where c.store = head.id and c.key = new_key;${addSlot("new_key", "coalesce(loaded_versions[1], 0)", "loaded_values[1]")}
+            if slot is null then${addLoadedSlot("new_key")}
             end if;${put("slot", "new_value")}
           end loop;`
 
@@ -215,6 +242,8 @@ export const applyWrites = (schema: string): string => `
         if ${write.kind} <= ${writeKinds.Delete} then
           -- Set, or Delete, whose value is null.
           slot := ${write.key};${put("slot", `blobs[${write.value}]`)}
+          cursor_at := cursor_at + ${shortWriteLength};
+          continue;
         elsif ${write.kind} <= ${writeKinds.Count} then
           -- Add or Count.${add}
         elsif ${write.kind} = ${writeKinds.Append} then

@@ -63,14 +63,33 @@ withPostgres("PostgreSQL with dead rows", () => {
     })
   )
 
-  it.live("the front of a queue is slow under an open snapshot, and recovers by itself afterwards", () =>
+  it.live("takes and reads at the front of a queue don't pass the items that were taken before", () =>
+    Effect.gen(function* () {
+      const { client, pagesOf, server } = yield* counting({ autovacuum: "off" })
+      const commit = yield* committer(client)
+      const other = yield* committer(yield* open(server.url))
+      const take = (limit: number): Write => ({ _tag: "Take", from: "q", limit, to: undefined, suffix: "" })
+      const read = client.store.read({ keys: [], ranges: [{ start: "qa", end: "r", limit: 1 }] })
+      const round = Effect.all([other(take(1)), commit(take(1)), other(take(1)), read])
+      for (const prefix of ["qa", "qb", "qc"]) yield* commit(...keys(prefix, 4000).map(set))
+      const before = yield* pagesOf(round)
+      yield* (yield* sessionOf(server.url))(openSnapshot)
+      yield* Effect.replicateEffect(commit(take(500)), 20)
+      assert.isAtMost(yield* pagesOf(round), before + 20)
+    })
+  )
+
+  it.live("a range that is new to a process is slow under an open snapshot, and recovers by itself afterwards", () =>
     Effect.gen(function* () {
       // Only the settings of Weft's tables start a vacuum.
       const never = { autovacuum_vacuum_threshold: 2e9, autovacuum_vacuum_insert_threshold: -1 }
       const { client, pagesOf, server } = yield* counting({ autovacuum_naptime: 1, ...never })
       const commit = yield* committer(client)
       const other = yield* sessionOf(server.url)
-      const front = client.store.read({ keys: [], ranges: [{ start: "q", end: "r", limit: 1 }] })
+      let reads = 0
+      const front = Effect.suspend(() =>
+        client.store.read({ keys: [], ranges: [{ start: `q${++reads}`, end: "r", limit: 1 }] })
+      )
       for (const prefix of ["qa", "qb"]) yield* commit(...keys(prefix, 4000).map(set))
       yield* commit(set("qz"))
       const before = yield* pagesOf(front)
@@ -98,7 +117,7 @@ withPostgres("PostgreSQL with dead rows", () => {
       const transaction = Effect.suspend(() => {
         const key = `a${count++}`
         const read = client.store.read({ keys: [key], ranges: [{ start: key, end: "b", limit: 1 }] })
-        return Effect.andThen(read, commit(set(key), { _tag: "Delete", key: `a${count - 2}` }))
+        return Effect.andThen(read, commit(set(key), set("updated"), { _tag: "Delete", key: `a${count - 2}` }))
       })
       yield* transaction
       yield* ask(server, "analyze weft.cells, weft.log, weft.clients, weft.stores, weft.marks")
