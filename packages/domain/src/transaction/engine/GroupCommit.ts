@@ -51,6 +51,8 @@ export class GroupCommit {
   /** Whether the last commit had a batch of its own, and none arrived while it was in flight. */
   private isAlone = false
   private sentNanos = 0n
+  /** How long the last batches took on average, in milliseconds. */
+  batchMillis = 0
   /** Only for the store of a server. */
   private readonly throttle: CommitThrottle | undefined
   private wakeSender: (() => void) | undefined = undefined
@@ -371,8 +373,9 @@ export class GroupCommit {
 
   /** Notifies the transactions of a batch. Queued commits that have read from a failed one are rejected first. */
   private notifyBatch(batch: ReadonlyArray<PendingCommit>): void {
-    const nanos = this.engine.clock.monotonicTimeNanosUnsafe() - this.sentNanos
-    this.engine.metrics.batch(batch.length, Number(nanos) / 1e6)
+    const millis = Number(this.engine.clock.monotonicTimeNanosUnsafe() - this.sentNanos) / 1e6
+    this.batchMillis += (millis - this.batchMillis) / 8
+    this.engine.metrics.batch(batch.length, millis)
     this.notifyAll(batch)
   }
 

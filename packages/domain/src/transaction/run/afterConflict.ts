@@ -42,14 +42,17 @@ const priorityAfterManyKeys = 2
 
 /**
  * Priority over other processes holds them up for several round trips, so it is only for transactions that starve. One
- * gets it after so many conflicts with them, if the first one was so long ago, in milliseconds. A shorter time feeds
- * itself on a slow network or a busy machine: ordinary retries reach it, and their priorities slow down the rest.
+ * gets it after so many conflicts with them, if the first one was so long ago, in milliseconds.
  */
 const sharedPriorityAfter = 2
-const sharedPriorityMillis = 500
+const sharedPriorityMillis = 100
 
-/** The time if processes take turns. Then one that has lost so long is too slow for a turn. */
-const sharedPriorityMillisInTurns = 100
+/**
+ * On a slow network or a busy machine, ordinary retries take that long, and their priorities would slow down the rest. So
+ * a transaction that can wait also needs the time of so many commits, up to a limit in milliseconds.
+ */
+const sharedPriorityBatches = 30
+const maxSharedPriorityMillis = 1000
 
 /** It needn't wait that long if it has read more keys than this, or has lost this often. */
 const manyKeys = 64
@@ -120,12 +123,17 @@ const starves = (
   read: Footprint
 ): boolean => {
   const lostMillis = transaction.clock().currentTimeMillisUnsafe() - foreignSinceMillis
-  const { backend, sync } = transaction.engine
+  const { backend, groupCommit, sync } = transaction.engine
   // If processes take turns, a short transaction commits in the next turn of its own.
-  if (backend.hasTurn !== undefined) return lostMillis >= sharedPriorityMillisInTurns
-  if (lostMillis >= sharedPriorityMillis) return true
+  if (backend.hasTurn !== undefined) return lostMillis >= sharedPriorityMillis
+  const patienceMillis = isPatient(transaction) ? sharedPriorityBatches * (groupCommit?.batchMillis ?? 0) : 0
+  if (lostMillis >= Math.max(sharedPriorityMillis, Math.min(patienceMillis, maxSharedPriorityMillis))) return true
   return sync !== undefined || foreign >= manyConflicts || read.coversAll || read.keys.size > manyKeys
 }
+
+/** Whether it has neither a limit that could end it first, nor asked for priority. */
+const isPatient = ({ conflicts, options }: RunningTransaction): boolean =>
+  conflicts?.policyStep === undefined && options.timeout === undefined && options.escalate !== true
 
 const acquireSharedPriority = (
   transaction: RunningTransaction,

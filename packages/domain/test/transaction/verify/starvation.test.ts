@@ -1,6 +1,7 @@
 /** Long transactions commit although many others write what they read. */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Schedule from "effect/Schedule"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import type { Store } from "../../../src/transaction/Store.ts"
@@ -9,6 +10,7 @@ import * as Tx from "../../../src/transaction/Tx.ts"
 import * as Cells from "../../../testing/internal/Cells.ts"
 import { Prng } from "../../../testing/Prng.ts"
 import * as Sim from "../../../testing/Sim.ts"
+import { farStore } from "./support/farStore.ts"
 import * as Setups from "./support/storeSetups.ts"
 import { full, replay, scale, seedOf } from "./support/scale.ts"
 
@@ -109,6 +111,33 @@ const increment = (rest: Effect.Effect<void>): Effect.Effect<void, StoreError, S
       yield* Cells.set("hot", value + 1)
     })
   )
+
+describe("a body of 50 ms, on a key that another process writes all the time", () => {
+  /** Returns the attempt that commits. The store is `millis` away. */
+  const attemptsWith = (millis: number, options: Tx.Options) =>
+    Sim.make({ seed: 1 }).run(
+      Effect.scoped(
+        Effect.gen(function* () {
+          const open = farStore()
+          const [mine, theirs] = [yield* open({ millis: () => millis }), yield* open()]
+          yield* mine.run(Effect.replicateEffect(Cells.set("warm", 0), 20))
+          yield* Effect.forkScoped(theirs.run(Effect.forever(increment(Effect.void))))
+          const body = Effect.andThen(increment(Effect.sleep(50)), Tx.attempt)
+          return (yield* mine.run(Tx.transactWith(body, options))).number
+        })
+      )
+    )
+
+  it("gets priority after 100 ms if the store is near", async () => {
+    expect(await attemptsWith(1, {})).toBeLessThanOrEqual(4)
+  })
+
+  it("gets it later if the store is far, unless a limit could end it first", async () => {
+    expect(await attemptsWith(10, {})).toBeGreaterThan(5)
+    expect(await attemptsWith(10, { retry: Schedule.recurs(20) })).toBeLessThanOrEqual(4)
+    expect(await attemptsWith(10, { timeout: "1 minute" })).toBeLessThanOrEqual(4)
+  })
+})
 
 describe("a body that sleeps for an hour while it holds a key that others need", () => {
   for (const setup of [Setups.inProcess, Setups.byBatches, Setups.delayed]) {
