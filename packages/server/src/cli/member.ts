@@ -8,9 +8,12 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { raftOptionsOf } from "@weft/backends/BackendRegistry"
 import * as Backup from "@weft/domain/Backup"
+import { epochOf } from "@weft/domain/core/commits/Version"
+import { Store } from "@weft/domain/Store"
 import * as Members from "../Members.ts"
 import * as RemoteStore from "../RemoteStore.ts"
-import { connectionTo, json, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
+import { readable } from "./collections.ts"
+import { checkAddress, connectionTo, json, onStore, refuse, showStoreError, target, type Target } from "./common.ts"
 import { printRows } from "./output.ts"
 
 /** Asks the server that the options name. */
@@ -113,9 +116,15 @@ const recover = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Makes a new cluster of one node's log, after a majority of the logs is lost"))
 
-const raiseEpoch = Command.make("raise-epoch", target, (options) =>
-  showStoreError(onStore(options, Backup.raiseEpoch()))
-).pipe(
+const raiseEpoch = Command.make("raise-epoch", target, (options) => {
+  const raise = Effect.gen(function* () {
+    yield* Backup.raiseEpoch()
+    const { version } = yield* (yield* Store).engine.backend.read({ keys: [], ranges: [] })
+    yield* printRows(options.json, [{ epoch: epochOf(version) }])
+    if ((yield* readable).length === 0) yield* Console.error(`The store has no collections. ${checkAddress}`)
+  })
+  return showStoreError(onStore(options, raise))
+}).pipe(
   Command.withDescription(
     "Tells all processes that commits may be lost, after an older copy of the store's files was put back"
   )

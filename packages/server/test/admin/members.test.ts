@@ -49,7 +49,11 @@ it("administrators see the members, remove one and choose the leader", () =>
         errors: expect.stringContaining("The members are a, b")
       })
       expect((yield* weft("snapshot")).exitCode).toBe(0)
-      expect((yield* weft("member", "raise-epoch")).exitCode).toBe(0)
+      expect(yield* weft("member", "raise-epoch")).toEqual({
+        printed: expect.stringContaining('{"epoch":1}'),
+        errors: expect.stringContaining("The store has no collections"),
+        exitCode: 0
+      })
       const status = yield* Effect.promise(() => as("administrator")("status", `weft://127.0.0.1:${port}`, "--json"))
       expect(JSON.parse(status.printed)).toMatchObject({ epoch: 1 })
       expect((yield* weft("member", "add", "d")).printed).toContain("id=d&path=d.raft&cluster=desk&join=a,b")
