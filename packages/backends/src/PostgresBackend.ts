@@ -101,8 +101,11 @@ export const defaults = {
   recentBytes: 64 * 1024 * 1024
 }
 
-/** Reads of one store that are in flight at once. A call costs the server as much as a hundred keys in it. */
-const maxReadCalls = 1
+/**
+ * A call costs the server as much as a hundred keys in it, so the reads of a store wait for the call in flight and share
+ * the next one. A second call passes one that is large, or whose connection is silent.
+ */
+const readCalls = { maxCalls: 2, shareMillis: 50 }
 
 /**
  * Opens the store. Fails with `InvalidInput` for a bad option, with `Unavailable` if the server can't be reached within
@@ -162,7 +165,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const { announce } = notifier
   const store = new PostgresStore({ server, announce, schema, namespace, label, limits, recentBytes, restartEpochs })
   const { cache, commit } = store
-  const read = yield* ReadBatcher.make({ cache, send: store.read, maxCalls: maxReadCalls })
+  const read = yield* ReadBatcher.make({ cache, send: store.read, ...readCalls })
   const changes = yield* ChangeReader.make(store, notifier)
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
   yield* read({ keys: [], ranges: [] })

@@ -7,6 +7,7 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
 import * as FiberSet from "effect/FiberSet"
 import type * as Scope from "effect/Scope"
 import type { Range, ReadReply, ReadRequest } from "../core/commits/Commit.ts"
@@ -26,6 +27,8 @@ export interface Options {
   readonly send: (request: ReadRequest, since: Version) => Effect.Effect<ReadReply & CacheUpdate, StoreError>
   /** Calls that may be in flight at once. Further reads wait, and share the next call. */
   readonly maxCalls: number
+  /** How long reads wait for the newest call to end, even below `maxCalls`, in milliseconds. Default: not at all. */
+  readonly shareMillis?: number | undefined
   /** As in `Capabilities`. If left out, reads wait for a call as long as it takes. */
   readonly maxQueueMillis?: number | undefined
 }
@@ -51,10 +54,12 @@ export const make = Effect.fnUntraced(function* (
 ): Effect.fn.Return<(request: ReadRequest) => Effect.Effect<ReadReply, StoreError>, never, Scope.Scope> {
   const queue = new Set<QueuedRead>()
   let calls = 0
+  /** With `shareMillis`: the call that further reads wait for. */
+  let newest: { timer?: Fiber.Fiber<void> } | undefined
   let isScheduled = false
   let isClosed = false
   let sinceMillis = 0
-  const { maxQueueMillis } = options
+  const { maxQueueMillis, shareMillis } = options
   const throttle = maxQueueMillis === undefined ? undefined : new BatchThrottle(maxQueueMillis, yield* Clock.Clock)
   const fork = yield* FiberSet.makeRuntime<never, void, never>()
   yield* Effect.addFinalizer(() =>
@@ -70,10 +75,12 @@ export const make = Effect.fnUntraced(function* (
     const reads = takeCall(queue, throttle?.maxBatchLength)
     isScheduled = false
     calls++
+    const call = (newest = shareMillis === undefined ? undefined : {})
     schedule()
     return Effect.onExit(send(options, reads), (exit) =>
       Effect.sync(() => {
         calls--
+        if (newest === call) stopWaiting()
         const oldestSince = queue.values().next().value?.sinceMillis
         if (Exit.isSuccess(exit) && exit.value) throttle?.answered(reads.length, sentMillis, oldestSince)
         else if (reads.length > 0) throttle?.refused(oldestSince)
@@ -87,9 +94,18 @@ export const make = Effect.fnUntraced(function* (
   const sendSoon = Effect.andThen(Effect.yieldNow, sendNext)
   const schedule = (): void => {
     if (isScheduled || isClosed || queue.size === 0 || calls >= options.maxCalls) return
+    if (newest !== undefined) return void (newest.timer ??= fork(passNewest))
     isScheduled = true
     fork(sendSoon)
   }
+  const stopWaiting = (): void => {
+    newest?.timer?.interruptUnsafe()
+    newest = undefined
+  }
+  const passNewest = Effect.map(Effect.sleep(shareMillis ?? 0), () => {
+    newest = undefined
+    schedule()
+  })
 
   return (request) =>
     Effect.callback((resume) => {

@@ -70,7 +70,7 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  *
  * Nested transactions may run concurrently (`Effect.forEach` with `concurrency`, `Effect.race`). Each sees the writes
  * of the others only after they have ended. Its body may run again if another one has changed what it read. In a race,
- * wrap each side in `transact`, so that the loser leaves no writes.
+ * wrap each side as a whole in `transact`, so that the loser leaves no writes. That includes a side that is a race itself.
  *
  * - Errors: those of the effect, and `StoreError`. After `CommitUnknown`, ask `Store.outcome`. After every other error,
  *   nothing was written.

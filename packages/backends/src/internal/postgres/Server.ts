@@ -53,6 +53,9 @@ const maxRetryMillis = 500
 /** How long to try to reach the server for the first time, in milliseconds. A failover may be in progress. */
 const maxOpenMillis = 10_000
 
+/** A transaction of `PostgresTx` keeps one connection of the pooler while it waits for a read, which needs another. */
+const poolerHint = ". Open transactions may hold all connections of the pooler, so give the store a pool of its own"
+
 const loadDriver = Effect.tryPromise({
   // A bundler accepts a missing package only if its import has a `catch`.
   try: async () => ({
@@ -110,7 +113,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   let silentMillis = -Infinity
   const timedOut = Effect.suspend(() => {
     silentMillis = performance.now()
-    const message = `none within ${replyMillis} ms (replyMillis)`
+    const message = `none within ${replyMillis} ms (replyMillis)${newest?.isDirect === false ? poolerHint : ""}`
     return Effect.fail(new CallFailed({ kind: "lost", message, mayHaveRun: true }))
   })
   const sendOn = (connection: PgConnection.PgConnection, sql: string, params: ReadonlyArray<unknown>) => {

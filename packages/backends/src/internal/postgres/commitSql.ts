@@ -243,11 +243,16 @@ const recordOutcome = `
       end if;
     end if;`
 
-/** Stores the last change of each key. A row that was loaded needs no second search of the index. */
+/**
+ * Stores the last change of each key. A row that was loaded needs no second search of the index. The key of an append was
+ * not looked up, so it may have a row all the same.
+ */
 const saveChanges = (schema: string): string => `
     if array_position(new_values, null) is not null then
-      delete from ${schema}.cells
-      where ctid = any (array(select cell_rows[s] from unnest(change_slots) s where cell_versions[s] = 0));
+      delete from ${schema}.cells where ctid = any (array(
+        select coalesce(cell_rows[s], (select ctid from ${schema}.cells where store = head.id and key = keys[s]))
+        from unnest(change_slots) s where cell_versions[s] = 0
+      ));
     end if;
     if 0 < any (old_versions) then
       update ${schema}.cells t set version = change_versions[c], value = new_values[c]
@@ -258,7 +263,6 @@ const saveChanges = (schema: string): string => `
       insert into ${schema}.cells
       select head.id, change_keys[c], change_versions[c], new_values[c] from generate_series(1, change_count) c
       where cell_versions[change_slots[c]] = change_versions[c] and cell_rows[change_slots[c]] is null
-      -- The key of an append was not looked up.
       on conflict (store, key) do update set version = excluded.version, value = excluded.value;
     end if;
     log_bytes := change_count * ${changeBytes} + pg_column_size(change_keys)::bigint

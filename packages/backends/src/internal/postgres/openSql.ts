@@ -9,9 +9,10 @@ export const epochShift = Math.log2(maxNumber + 1)
 
 /**
  * Settings of each function that a process calls. A session keeps its plans, and one that was made while the tables were
- * nearly empty would scan them for ever.
+ * nearly empty would scan them for ever. So would any plan on a server that has turned off the methods that they need.
  */
 export const planSettings = `set enable_seqscan = off set enable_bitmapscan = off
+set enable_indexscan = on set enable_tidscan = on set enable_nestloop = on
 set plan_cache_mode = force_generic_plan set jit = off`
 
 /** Whether the store `head` lacks the version `seen`: it is ahead, or from an earlier beginning of the same epoch. */

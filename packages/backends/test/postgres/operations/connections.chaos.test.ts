@@ -168,6 +168,16 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
     })
   )
 
+  it.live("if open transactions hold all its connections, the error says so", () =>
+    Effect.gen(function* () {
+      const server = yield* serverOf()
+      const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 1 }))
+      const client = yield* open(pooler.url, { replyMillis: 3000, patienceMillis: 0 })
+      yield* (yield* sessionOf(pooler.url))("begin; select 1")
+      assert.include((yield* Effect.flip(client.get("a"))).message, "a pool of its own")
+    })
+  )
+
   it.live("drops notifications, so a stream polls, or listens at listenUrl", () =>
     Effect.gen(function* () {
       const server = yield* serverOf()

@@ -1,7 +1,7 @@
 /** `PostgresTx.transact` on a real server: what commits, what runs again, and what is refused. */
 import * as PgClient from "@effect/sql-pg/PgClient"
 import { assert, it } from "@effect/vitest"
-import { Deferred, Effect, Fiber, Layer, Option, Schedule, Schema, type Scope } from "effect"
+import { Deferred, Effect, Fiber, Layer, Option, Schedule, Scheduler, Schema, type Scope, Stream } from "effect"
 import * as Persistence from "effect/persistence/Persistence"
 import { BeginTransaction, type SqlClient } from "effect/sql/SqlClient"
 import { DCounter, DJobs, DMap, DQueue, Store, Tx } from "@weft/domain"
@@ -264,7 +264,7 @@ onPostgres("PostgresTx", (on) => {
   })
 
   test("statements that would end the transaction behind its back are not sent", function* (t) {
-    for (const statement of ["commit", "; commit", " /* now */ ROLLBACK", "savepoint a"]) {
+    for (const statement of ["commit", "; commit", " /* a /* b */ */ ROLLBACK", "-- a\rend", "savepoint/**/a"]) {
       const error = yield* Effect.flip(PostgresTx.transact(Effect.andThen(t.write("a"), t.sql.unsafe(statement))))
       assert.include(error.message, "can't run inside PostgresTx.transact")
     }
@@ -313,6 +313,26 @@ onPostgres("PostgresTx", (on) => {
     const error = yield* Effect.flip(Effect.provide(PostgresTx.transact(names.set("a", 1)), guest))
     assert.strictEqual(error.reason._tag, "Denied")
     assert.include(error.message, "weft postgres-sql --role")
+  })
+
+  test("a body may switch to such a role, and is told to switch back", function* (t) {
+    yield* Effect.promise(() => on.server().ask("create role tenant role weft"))
+    const asTenant = Effect.andThen(t.sql`set local role tenant`, names.set("a", 1))
+    assert.include((yield* Effect.flip(PostgresTx.transact(asTenant))).message, "SET LOCAL ROLE NONE")
+    yield* PostgresTx.transact(Effect.andThen(asTenant, t.sql`SET LOCAL ROLE NONE`))
+    assert.deepStrictEqual(yield* names.keys(), ["a"])
+  })
+
+  test("a streamed statement stays out of another part's savepoint, wherever the scheduler pauses it", function* (t) {
+    const failing = Effect.ignore(Tx.transact(Effect.andThen(t.insert("dropped"), Effect.fail("no"))))
+    const streamed = Stream.runDrain(t.sql`insert into ${t.table} values ('kept') returning name`.stream)
+    const budgets = Array.from({ length: 120 }, (_, i) => 5 + i)
+    for (const budget of budgets) {
+      const paused = Effect.forkChild(streamed, { startImmediately: true })
+      const fiber = Effect.provideService(paused, Scheduler.MaxOpsBeforeYield, budget)
+      yield* PostgresTx.transact(Effect.flatMap(fiber, (first) => Effect.andThen(failing, Fiber.join(first))))
+    }
+    assert.deepStrictEqual(yield* t.rows, Array(budgets.length).fill("kept"))
   })
 
   test("commits to the store of its namespace", function* (t) {

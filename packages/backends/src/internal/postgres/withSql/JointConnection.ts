@@ -7,12 +7,14 @@ import { attemptOf, beginSavepoint, endSavepoint, type ExternalCommit } from "@w
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import * as Scope from "effect/Scope"
 import * as Semaphore from "effect/Semaphore"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { Connection } from "effect/sql/SqlConnection"
 import { SqlError, UnknownError } from "effect/sql/SqlError"
 import * as Stream from "effect/Stream"
 import { Savepoints } from "./Savepoints.ts"
+import { transactionControlOf } from "./transactionControl.ts"
 
 /** A connection of `@effect/sql-pg`. `PgClient` reaches into its `connection`, for `queryTextValues`. */
 export interface DriverConnection extends Required<Connection> {
@@ -26,11 +28,6 @@ type Transform = Parameters<Connection["execute"]>[2]
 
 /** What a nested `sql.withTransaction` sends, with its depth. */
 const nestedControl = /^(SAVEPOINT|ROLLBACK TO SAVEPOINT|RELEASE SAVEPOINT) effect_sql_(\d+)$/
-
-/** Statements that would end the transaction, or a part of it, without the store. */
-const ownControl = /^[\s;]*(abort|commit|end|prepare\s+transaction|release|rollback|savepoint)\b/i
-
-const comments = /--[^\n]*|\/\*[^]*?\*\//g
 
 const refusal = (message: string) =>
   new SqlError({ reason: new UnknownError({ message, cause: undefined, operation: "execute" }) })
@@ -82,8 +79,9 @@ export class JointConnection implements DriverConnection {
 
   executeStream(sql: string, params: Params, transform: Transform) {
     const rows = Stream.tapError(this.inner.executeStream(sql, params, transform), (error) => this.notice(error))
-    // The driver keeps the connection for a stream, so the lock needn't.
-    return Stream.unwrap(this.run([sql], Effect.succeed(rows)))
+    // The lock is held until the stream has begun. From then on, the driver keeps the connection for it.
+    const begin = (scope: Scope.Scope) => this.run([sql], Scope.provide(Stream.toPull(rows), scope))
+    return Stream.scoped(Stream.fromPull(Effect.flatMap(Effect.scope, begin)))
   }
 
   get connection(): DriverConnection["connection"] {
@@ -114,11 +112,11 @@ export class JointConnection implements DriverConnection {
   ): Effect.Effect<A, SqlError> {
     const nested = noRows === undefined ? null : nestedControl.exec(texts[0]!)
     if (nested !== null && noRows !== undefined) return Effect.as(this.nest(nested[1]!, Number(nested[2])), noRows)
-    const control = texts.map((text) => ownControl.exec(text.replace(comments, " "))).find((found) => found !== null)
+    const control = texts.map(transactionControlOf).find((keyword) => keyword !== undefined)
     if (control === undefined) return Effect.tapError(this.inTurn(self), (error) => this.notice(error))
     return Effect.fail(
       refusal(
-        `${control[1]!.toUpperCase()} can't run inside PostgresTx.transact, because the store would not follow it. ` +
+        `${control} can't run inside PostgresTx.transact, because the store would not follow it. ` +
           "It was not sent. Use a nested sql.withTransaction for a savepoint, and let the body fail for a rollback."
       )
     )

@@ -1,12 +1,12 @@
 /** Sends the request of a transaction together with its `COMMIT`, on the user's connection, in one round trip. */
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
-import type * as StoreError from "@weft/domain/StoreError"
+import * as StoreError from "@weft/domain/StoreError"
 import * as Effect from "effect/Effect"
 import type { SqlError } from "effect/sql/SqlError"
 import { decodeReplies } from "../commitCodec.ts"
 import { sqlStates } from "../openSql.ts"
-import { callFailed, toStoreError } from "../postgresError.ts"
+import { migrationAdvice, toStoreError } from "../postgresError.ts"
 import type { CommitRow, PostgresStore } from "../PostgresStore.ts"
 import type { Server } from "../Server.ts"
 import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
@@ -75,9 +75,18 @@ const explain = Effect.fnUntraced(function* (
   const namesStore = message?.includes(store.schema.slice(1, -1)) === true
   if (code === withSqlStates.otherDatabase || (namesStore && (code === "3F000" || code === "42883")))
     return yield* otherDatabase(label)
-  if (namesStore && code === "42501") return yield* toStoreError(label, callFailed(error, true))
+  if (namesStore && code === "42501") return yield* clientDenied(label, message!)
   return yield* error
 })
+
+const clientDenied = (label: string, said: string) =>
+  StoreError.make(
+    new StoreError.Denied({
+      message:
+        `The role of the SqlClient of PostgresTx.transact may not commit to ${label}: ${said}. Nothing was written. ` +
+        `If the body has run SET ROLE, end it with SET LOCAL ROLE NONE. Otherwise: ${migrationAdvice}`
+    })
+  )
 
 const wrongIsolation = () =>
   invalid(
