@@ -15,7 +15,7 @@ import { loadMissedKeys } from "./readSql.ts"
 import { applyWrites, checkUntouched, loadCells, slotsInRange, writeVariables } from "./writesSql.ts"
 
 const request = field("program", "request_at", requestFields)
-const read = field("program", "cursor_at", readFields)
+const read = field("program", "read_at", readFields)
 const range = field("program", "cursor_at", rangeFields)
 const setting = field("settings", "1", settingFields)
 
@@ -48,6 +48,8 @@ const variables = (schema: string): string => `
   client_blob int := 0;
   client_sequences bigint[];
   client_outcomes bigint[];
+  -- No outcome of the client has a higher sequence.
+  max_sequence bigint;
   is_client_used boolean := false;
   outcome bigint;
   -- The checks that have failed, as the reply lists them, and the first request without effect that they depend on.
@@ -97,25 +99,29 @@ const checkId = (schema: string): string => `
         where store = head.id and name = blobs[client_blob] order by revision desc limit 1;
         client_sequences := client.sequences;
         client_outcomes := client.outcomes;
+        max_sequence := case when request_sequence <= any (client_sequences) then ${Number.MAX_SAFE_INTEGER} else request_sequence - 1 end;
         is_client_used := false;
       end if;
-      outcome := client_outcomes[array_position(client_sequences, request_sequence)];
-      if outcome is not null and request_sequence >= client.sequence_watermark then
-        -- The first copy may be visible though no synchronous standby has it. A write makes this reply wait for one.
-        is_client_used := true;
-        if outcome > 0 then
-          committed_at[request] := outcome - 1;
-          replies := replies || array[${replyKinds.repeated}, outcome - 1]::float8[];
-        else
-          replies := replies || array[${replyKinds.conflict}, current_version, 0, 0]::float8[];
+      -- Nearly all requests have a new id, and skip the search.
+      if request_sequence <= max_sequence or request_sequence < client.sequence_watermark or request_base < head.version_watermark then
+        outcome := client_outcomes[array_position(client_sequences, request_sequence)];
+        if outcome is not null and request_sequence >= client.sequence_watermark then
+          -- The first copy may be visible though no synchronous standby has it. A write makes this reply wait for one.
+          is_client_used := true;
+          if outcome > 0 then
+            committed_at[request] := outcome - 1;
+            replies := replies || array[${replyKinds.repeated}, outcome - 1]::float8[];
+          else
+            replies := replies || array[${replyKinds.conflict}, current_version, 0, 0]::float8[];
+          end if;
+          continue;
         end if;
-        continue;
-      end if;
-      if request_sequence < client.sequence_watermark
-        or (request_base < head.version_watermark and (request_sequence < client.first_sequence) is not false)
-      then
-        replies := replies || array[${replyKinds.tooOld}, current_version]::float8[];
-        continue;
+        if request_sequence < client.sequence_watermark
+          or (request_base < head.version_watermark and (request_sequence < client.first_sequence) is not false)
+        then
+          replies := replies || array[${replyKinds.tooOld}, current_version]::float8[];
+          continue;
+        end if;
       end if;
     end if;
     if ${request.isSeal} = 0
@@ -127,7 +133,8 @@ const checkId = (schema: string): string => `
 
 /** Rule 5 for keys. */
 const checkReads = `
-    for i in 1 .. ${request.reads} loop
+    for read_at in cursor_at .. cursor_at + ${request.reads} * ${readFields.length} - 1 by ${readFields.length} loop
+      continue when ${read.after} = 0 and ${read.version} = cell_versions[${read.slot}];
       expected := case
         when ${read.after} = 0 then ${read.version}
         when committed_at[${read.after}] is null then null
@@ -136,10 +143,10 @@ const checkReads = `
       if expected is null then
         depends_on := least(depends_on, ${read.after});
       elsif expected <> cell_versions[${read.slot}] then
-        conflicts := conflicts || array[i, expected, cell_versions[${read.slot}]];
+        conflicts := conflicts || array[(read_at - cursor_at) / ${readFields.length} + 1, expected, cell_versions[${read.slot}]];
       end if;
-      cursor_at := cursor_at + ${readFields.length};
-    end loop;`
+    end loop;
+    cursor_at := cursor_at + ${request.reads} * ${readFields.length};`
 
 /**
  * Whether a range has other entries than were read. A range that depends on a request is compared with the store before
@@ -232,6 +239,7 @@ const commitWrites = `
 const recordOutcome = `
     if request_client > 0 then
       is_client_used := true;
+      max_sequence := greatest(max_sequence, request_sequence);
       client_sequences := array_append(client_sequences, request_sequence);
       client_outcomes := array_append(client_outcomes, coalesce(committed_at[request] + 1, -1));
       client.sequence_watermark := greatest(
@@ -333,13 +341,13 @@ begin
     -- Rules 2 and 3: the id.${checkId(schema)}
 
     -- Rules 4 and 5: a seal, and the checks of what was read.
-    cursor_at := request_at + ${requestFields.length};
-    conflicts := null;
-    depends_on := null;${checkReads}${checkRanges(schema)}
+    cursor_at := request_at + ${requestFields.length};${checkReads}${checkRanges(schema)}
     if ${request.isSeal} = 1 or conflicts is not null or depends_on is not null then
       replies := replies || (
         array[${replyKinds.conflict}, current_version, coalesce(depends_on, 0), coalesce(cardinality(conflicts), 0) / 3] || conflicts
       )::float8[];
+      conflicts := null;
+      depends_on := null;
     else
       -- Rules 6 and 7: the writes.${applyWrites(schema)}
       if refusal is null then${commitWrites}
@@ -348,6 +356,7 @@ begin
           cell_values[written_slots[w]] := overwritten[w];
         end loop;
         replies := replies || refusal::float8[];
+        refusal := null;
       end if;
     end if;${recordOutcome}
   end loop;

@@ -52,7 +52,8 @@ export const writeVariables = `
   was_empty boolean[];
   outside_count int;
   is_untouched boolean;
-  -- What the takes of the request have moved so far.
+  -- What the takes of the request "moved_by" have moved so far.
+  moved_by int;
   moved_count int;
   moved_bytes bigint;`
 
@@ -194,6 +195,11 @@ const targetOf = (slot: string): string =>
   `blobs[${write.value}] || substr(keys[${slot}], length(start_key) + 1) || blobs[${write.suffix}]`
 
 const take = (schema: string): string => `
+          if moved_by is distinct from request then
+            moved_by := request;
+            moved_count := 0;
+            moved_bytes := 0;
+          end if;
           start_key := blobs[${write.key}];
           end_key := blobs[${write.end}];${checkUntouched(write.key, write.end)}
           -- After many writes, one statement is cheaper than this loop.
@@ -234,9 +240,6 @@ const take = (schema: string): string => `
 /** Applies the writes from `cursor_at` on. Sets `refusal` to the reply if one of them is refused. */
 export const applyWrites = (schema: string): string => `
       written_count := 0;
-      moved_count := 0;
-      moved_bytes := 0;
-      refusal := null;
       <<each_write>>
       for i in 1 .. ${request.writes} loop
         if ${write.kind} <= ${writeKinds.Delete} then
