@@ -109,11 +109,8 @@ export const make = Effect.fnUntraced(function* (
 
   return (request) =>
     Effect.callback((resume) => {
-      if (isClosed) return resume(Exit.fail(closedError()))
-      const invalid = request.ranges.find(hasInvalidLimit)
-      if (invalid !== undefined) return resume(Exit.fail(invalidLimit(invalid)))
-      const cached = options.cache.read(request)
-      if (cached !== undefined) return resume(Exit.succeed(cached))
+      const result = isClosed ? Exit.fail(closedError()) : resultWithoutCall(options.cache, request)
+      if (result !== undefined) return resume(result)
       // The reads of one turn of the event loop share one look at the clock.
       if (!isScheduled && throttle !== undefined) sinceMillis = throttle.now()
       throttle?.backlog.arrive(1)
@@ -126,6 +123,13 @@ export const make = Effect.fnUntraced(function* (
       })
     })
 })
+
+const resultWithoutCall = (cache: ReadCache, request: ReadRequest): Exit.Exit<ReadReply, StoreError> | undefined => {
+  const invalid = request.ranges.find(hasInvalidLimit)
+  if (invalid !== undefined) return Exit.fail(invalidLimit(invalid))
+  const cached = cache.read(request)
+  return cached === undefined ? undefined : Exit.succeed(cached)
+}
 
 const finish = (read: QueuedRead, result: Exit.Exit<ReadReply, StoreError>): void => {
   const { resume } = read
