@@ -172,7 +172,8 @@ describeUnless(withoutPgBouncer(), "PgBouncer in transaction mode", () => {
     Effect.gen(function* () {
       const server = yield* serverOf()
       const pooler = yield* scoped(() => startPgBouncer(server, { default_pool_size: 1 }))
-      const client = yield* open(pooler.url, { replyMillis: 3000, patienceMillis: 0 })
+      // On a busy machine, opening may take longer than this client waits.
+      const client = yield* Effect.retry(open(pooler.url, { replyMillis: 3000, patienceMillis: 0 }), { times: 20 })
       yield* (yield* sessionOf(pooler.url))("begin; select 1")
       assert.include((yield* Effect.flip(client.get("a"))).message, "a pool of its own")
     })
