@@ -240,8 +240,16 @@ const applyRequest = (state: BatchState, batch: ReadonlyArray<CommitRequest>, re
     return changes
   }
   const reply = applyChanges(state, request, index, changes)
-  return takes.taken.length === 0 ? reply : { ...reply, taken: takes.taken }
+  if (takes.taken.length === 0) return reply
+  // A request that takes only what it has set changes nothing, so it does not get the version that its plan assumed.
+  return {
+    ...reply,
+    taken: changes.length > 0 ? takes.taken : takes.taken.map((moved) => atVersion(moved, reply.version))
+  }
 }
+
+const atVersion = (entries: ReadonlyArray<Entry>, version: Version.Version): ReadonlyArray<Entry> =>
+  entries.map(({ cell, key }) => ({ key, cell: { value: cell.value, version } }))
 
 const rejected = (version: Version.Version): Conflict => ({ _tag: "Conflict", keys: [], ranges: [], version })
 
