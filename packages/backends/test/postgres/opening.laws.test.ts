@@ -121,7 +121,7 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
           return Effect.map(work, () => tap.calls.filter((call) => call !== "pg_notify"))
         })
       yield* Effect.replicateEffect(increment, 2)
-      assert.deepStrictEqual(yield* calls(increment), ["commit_batch"])
+      assert.deepStrictEqual(yield* calls(increment), ["commit_changes"])
       const many = yield* calls(Effect.replicateEffect(increment, 64, { concurrency: "unbounded" }))
       assert.isBelow(many.length, 16)
     })

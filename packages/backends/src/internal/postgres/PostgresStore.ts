@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import { type CacheUpdate, epochAfter, ReadCache } from "@weft/domain/BackendKit"
 import type {
   Cell,
+  CommitId,
   CommitRecord,
   CommitRequest,
   Entry,
@@ -10,6 +11,7 @@ import type {
   Range,
   ReadReply,
   ReadRequest,
+  RecentKeys,
   Reply
 } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
@@ -17,10 +19,12 @@ import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/dom
 import * as StoreError from "@weft/domain/StoreError"
 import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
+import { Backoff } from "./fastPath/Backoff.ts"
+import { type Changes, changesOf, type Knowledge, repliesOf } from "./fastPath/Changes.ts"
 import { Fronts } from "./Fronts.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
-import type { Server } from "./Server.ts"
+import type { Response, Server } from "./Server.ts"
 
 export interface Options {
   readonly server: Server
@@ -44,23 +48,25 @@ export interface LogPage {
   readonly records: ReadonlyArray<CommitRecord>
 }
 
+type Replies = Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>
+
 type Column<A> = ReadonlyArray<A> | null
 
-interface Missed {
+/** What each function returns for the read cache. */
+interface Update {
+  readonly store_version: Version
   readonly missed_keys: Column<Uint8Array>
   readonly missed_versions: Column<Version>
 }
 
 /** The result of `commit_batch`. */
-export interface CommitRow extends RepliesRow, Missed {
-  readonly store_version: Version
+export interface CommitRow extends RepliesRow, Update {
   readonly change_keys: Column<Uint8Array>
   readonly change_versions: Column<Version>
 }
 
 /** The result of `read_cells`. */
-interface CellsRow extends Missed {
-  readonly store_version: Version
+interface CellsRow extends Update {
   readonly found_positions: Column<number>
   readonly found_keys: ReadonlyArray<Uint8Array>
   readonly found_versions: ReadonlyArray<Version>
@@ -99,6 +105,13 @@ export class PostgresStore {
   private readonly options: Options
   private readonly settings: string
   private readonly fronts = new Fronts(this.cache)
+  private readonly knowledge: Knowledge = {
+    cache: this.cache,
+    frontOf: (start) => this.fronts.at(start, this.cache.version())
+  }
+  private readonly fastPath = new Backoff()
+  /** The client of the last batch. The fast path would fail for one that the server does not know. */
+  private knownClient: string | undefined
   /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */
   private seen: Version = -1
 
@@ -125,62 +138,106 @@ export class PostgresStore {
   readonly commit = (requests: ReadonlyArray<CommitRequest>) =>
     Effect.suspend(() => {
       const { limits } = this.options
-      if (requests.length <= limits.batchRequests) return this.send(requests, this.seen)
-      return Effect.succeed(requests.map(() => Limits.exceeded("batchRequests", limits, requests.length)))
+      if (requests.length > limits.batchRequests)
+        return Effect.succeed(requests.map(() => Limits.exceeded("batchRequests", limits, requests.length)))
+      const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.session === this.knownClient
+      const changes = mayBeFast ? changesOf(requests, limits, this.knowledge) : undefined
+      return changes === undefined ? this.sendRequests(requests, this.seen) : this.sendChanges(requests, changes)
     })
 
   /** The server begins an epoch for a process that claims the last version of the one before. */
   readonly raiseEpoch = (above: Version): Effect.Effect<void, StoreError.StoreError> =>
     Effect.flatMap(epochAfter(above), () =>
-      Effect.asVoid(this.send([], Math.max(this.seen, makeVersion(epochOf(above), maxNumber))))
+      Effect.asVoid(this.sendRequests([], Math.max(this.seen, makeVersion(epochOf(above), maxNumber))))
     )
 
   /** The steps of `commit` before and after the call, for a caller that sends it within a transaction of its own. */
   encode(requests: ReadonlyArray<CommitRequest>, seen: Version = this.seen): EncodedBatch {
-    const { announce, limits, namespace } = this.options
+    const { limits, namespace } = this.options
     const refused = requests.map((request, i) => Limits.check(limits, request, i))
     const cached = this.cache.version()
-    const batch = encodeBatch(requests, refused, (start) => this.fronts.at(start, cached))
+    const batch = encodeBatch(requests, refused, this.knowledge.frontOf)
     return {
       params: [namespace, String(seen), String(cached), this.settings, ...batch],
       accept: (row) => {
-        const { store_version: version } = row
         const replies = decodeReplies(row, requests, refused, limits)
-        const own = recentKeysOf(row.change_keys, row.change_versions)
-        const recentKeys = [...recentKeysOf(row.missed_keys, row.missed_versions), ...own]
-        this.cache.addCommits(requests, replies, { version, recentKeys })
-        this.fronts.addCommits(requests, replies)
-        if (own.length > 0 || (seen >= 0 && epochOf(version) !== epochOf(seen))) announce(namespace, version)
-        this.see(version)
+        this.learn(requests, replies, row, recentKeysOf(row.change_keys, row.change_versions), seen)
         return replies
       }
     }
   }
 
-  private send(
-    requests: ReadonlyArray<CommitRequest>,
-    seen: Version
-  ): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> {
-    if (this.isClosed) return Effect.fail(StoreError.closedError())
-    const { label, server } = this.options
-    const { accept, params } = this.encode(requests, seen)
-    const id = requests.find((request) => request.id !== undefined)?.id
-    const unknown = (why: string, cause?: unknown) => {
-      const message = `A commit was sent to ${label}, and its response is lost: ${why}. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.`
-      return StoreError.make(new StoreError.CommitUnknown({ message, ...id!, cause }))
-    }
-    const sql = `select * from ${this.schema}.commit_batch($1, $2, $3, $4, $5, $6, $7, $8)`
-    return Effect.matchEffect(server.query<CommitRow>(sql, params), {
-      onFailure: (failure) =>
-        Effect.fail(failure.mayHaveRun && id ? unknown(failure.message, failure.cause) : this.toError(failure)),
-      onSuccess: ({ isResent, rows }) => {
-        const replies = accept(rows[0]!)
-        // The engine sends the batch again, and asks for the outcomes of these ids.
-        return isResent && id !== undefined && replies.some(({ _tag }) => _tag === "TooOld")
-          ? Effect.fail(unknown("the store no longer knows its outcome"))
-          : Effect.succeed(replies)
+  /** The fast path. */
+  private sendChanges(requests: ReadonlyArray<CommitRequest>, changes: Changes): Replies {
+    const { namespace, seen, settings } = this
+    const params = [namespace, String(seen), settings, ...changes.params]
+    const invocation = "commit_changes($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)"
+    return Effect.flatMap(this.send<Update>(requests, invocation, params, false), ({ isResent, rows }) => {
+      const row = rows[0]!
+      if (row.store_version === null) {
+        this.fastPath.failed()
+        return this.sendRequests(requests, seen, isResent)
       }
+      this.fastPath.succeeded()
+      const replies = repliesOf(requests, row.store_version)
+      this.learn(requests, replies, row, changes.keys, seen)
+      return Effect.succeed(replies)
     })
+  }
+
+  private sendRequests(requests: ReadonlyArray<CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
+    const { accept, params } = this.encode(requests, seen)
+    const invocation = "commit_batch($1, $2, $3, $4, $5, $6, $7, $8)"
+    return Effect.flatMap(this.send<CommitRow>(requests, invocation, params, mayBeCommitted), ({ isResent, rows }) => {
+      const replies = accept(rows[0]!)
+      const id = firstId(requests)
+      this.knownClient = id?.session ?? this.knownClient
+      const isForgotten = (mayBeCommitted || isResent) && replies.some(({ _tag }) => _tag === "TooOld")
+      // The engine sends the batch again, and asks for the outcomes of these ids.
+      return id && isForgotten
+        ? Effect.fail(this.unknown(id, "the store no longer knows its outcome"))
+        : Effect.succeed(replies)
+    })
+  }
+
+  /** Calls a function that commits. `mayBeCommitted`: an earlier call of these requests has lost its response. */
+  private send<Row>(
+    requests: ReadonlyArray<CommitRequest>,
+    invocation: string,
+    params: ReadonlyArray<unknown>,
+    mayBeCommitted: boolean
+  ): Effect.Effect<Response<Row>, StoreError.StoreError> {
+    if (this.isClosed)
+      return Effect.fail(
+        mayBeCommitted ? this.unknown(firstId(requests)!, "the store was closed") : StoreError.closedError()
+      )
+    const sql = `select * from ${this.schema}.${invocation}`
+    return Effect.mapError(this.options.server.query<Row>(sql, params), (failure) => {
+      const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
+      return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
+    })
+  }
+
+  private unknown(id: CommitId, why: string, cause?: unknown): StoreError.StoreError {
+    const message = `A commit was sent to ${this.options.label}, and its response is lost: ${why}. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.`
+    return StoreError.make(new StoreError.CommitUnknown({ message, ...id, cause }))
+  }
+
+  /** Updates the read cache after a commit, and wakes the streams of all processes. `own` has the keys of the batch. */
+  private learn(
+    requests: ReadonlyArray<CommitRequest>,
+    replies: ReadonlyArray<Reply>,
+    row: Update,
+    own: RecentKeys,
+    seen: Version
+  ): void {
+    const { store_version: version } = row
+    const recentKeys = [...recentKeysOf(row.missed_keys, row.missed_versions), ...own]
+    this.cache.addCommits(requests, replies, { version, recentKeys })
+    this.fronts.addCommits(requests, replies)
+    if (own.length > 0 || (seen >= 0 && epochOf(version) !== epochOf(seen)))
+      this.options.announce(this.namespace, version)
+    this.see(version)
   }
 
   /** For `ReadBatcher`. */
@@ -250,6 +307,8 @@ export class PostgresStore {
     return toStoreError(this.options.label, failure)
   }
 }
+
+const firstId = (requests: ReadonlyArray<CommitRequest>) => requests.find(({ id }) => id !== undefined)?.id
 
 /** The limit of a range as `read_cells` takes it. */
 const signedLimit = ({ limit = Infinity, reverse }: Range): number =>

@@ -10,7 +10,8 @@
  * other bytes by their index in `blobs`.
  */
 import { field, rangeFields, readFields, replyKinds, requestFields, settingFields } from "./commitCodec.ts"
-import { epochShift, planSettings } from "./openSql.ts"
+import { appendToLog } from "./logSql.ts"
+import { commitSettings, epochShift } from "./openSql.ts"
 import { loadMissedKeys } from "./readSql.ts"
 import { applyWrites, checkUntouched, loadCells, slotsInRange, writeVariables } from "./writesSql.ts"
 
@@ -18,12 +19,6 @@ const request = field("program", "request_at", requestFields)
 const read = field("program", "read_at", readFields)
 const range = field("program", "cursor_at", rangeFields)
 const setting = field("settings", "1", settingFields)
-
-/** How long a batch waits for the lock of its store. The process then sends it again. */
-const lockTimeout = "5s"
-
-/** Estimated bytes of a change in the log, besides its key and values. */
-const changeBytes = 36
 
 const variables = (schema: string): string => `
   head ${schema}.heads := ${schema}.open_store(namespace, seen, ${setting.restartEpochs});
@@ -272,31 +267,6 @@ const saveChanges = (schema: string): string => `
       select head.id, change_keys[c], change_versions[c], new_values[c] from generate_series(1, change_count) c
       where cell_versions[change_slots[c]] = change_versions[c] and cell_rows[change_slots[c]] is null
       on conflict (store, key) do update set version = excluded.version, value = excluded.value;
-    end if;
-    log_bytes := change_count * ${changeBytes} + pg_column_size(change_keys)::bigint
-      + pg_column_size(old_values) + pg_column_size(new_values);
-    insert into ${schema}.log values (
-      head.id, current_version, head.total_bytes + log_bytes, commit_clients, commit_sequences, commit_times,
-      change_keys, change_versions, old_versions, old_values, new_values
-    );`
-
-/** Runs once in a sixteenth of each limit, so that few batches pay for it. The last row always stays. */
-const trimLog = (schema: string): string => `
-    if current_version / (${setting.recentCommits} / 16 + 1) > head.version / (${setting.recentCommits} / 16 + 1)
-      or (head.total_bytes + log_bytes) / (${setting.recentBytes} / 16 + 1) > head.total_bytes / (${setting.recentBytes} / 16 + 1)
-    then
-      with trimmed as (
-        delete from ${schema}.log
-        where store = head.id and version > head.log_start and version < (
-          select l.version from ${schema}.log l
-          where l.store = head.id and l.version > greatest(head.log_start, current_version - ${setting.recentCommits})
-            and l.total_bytes > head.total_bytes + log_bytes - ${setting.recentBytes}
-          order by l.version limit 1
-        )
-        returning version
-      )
-      update ${schema}.stores set log_start = t.version from (select max(version) as version from trimmed) t
-      where id = head.id and t.version is not null;
     end if;`
 
 /** The version watermark must not exceed the version, or new clients could not commit at all. */
@@ -321,7 +291,7 @@ create or replace function ${schema}.commit_batch(
   out store_version float8, out lowest_base float8, out replies float8[],
   out missed_keys bytea[], out missed_versions float8[], out change_keys bytea[], out change_versions float8[],
   out taken_requests int[], out taken_writes int[], out taken_keys bytea[], out taken_values bytea[]
-) language plpgsql ${planSettings} set lock_timeout = '${lockTimeout}' as $$
+) language plpgsql ${commitSettings} as $$
 declare${variables(schema)}${writeVariables}
 begin
   replies := '{}';
@@ -361,7 +331,7 @@ begin
     end if;${recordOutcome}
   end loop;
   ${saveClient(schema)}
-  if change_count > 0 then${saveChanges(schema)}${trimLog(schema)}
+  if change_count > 0 then${saveChanges(schema)}${appendToLog(schema)}
   end if;${forgetClients(schema)}
   store_version := current_version;
   lowest_base := head.version_watermark;

@@ -15,6 +15,9 @@ export const planSettings = `set enable_seqscan = off set enable_bitmapscan = of
 set enable_indexscan = on set enable_tidscan = on set enable_nestloop = on
 set plan_cache_mode = force_generic_plan set jit = off`
 
+/** A batch waits only so long for the lock of its store. The process then sends it again. */
+export const commitSettings = `${planSettings} set lock_timeout = '5s'`
+
 /** Whether the store `head` lacks the version `seen`: it is ahead, or from an earlier beginning of the same epoch. */
 const lacksSeen = `(seen > head.version
     or (seen < head.epoch_start and seen >> ${epochShift} = head.epoch_start >> ${epochShift}))`

@@ -3,6 +3,7 @@
  * One schema holds any number of stores. Nothing needs a superuser or an extension.
  */
 import { commitSql } from "./commitSql.ts"
+import { changesSql } from "./fastPath/changesSql.ts"
 import { openSql } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
 import { commitWithSql } from "./withSql/commitWithSql.ts"
@@ -94,7 +95,7 @@ left join lateral (
 `
 
 const functionsSql = (schema: string): string =>
-  [openSql, readSql, commitSql, commitWithSql].map((each) => each(schema)).join("")
+  [openSql, readSql, commitSql, changesSql, commitWithSql].map((each) => each(schema)).join("")
 
 /** Lists the tables, views and functions that some SQL creates. */
 const createdBy = (sql: string): string =>

@@ -163,21 +163,29 @@ const countAbsent = `
           end loop;`
 
 /** A counter is a header of three bytes and a float64, which holds a safe integer. */
-const add = `
-          slot := ${write.key};
-          delta := ${write.amount};${countAbsent}
-          if delta <> 0 or ${write.kind} = ${writeKinds.Add} then
-            if length(cell_values[slot]) <> 11 or get_byte(cell_values[slot], 0) <> 1 then
-              ${refuse(replyKinds.noCounter)}
-            end if;
+export const counterValue = (number: string): string => `decode('010000', 'hex') || float8send(${number})`
+
+/** Whether the cell of `slot` is present, and no counter. */
+export const isNoCounter = "length(cell_values[slot]) <> 11 or get_byte(cell_values[slot], 0) <> 1"
+
+/** Sets `counter` to the number in the cell of `slot`, or to 0 if that is absent. */
+export const readCounter = `
             -- SQL can't read a float from bytes. So this takes its sign, exponent and mantissa from the bits.
             counter := ('x' || encode(substr(cell_values[slot], 4), 'hex'))::bit(64)::bigint;
             counter := case when counter << 1 <> 0 then
               (((counter & ${2 ** 52 - 1}) | ${2 ** 52}) >> (1075 - ((counter >> 52) & 2047))::int) * (case when counter < 0 then -1 else 1 end)
-              else 0 end;
+              else 0 end;`
+
+const add = `
+          slot := ${write.key};
+          delta := ${write.amount};${countAbsent}
+          if delta <> 0 or ${write.kind} = ${writeKinds.Add} then
+            if ${isNoCounter} then
+              ${refuse(replyKinds.noCounter)}
+            end if;${readCounter}
             if abs(counter + delta) > ${Number.MAX_SAFE_INTEGER} then
               ${refuse(replyKinds.unsafeSum, "counter, delta")}
-            end if;${put("slot", "decode('010000', 'hex') || float8send(counter + delta)")}
+            end if;${put("slot", counterValue("counter + delta"))}
           end if;`
 
 /** An appended key is always new to the store, but the batch may have named it. */

@@ -1,0 +1,31 @@
+/**
+ * Decides when to try the fast path. Pure.
+ *
+ * A failed try costs a round trip, and a successful one saves only a part of one. So each failure closes the path for
+ * twice as many batches, and each success takes one batch off that. The path stays open while under 5 % of the tries fail.
+ */
+
+/** How many batches a failure skips. */
+const minSkipped = 16
+const maxSkipped = 1024
+
+export class Backoff {
+  private toSkip = 0
+  private nextSkipped = minSkipped
+
+  /** Call it once for each batch. */
+  isOpen(): boolean {
+    if (this.toSkip === 0) return true
+    this.toSkip--
+    return false
+  }
+
+  succeeded(): void {
+    this.nextSkipped = Math.max(this.nextSkipped - 1, minSkipped)
+  }
+
+  failed(): void {
+    this.toSkip = this.nextSkipped
+    this.nextSkipped = Math.min(this.nextSkipped * 2, maxSkipped)
+  }
+}

@@ -1,0 +1,314 @@
+/**
+ * A process works out the changes of simple batches itself (`fastPath/Changes.ts`). That must change no result, whatever
+ * other processes have written meanwhile. The requests of `BackendSuite` are hardly ever simple, so this has its own.
+ */
+import { assert, it, vi } from "@effect/vitest"
+import { Effect, Layer, Schema, Stream } from "effect"
+import { DJobs, DMap, Store } from "@weft/domain"
+import type { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
+import { fromCounter, Value } from "@weft/domain/core/values/Value"
+import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
+import { Backoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
+import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { value } from "../file/support.ts"
+import type { Client } from "../redis/support.ts"
+import { onPostgres } from "../services/onPostgres.ts"
+import { networkTo, open } from "./operations/support.ts"
+import { Wiretap } from "./wiretap.ts"
+
+const steps = process.env["WEFT_SCALE"] === "full" ? 50_000 : 3000
+
+/** Keeps the fast path open after a failure. Returns how often it has succeeded and failed since. */
+const alwaysFast = Effect.map(
+  Effect.acquireRelease(
+    Effect.sync(() => {
+      vi.spyOn(Backoff.prototype, "isOpen").mockReturnValue(true)
+      return [vi.spyOn(Backoff.prototype, "succeeded"), vi.spyOn(Backoff.prototype, "failed")] as const
+    }),
+    () => Effect.sync(() => vi.restoreAllMocks())
+  ),
+  ([succeeded, failed]) =>
+    () => ({ succeeded: succeeded.mock.calls.length, failed: failed.mock.calls.length })
+)
+
+type Parts = Pick<CommitRequest, "writes"> & Partial<CommitRequest>
+
+/** A batch as the engine sends it: it has the outcomes of all earlier ones. */
+const batchOf = (client: Client, parts: ReadonlyArray<Parts>): ReadonlyArray<CommitRequest> => {
+  const requests = parts.map((each) => client.request(client.store.readCache!.version(), each.writes))
+  return requests.map((request, i) => ({ ...request, resolvedBelow: requests[0]!.id!.sequence, ...parts[i] }))
+}
+
+const increment: Parts = { writes: [{ _tag: "Add", key: "c0", delta: 1 }] }
+
+/** Makes requests that are mostly simple, and otherwise only just not. */
+class Requests {
+  private readonly prng: Prng
+  /** Keys come and go, so that each cache lacks some. */
+  private firstKey = 0
+
+  constructor(prng: Prng) {
+    this.prng = prng
+  }
+
+  readonly key = (): string => {
+    const { prng } = this
+    if (prng.chance(0.02)) this.firstKey++
+    if (prng.chance(0.03)) return this.counter()
+    return prng.chance(0.03) ? `q${prng.below(3)}` : `k${this.firstKey + prng.below(30)}`
+  }
+
+  batch(client: Client): ReadonlyArray<CommitRequest> {
+    const parts = Array.from({ length: this.prng.between(1, 3) }, (_, i) => this.parts(client, i))
+    return batchOf(client, parts)
+  }
+
+  private parts(client: Client, index: number): Parts {
+    const { prng } = this
+    const cache = client.store.readCache!
+    const reads = Array.from({ length: prng.below(3) }, this.key).flatMap((key): Array<ReadCheck> => {
+      const cell = cache.cell(key)
+      if (cell === "unknown") return prng.chance(0.1) ? [{ key, version: 0 }] : []
+      if (index > 0 && prng.chance(0.03)) return [{ key, version: cell?.version ?? 0, after: 0 }]
+      return [{ key, version: prng.chance(0.03) ? cache.version() : (cell?.version ?? 0) }]
+    })
+    const oddities: ReadonlyArray<Partial<CommitRequest>> = [
+      { resolvedBelow: 0 },
+      { base: cache.version() + 5 },
+      { seal: true },
+      { ranges: [{ start: "k", end: "l", version: cache.version() - 1 }] },
+      { writes: [{ _tag: "Set", key: "k".repeat(101), value: value("") }] }
+    ]
+    const writes = Array.from({ length: prng.between(1, 2) }, () => this.writes()).flat()
+    return { reads, writes, atMillis: prng.below(1000), ...(prng.chance(0.05) && prng.pick(oddities)) }
+  }
+
+  private writes(): ReadonlyArray<Write> {
+    const { prng } = this
+    const roll = prng.unit()
+    if (roll < 0.4) return [this.put()]
+    if (roll < 0.7) return [{ _tag: "Add", key: this.counter(), delta: this.number() }]
+    if (roll < 0.85) return [{ _tag: "Count", key: this.counter(), delta: -prng.below(2), length: 1 }, this.put()]
+    if (roll < 0.99) return [{ _tag: "Take", from: "q", limit: 2, to: prng.pick(["k", undefined]), suffix: "" }]
+    return [{ _tag: "Append", prefix: "q", index: 0, suffix: "", value: value("") }]
+  }
+
+  private put(): Write {
+    const { prng } = this
+    const key = this.key()
+    if (prng.chance(0.2)) return { _tag: "Delete", key }
+    return { _tag: "Set", key, value: prng.chance(0.8) ? fromCounter(this.number()) : value(`${prng.below(1000)}`) }
+  }
+
+  private counter(): string {
+    return `c${Math.floor(this.firstKey / 3) + this.prng.below(3)}`
+  }
+
+  private number(): number {
+    const { prng } = this
+    return prng.chance(0.02) ? prng.pick([1, -1]) * (Number.MAX_SAFE_INTEGER - prng.below(5)) : prng.between(-3, 3)
+  }
+}
+
+/** A value in memory may not be encoded yet. */
+const plain = (data: unknown): unknown =>
+  JSON.parse(
+    JSON.stringify(data, function (this: Record<string, unknown>, name, json: unknown) {
+      const each = this[name]
+      return each instanceof Value ? Buffer.from(each.bytes).toString("hex") : json
+    })
+  )
+
+const assertSame = (actual: unknown, expected: unknown, message?: string): void =>
+  assert.deepStrictEqual(plain(actual), plain(expected), message)
+
+type Service = Backend["Service"]
+
+const contents = (store: Service) =>
+  Effect.map(store.read({ keys: [], ranges: [{ start: "", end: "\xff" }] }), ({ ranges, version }) => ({
+    ranges,
+    version
+  }))
+
+/** The commits after `from`, which must be at least one. */
+const logOf = (store: Service, from: number, to: number) =>
+  store.changes({ from, values: true }).pipe(
+    Stream.filter(({ _tag }) => _tag !== "Progress"),
+    Stream.take(to - from),
+    Stream.runCollect
+  )
+
+/** Three processes take random turns, beside a store in memory that begins at the same version. */
+const compare = Effect.fnUntraced(function* (url: string, prng: Prng, recentCommits: number) {
+  const limits = { recentCommits, keyBytes: 100, outcomesPerSession: 2 + (recentCommits >> 4) }
+  const processes = yield* Effect.replicateEffect(open(url, { namespace: `log of ${recentCommits}`, limits }), 3)
+  const first = yield* processes[0]!.version
+  const reference = MemoryBackend.make({ version: first, limits })
+  const requests = new Requests(prng)
+  const sent = new Map<Client, Array<ReadonlyArray<CommitRequest>>>(processes.map((each) => [each, []]))
+  let client = processes[0]!
+  for (let i = 0; i < steps; i++) {
+    const same = <A, E>(step: (store: Service) => Effect.Effect<A, E>, store = client.store) =>
+      Effect.zipWith(step(store), step(reference), (actual, expected) => assertSame(actual, expected, `step ${i}`))
+    if (prng.chance(0.25)) client = prng.pick(processes)
+    const earlier = sent.get(client)!
+    if (prng.chance(0.2)) {
+      const keys = Array.from({ length: 8 }, requests.key)
+      yield* same((store) => Effect.map(store.read({ keys, ranges: [] }), ({ cells }) => cells))
+    } else if (earlier.length > 0 && prng.chance(0.1)) {
+      const copy = prng.pick(earlier.slice(-3))
+      yield* same((store) => store.commit(copy))
+    } else {
+      const batch = requests.batch(client)
+      earlier.push(batch)
+      if (prng.chance(0.03)) yield* same((store) => store.outcome(batch.at(-1)!.id!), processes[2]!.store)
+      yield* same((store) => store.commit(batch))
+    }
+  }
+  const expected = yield* contents(reference)
+  assertSame(yield* contents(client.store), expected)
+  const span = [Math.max(first, expected.version - recentCommits), expected.version] as const
+  assertSame(yield* logOf(client.store, ...span), yield* logOf(reference, ...span))
+})
+
+/** Chooses the first response that has a version. */
+const onceAt = (version: number) => {
+  const bytes = Buffer.alloc(8)
+  bytes.writeDoubleBE(version)
+  let found = 0
+  return (response: Buffer) => response.includes(bytes) && found++ === 0
+}
+
+onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
+  const seed = chooseSeed()
+  // With a short log, the server often can't tell what a process has missed.
+  for (const recentCommits of [4, 16_384])
+    it.live(`changes no result, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
+      Effect.gen(function* () {
+        const tries = yield* alwaysFast
+        yield* compare(url(), new Prng(seed), recentCommits)
+        assert.isAbove(tries().succeeded, steps / 50)
+        assert.isAbove(tries().failed, steps / 50)
+      })
+    )
+
+  it.live("a take finds what another process has put into a range that was empty", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
+      const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, suffix: "" } as const]
+      const take = Effect.map(
+        Effect.suspend(() => client.store.commit(batchOf(client, [{ writes }]))),
+        ([reply]) => reply!._tag === "Committed" && reply!.taken![0]!.map(({ key }) => key)
+      )
+      const tries = yield* alwaysFast
+      assert.deepStrictEqual([yield* take, yield* take], [[], []])
+      yield* other.set("q1", "item")
+      assert.deepStrictEqual(yield* take, ["q1"])
+      assert.deepStrictEqual(tries(), { succeeded: 1, failed: 1 })
+    })
+  )
+
+  it.live("forgets no outcome that its client has not received", () =>
+    Effect.gen(function* () {
+      const client = yield* open(url(), { schema: fresh().schema })
+      const unresolved = batchOf(client, [increment])
+      const replies = yield* client.store.commit(unresolved)
+      yield* client.store.commit(batchOf(client, [{ ...increment, resolvedBelow: unresolved[0]!.id!.sequence }]))
+      assert.deepStrictEqual(yield* client.store.commit(unresolved), replies)
+    })
+  )
+
+  it.live("commits nothing that was read in an earlier epoch", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
+      yield* client.store.commit(batchOf(client, [increment]))
+      const [early, late] = [batchOf(client, [increment]), batchOf(client, [increment])]
+      const tries = yield* alwaysFast
+      yield* other.store.raiseEpoch!(yield* other.version)
+      assert.strictEqual((yield* client.store.commit(early))[0]!._tag, "TooOld")
+      assert.strictEqual((yield* client.store.commit(late))[0]!._tag, "TooOld")
+      assert.deepStrictEqual(tries(), { succeeded: 0, failed: 1 })
+    })
+  )
+
+  it.live("commits no copy of a request whose client was forgotten, and has come back", () =>
+    Effect.gen(function* () {
+      const options = { schema: fresh().schema, limits: { sessions: 1 } }
+      const [client, other] = [yield* open(url(), options), yield* open(url(), options)]
+      const [delayed, batch] = [batchOf(client, [increment])[0]!, batchOf(client, [increment])]
+      yield* client.store.commit(batch)
+      yield* other.set("a", "1")
+      yield* client.store.commit([{ ...delayed, base: yield* client.version }])
+      const tries = yield* alwaysFast
+      yield* client.store.commit(batch)
+      assert.strictEqual(tries().succeeded, 0)
+    })
+  )
+
+  it.live("a commit whose response is lost takes effect once", () =>
+    Effect.gen(function* () {
+      const network = yield* networkTo(server())
+      const client = yield* open(network.url, { schema: fresh().schema })
+      yield* client.store.commit(batchOf(client, [increment]))
+      const version = (yield* client.version) + 1
+      const tries = yield* alwaysFast
+      network.cutsAt = onceAt(version)
+      assert.deepStrictEqual(yield* client.store.commit(batchOf(client, [increment])), [{ _tag: "Committed", version }])
+      assert.strictEqual(yield* client.version, version)
+      assert.deepStrictEqual(tries(), { succeeded: 0, failed: 1 })
+    })
+  )
+
+  it.live("if the call after such a commit fails, its outcome is unknown", () =>
+    Effect.gen(function* () {
+      const network = yield* networkTo(server())
+      const { schema } = fresh()
+      const client = yield* open(network.url, { schema })
+      yield* client.store.commit(batchOf(client, [increment]))
+      const version = (yield* client.version) + 1
+      yield* Effect.promise(() => server().ask(`revoke execute on function ${schema}.commit_batch from public, weft`))
+      network.cutsAt = onceAt(version)
+      const error = yield* Effect.flip(client.store.commit(batchOf(client, [increment])))
+      assert.strictEqual(error.reason._tag, "CommitUnknown")
+    })
+  )
+
+  it.live("serves two processes that take turns to add jobs and to set keys", () =>
+    Effect.gen(function* () {
+      const jobs = DJobs.make("mails", { value: Schema.Int })
+      const users = DMap.make("users", { key: Schema.Int, value: Schema.Int })
+      const { schema } = fresh()
+      const taps = [new Wiretap(url()), new Wiretap(url())]
+      const stores = yield* Effect.forEach(taps, ({ options }) =>
+        Layer.build(Store.layer(PostgresBackend.layer({ ...options, schema })))
+      )
+      const turn = (n: number) => Effect.provide(Effect.andThen(jobs.add(n), users.set(n % 16, n)), stores[n % 2]!)
+      for (let n = 0; n < 8; n++) yield* turn(n)
+      for (const { calls } of taps) calls.length = 0
+      for (let n = 8; n < 48; n++) yield* turn(n)
+      for (const { calls } of taps)
+        assert.deepStrictEqual(
+          calls.filter((call) => call !== "pg_notify"),
+          Array(40).fill("commit_changes")
+        )
+    })
+  )
+
+  it.live("costs few further calls if it fails each time", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
+      const failed = vi.spyOn(Backoff.prototype, "failed")
+      yield* Effect.addFinalizer(() => Effect.sync(() => failed.mockRestore()))
+      for (let i = 0; i < 240; i++) {
+        yield* other.set(`k${i}`, "theirs")
+        yield* client.store.commit(batchOf(client, [{ writes: [{ _tag: "Set", key: `k${i}`, value: value("mine") }] }]))
+      }
+      assert.strictEqual(failed.mock.calls.length, 4)
+    })
+  )
+})
