@@ -198,7 +198,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     Effect.gen(function* () {
       const { schema } = fresh()
       const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
-      const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, suffix: "" } as const]
+      const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, to: undefined, suffix: "" } as const]
       const take = Effect.map(
         Effect.suspend(() => client.store.commit(batchOf(client, [{ writes }]))),
         ([reply]) => reply!._tag === "Committed" && reply!.taken![0]!.map(({ key }) => key)

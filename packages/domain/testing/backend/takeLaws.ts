@@ -85,6 +85,14 @@ export const takeLaws: ReadonlyArray<Law> = [
       assert.deepEqual(replies.map(takenBy), [[[], [], ["t1=c"], []], [["q1=a"]], [["r1=b"], []]])
     })
   ),
+  law("a request that takes only what it has set uses no version", ({ store }) =>
+    Effect.gen(function* () {
+      const client = new Client(store, "one")
+      const version = yield* client.write(set("r", "r"))
+      assert.deepEqual(takenBy(yield* client.commitOne({ writes: [set("q1", "a"), take("q", 1)] })), [["q1=a"]])
+      assert.equal(yield* versionOf(store), version)
+    })
+  ),
   law("concurrent takes never conflict, and each cell goes to one of them", ({ store }) =>
     Effect.gen(function* () {
       const names = Array.from({ length: 24 }, (_, i) => `${10 + i}`)
