@@ -15,7 +15,7 @@ import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { value } from "../file/support.ts"
 import type { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
-import { networkTo, open } from "./operations/support.ts"
+import { networkTo, open, scoped, serverOf } from "./operations/support.ts"
 import { Wiretap } from "./wiretap.ts"
 
 const steps = process.env["WEFT_SCALE"] === "full" ? 50_000 : 3000
@@ -40,6 +40,8 @@ const batchOf = (client: Client, parts: ReadonlyArray<Parts>): ReadonlyArray<Com
   const requests = parts.map((each) => client.request(client.store.readCache!.version(), each.writes))
   return requests.map((request, i) => ({ ...request, resolvedBelow: requests[0]!.id!.sequence, ...parts[i] }))
 }
+
+const set = (key: string, text: string): Parts => ({ writes: [{ _tag: "Set", key, value: value(text) }] })
 
 const increment: Parts = { writes: [{ _tag: "Add", key: "c0", delta: 1 }] }
 
@@ -194,10 +196,10 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       })
     )
 
-  it.live("a take finds what another process has put into a range that was empty", () =>
+  it.live.each([0, 20])("a take finds what another process has put into an empty range, %i commits earlier", (later) =>
     Effect.gen(function* () {
-      const { schema } = fresh()
-      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
+      const options = { schema: fresh().schema, limits: { recentCommits: 4 } }
+      const [client, other] = [yield* open(url(), options), yield* open(url(), options)]
       const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, to: undefined, suffix: "" } as const]
       const take = Effect.map(
         Effect.suspend(() => client.store.commit(batchOf(client, [{ writes }]))),
@@ -206,6 +208,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       const tries = yield* alwaysFast
       assert.deepStrictEqual([yield* take, yield* take], [[], []])
       yield* other.set("q1", "item")
+      yield* Effect.replicateEffect(other.set("other", "1"), later)
       assert.deepStrictEqual(yield* take, ["q1"])
       assert.deepStrictEqual(tries(), { succeeded: 1, failed: 1 })
     })
@@ -218,6 +221,40 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       const replies = yield* client.store.commit(unresolved)
       yield* client.store.commit(batchOf(client, [{ ...increment, resolvedBelow: unresolved[0]!.id!.sequence }]))
       assert.deepStrictEqual(yield* client.store.commit(unresolved), replies)
+    })
+  )
+
+  it.live("caches no writes of a request whose id is known", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
+      const [request] = batchOf(client, [set("k", "written")])
+      yield* client.store.commit([request!])
+      yield* other.store.commit([{ ...request!, ...set("k", "never written") }])
+      assert.strictEqual(yield* other.get("k"), "written")
+    })
+  )
+
+  it.live("commits nothing that has read a lost value, also after a restore that has begun no epoch", () =>
+    Effect.gen(function* () {
+      const original = yield* serverOf()
+      const network = yield* networkTo(original)
+      const client = yield* open(network.url)
+      yield* Effect.promise(() => original.stop())
+      const copy = yield* scoped(() => original.copy())
+      yield* Effect.promise(() => Promise.all([original.start(), copy.start()]))
+      yield* client.store.commit(batchOf(client, [set("balance", "50")]))
+      const lost = yield* client.version
+      // The copy knows the client, and gets past the version that it has seen.
+      const other = yield* open(copy.url)
+      yield* other.store.commit([{ ...batchOf(client, [set("other", "1")])[0]!, base: lost - 1 }])
+      yield* other.set("other", "2")
+      network.target = copy
+      yield* Effect.promise(() => original.stop())
+      const tries = yield* alwaysFast
+      const stale = batchOf(client, [{ ...set("balance", "51"), reads: [{ key: "balance", version: lost }] }])
+      assert.strictEqual((yield* client.store.commit(stale))[0]!._tag, "Conflict")
+      assert.deepStrictEqual(tries(), { succeeded: 0, failed: 1 })
     })
   )
 
@@ -306,7 +343,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       yield* Effect.addFinalizer(() => Effect.sync(() => failed.mockRestore()))
       for (let i = 0; i < 240; i++) {
         yield* other.set(`k${i}`, "theirs")
-        yield* client.store.commit(batchOf(client, [{ writes: [{ _tag: "Set", key: `k${i}`, value: value("mine") }] }]))
+        yield* client.store.commit(batchOf(client, [set(`k${i}`, "mine")]))
       }
       assert.strictEqual(failed.mock.calls.length, 4)
     })

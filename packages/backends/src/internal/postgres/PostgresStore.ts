@@ -171,7 +171,7 @@ export class PostgresStore {
   private sendChanges(requests: ReadonlyArray<CommitRequest>, changes: Changes): Replies {
     const { namespace, seen, settings } = this
     const params = [namespace, String(seen), settings, ...changes.params]
-    const invocation = "commit_changes($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)"
+    const invocation = "commit_changes($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18)"
     return Effect.flatMap(this.send<Update>(requests, invocation, params, false), ({ isResent, rows }) => {
       const row = rows[0]!
       if (row.store_version === null) {
@@ -233,7 +233,10 @@ export class PostgresStore {
   ): void {
     const { store_version: version } = row
     const recentKeys = [...recentKeysOf(row.missed_keys, row.missed_versions), ...own]
-    this.cache.addCommits(requests, replies, { version, recentKeys })
+    // A request with a known id is answered with the version of its first copy, which may have had other writes.
+    const isNew = replies.map((reply) => reply._tag === "Committed" && reply.version > version - own.length)
+    const ifNew = (_: unknown, i: number) => isNew[i]
+    this.cache.addCommits(requests.filter(ifNew), replies.filter(ifNew), { version, recentKeys })
     this.fronts.addCommits(requests, replies)
     if (own.length > 0 || (seen >= 0 && epochOf(version) !== epochOf(seen)))
       this.options.announce(this.namespace, version)

@@ -12,12 +12,6 @@ import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
 import type { Value } from "@weft/domain/core/values/Value"
 import { arrayText, bytesOf } from "../columns.ts"
 
-/**
- * The argument `assumed` has these lists of keys, and then the start and the end of each range that is assumed to be
- * empty. The argument `list_ends` has the index at which each list ends.
- */
-export const assumedLists = ["absent", "unchanged", "counters"] as const
-
 /** For each change of a counter: the index of the change, that of the counter, and all that the batch has added so far. */
 export const additionFields = ["change", "counter", "sum"] as const
 
@@ -103,9 +97,8 @@ class ChangeList {
   private readonly counters = new Map<Key, Counter>()
   private readonly additions: Array<number> = []
   private totalAdded = 0
-  // What the server has to check.
-  private readonly unchanged = new Set<Key>()
-  private readonly absent: Array<Uint8Array> = []
+  // What the server has to check: the versions of keys, and the starts and ends of ranges.
+  private readonly assumed = new Map<Key, Version>()
   private readonly emptyRanges = new Map<Key, Key>()
 
   constructor(knowledge: Knowledge) {
@@ -131,15 +124,14 @@ class ChangeList {
   }
 
   params(batch: ReadonlyArray<CommitRequest>): ReadonlyArray<unknown> {
-    const { absent, counters, emptyRanges, unchanged } = this
+    const { assumed, counters, emptyRanges } = this
     const lastChanges = [...this.written.values()]
-    const assumed = [...absent]
-    for (const key of unchanged) assumed.push(bytesOf(key))
+    const assumedKeys = Array.from(assumed.keys(), bytesOf)
     for (const [key, { lastChange }] of counters) {
-      assumed.push(bytesOf(key))
+      assumedKeys.push(bytesOf(key))
       lastChanges.push(lastChange)
     }
-    for (const [start, end] of emptyRanges) assumed.push(bytesOf(start), bytesOf(end))
+    for (const [start, end] of emptyRanges) assumedKeys.push(bytesOf(start), bytesOf(end))
     const minBase = batch.reduce((min, { base }) => Math.min(min, base), Infinity)
     return [
       String(this.cached),
@@ -153,15 +145,16 @@ class ChangeList {
       this.oldValues,
       this.newValues,
       arrayText(lastChanges),
-      assumed,
-      arrayText([absent.length, absent.length + unchanged.size, absent.length + unchanged.size + counters.size]),
+      assumedKeys,
+      arrayText([...assumed.values()]),
+      counters.size,
       arrayText(this.additions)
     ]
   }
 
   private read({ after, key, version }: ReadCheck): boolean {
     const cell = this.knowledge.cache.cell(key)
-    this.unchanged.add(key)
+    this.assumed.set(key, version)
     return after === undefined && !this.isChanged(key) && cell !== "unknown" && (cell?.version ?? 0) === version
   }
 
@@ -189,12 +182,11 @@ class ChangeList {
   private put(key: Key, value: Value | undefined): boolean {
     if (this.isChanged(key)) return false
     const cached = this.knowledge.cache.cell(key)
+    // A key that the cache has never seen is usually new, such as that of a job.
     const before = cached === "unknown" ? undefined : cached
     if (before === undefined ? value === undefined : before.value.size > maxOldValueBytes) return false
     this.written.set(key, this.change(key, before, value))
-    // A key that the cache has never seen is usually new, such as that of a job.
-    if (cached === "unknown") this.absent.push(this.keys.at(-1)!)
-    else this.unchanged.add(key)
+    this.assumed.set(key, before?.version ?? 0)
     return true
   }
 

@@ -7,42 +7,43 @@ import { appendToLog } from "../logSql.ts"
 import { commitSettings } from "../openSql.ts"
 import { loadMissedKeys } from "../readSql.ts"
 import { counterValue, isNoCounter, loadCells, readCounter } from "../writesSql.ts"
-import { additionFields, assumedLists, maxCounter } from "./Changes.ts"
+import { additionFields, maxCounter } from "./Changes.ts"
 
 const setting = field("settings", "1", settingFields)
-const endOf = field("list_ends", "1", assumedLists)
 const addition = field("additions", "addition_at", additionFields)
 
-/** The commits that the process has missed must not have touched what it knows. Its changes then come after them. */
+/** `assumed_keys` has a key for each of `assumed_versions`, then the counters, then the start and end of each range. */
+const lastChecked = "cardinality(assumed_versions)"
+const lastCounter = `${lastChecked} + counter_count`
+
+/** The commits that the process has missed must have left its ranges empty. Its changes then come after them. */
 const checkMissed = (schema: string): string => `
-  if cached <> head.version then${loadMissedKeys(schema)}
-    if missed_keys is null
-      or exists (select unnest(missed_keys) intersect select unnest(assumed[${endOf.absent} + 1 : ${endOf.unchanged}]))
-    then
+  if cached <> head.version then
+    if cached not between head.epoch_start and head.version then
       return;
-    end if;
-    for range_at in ${endOf.counters} + 1 .. cardinality(assumed) by 2 loop
-      if exists (select from unnest(missed_keys) k where k >= assumed[range_at] and k < assumed[range_at + 1]) then
+    end if;${loadMissedKeys(schema)}
+    for range_at in ${lastCounter} + 1 .. cardinality(assumed_keys) by 2 loop
+      if missed_keys is null
+        or exists (select from unnest(missed_keys) k where k >= assumed_keys[range_at] and k < assumed_keys[range_at + 1])
+      then
         return;
       end if;
     end loop;
     change_versions := array(select v + head.version - cached from unnest(change_versions) v);
   end if;`
 
-/** The keys that the process knows nothing of. */
-const checkAbsent = (schema: string): string => `
-  if ${endOf.absent} > 0 then
-    if exists (
-      select from unnest(assumed[1 : ${endOf.absent}]) k(key),
-        lateral (select from ${schema}.cells where store = head.id and key = k.key limit 1) c
-    ) then
-      return;
-    end if;
+/** The missed keys would tell this without a lookup. But after a restore that nobody has noticed, only the cells do. */
+const checkVersions = (schema: string): string => `
+  if exists (
+    select from generate_series(1, ${lastChecked}) i
+    where assumed_versions[i] <> coalesce((select version from ${schema}.cells where store = head.id and key = assumed_keys[i]), 0)
+  ) then
+    return;
   end if;`
 
 /** Fills in the changes of counters. `commit_batch` decides about a sum that may be refused. */
 const addToCounters = (schema: string): string => `
-  if additions <> '{}' then${loadCells(schema, `unnest(assumed[${endOf.unchanged} + 1 : ${endOf.counters}]) k(key)`, "cell")}
+  if counter_count > 0 then${loadCells(schema, `unnest(assumed_keys[${lastChecked} + 1 : ${lastCounter}]) k(key)`, "cell")}
     for slot in 1 .. cardinality(cell_versions) loop
       if ${isNoCounter} then
         return;
@@ -109,7 +110,7 @@ create or replace function ${schema}.commit_changes(
   namespace text, seen bigint, settings bigint[],
   cached bigint, client_name bytea, commit_sequences bigint[], commit_times float8[], min_base bigint,
   change_keys bytea[], change_versions bigint[], old_versions bigint[], old_values bytea[], new_values bytea[],
-  last_changes int[], assumed bytea[], list_ends int[], additions bigint[],
+  last_changes int[], assumed_keys bytea[], assumed_versions bigint[], counter_count int, additions bigint[],
   out store_version float8, out missed_keys bytea[], out missed_versions float8[]
 ) language plpgsql ${commitSettings} as $$
 declare
@@ -125,7 +126,7 @@ declare
   counter bigint;
   slot int;
   change int;
-begin${checkMissed(schema)}${checkAbsent(schema)}${addToCounters(schema)}${saveClient(schema)}${saveChanges(schema)}${appendToLog(schema)}
+begin${checkMissed(schema)}${checkVersions(schema)}${addToCounters(schema)}${saveClient(schema)}${saveChanges(schema)}${appendToLog(schema)}
   store_version := current_version;
 end $$;
 `
