@@ -107,6 +107,27 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
     }).pipe(Effect.scoped, Effect.provide(PgClient.layer({ url: Redacted.make(url()), maxConnections: 1 })))
   )
 
+  it.live("drop_store deletes all rows of one store, and a process that still runs begins it anew", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      const ask = (sql: string) => Effect.promise(() => query(url(), sql))
+      const storeOf = (namespace: string) => PostgresBackend.layer({ url: url(), schema, namespace })
+      const running = Layer.succeedContext(yield* Layer.build(storeOf("gone")))
+      for (const backend of [storeOf("kept"), running, running]) yield* visit(backend)
+      const drop = ask(`select ${schema}.drop_store('gone') as was_there`)
+      assert.deepStrictEqual([yield* drop, yield* drop], [[{ was_there: true }], [{ was_there: false }]])
+      const rows = yield* ask(
+        `select table_name from information_schema.columns where table_schema = '${schema}' and column_name = 'store'`
+      )
+      assert.isNotEmpty(rows)
+      for (const { table_name } of rows)
+        assert.isEmpty(
+          yield* ask(`select from ${schema}.${table_name} where store not in (select id from ${schema}.stores)`)
+        )
+      assert.deepStrictEqual([yield* visit(storeOf("kept")), yield* visit(running)], [2, 1])
+    })
+  )
+
   it.live("a transaction that meets nobody is one call, and concurrent ones share theirs", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())

@@ -1,4 +1,4 @@
-/** The SQL that takes the lock of a store, creates the store, and begins a new epoch if commits may have been lost. */
+/** The SQL that takes the lock of a store, creates or drops the store, and begins an epoch if commits may be lost. */
 import { cycleMillis, maxEpoch, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 
 /** The SQLSTATEs that the functions raise. */
@@ -25,6 +25,14 @@ const lacksSeen = `(seen > head.version
 /** Whether the store `head` exists, and has lost nothing. Otherwise `open_store` has work to do. */
 export const isIntact = `(head.is_marked and not ${lacksSeen}) is true`
 
+/** A snapshot from before the lock would hide the last commits. */
+const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
+    raise 'This function of Weft needs the isolation level READ COMMITTED' using errcode = '${sqlStates.wrongIsolation}';
+  end if;`
+
+const takeLock = (schema: string): string =>
+  `perform pg_advisory_xact_lock('${schema}.stores'::regclass::int, hashtext(namespace));`
+
 export const openSql = (schema: string): string => `
 -- Changes with a promotion, a point-in-time recovery, or a move into other tables.
 create or replace function ${schema}.timeline() returns text language plpgsql as $$
@@ -46,14 +54,12 @@ declare
   first_version bigint;
   is_restart boolean;
 begin
-  if current_setting('transaction_isolation') <> 'read committed' then
-    raise 'A commit of Weft needs the isolation level READ COMMITTED' using errcode = '${sqlStates.wrongIsolation}';
-  end if;
+  ${requireReadCommitted}
   -- Otherwise a crash loses acknowledged commits. A SET clause of the function would end before the commit.
   if current_setting('synchronous_commit') = 'off' then
     perform set_config('synchronous_commit', 'on', true);
   end if;
-  perform pg_advisory_xact_lock('${schema}.stores'::regclass::int, hashtext(namespace));
+  ${takeLock(schema)}
   select * into head from ${schema}.heads where name = namespace;
   if ${isIntact} then
     return head;
@@ -87,5 +93,17 @@ begin
   update ${schema}.marks set written_by = xmin where store = head.id;
   select * into head from ${schema}.heads where name = namespace;
   return head;
+end $$;
+
+-- For operators: deletes a store with all its data. Returns whether there was one.
+create or replace function ${schema}.drop_store(namespace text) returns boolean language plpgsql as $$
+declare
+  dropped int;
+begin
+  ${requireReadCommitted}
+  ${takeLock(schema)}
+  delete from ${schema}.stores where name = namespace returning id into dropped;
+${["cells", "log", "clients", "marks"].map((table) => `  delete from ${schema}.${table} where store = dropped;`).join("\n")}
+  return dropped is not null;
 end $$;
 `

@@ -142,7 +142,9 @@ const losses = (): void => {
       const dump = path.join(server.directory, "weft.dump")
       yield* Effect.promise(() => runProgram("pg_dump", ["--format=custom", "--schema=weft", "-f", dump, server.url]))
       const lost = yield* commitToLose(client)
-      yield* Effect.promise(() => runProgram("pg_restore", ["--clean", "--single-transaction", "-d", server.url, dump]))
+      yield* Effect.promise(() =>
+        runProgram("pg_restore", ["--clean", "--if-exists", "--single-transaction", "-d", server.url, dump])
+      )
       yield* beginsEpoch(server.url, client, lost, sleepy)
     })
   )
