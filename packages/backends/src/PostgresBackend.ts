@@ -28,6 +28,7 @@ import { installSql } from "./internal/postgres/schemaSql.ts"
 import * as Server from "./internal/postgres/Server.ts"
 import { driverUrl, postgresFromText, PostgresSettings, SchemaName } from "./internal/postgres/settings.ts"
 import { makeStoreInDatabase } from "./internal/postgres/withSql/commitOn.ts"
+import { inTime } from "./internal/postgres/withSql/inTime.ts"
 import { decodeAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
@@ -63,7 +64,10 @@ export interface Options {
   readonly pollMillis?: number | undefined
   /** Longest wait for one response before the call is sent again, in milliseconds. Default: 10,000. */
   readonly replyMillis?: number | undefined
-  /** How long a call is retried before it fails, in milliseconds. Make it longer than a failover. Default: 30,000. */
+  /**
+   * How long a call is retried after its first failure, in milliseconds. Make it longer than a failover. `PostgresTx` waits
+   * as long for the response to its `BEGIN` or `COMMIT`, but at least `replyMillis`. Default: 30,000.
+   */
   readonly patienceMillis?: number | undefined
   /**
    * How many epochs the crashes of the server may begin in a short time. One comes back each week. The store can't tell
@@ -165,6 +169,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const { announce } = notifier
   const store = new PostgresStore({ server, announce, schema, namespace, label, limits, recentBytes, restartEpochs })
   const { cache, commit } = store
+  const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
   const read = yield* ReadBatcher.make({ cache, send: store.read, ...readCalls })
   const changes = yield* ChangeReader.make(store, notifier)
   yield* Effect.addFinalizer(() => Effect.sync(() => (store.isClosed = true)))
@@ -185,7 +190,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
     raiseEpoch: store.raiseEpoch,
     recentKeys: cache.recentKeys,
     readCache: cache,
-    external: makeStoreInDatabase({ store, server, limits, label })
+    external: makeStoreInDatabase({ store, server, limits, label, inTime: inTime(maxWaitMillis) })
   })
 })
 

@@ -101,7 +101,10 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
 const unavailable = {
   unreachable: ["There is no connection to", "Check the address, and that the server runs."],
   lost: ["No response came from", "Check the server and the network."],
-  busy: ["PostgreSQL is too busy for", "Look for waiting sessions in pg_stat_activity."],
+  busy: [
+    "PostgreSQL is too busy for",
+    "Look for waiting sessions in pg_stat_activity. If connections have run out, allow more, or lower maxConnections."
+  ],
   missing: ["Tables or functions are missing for", "If the schema was dropped, restore it, or restart this process."],
   other: ["PostgreSQL has failed a call to", "Look at the log of the server."]
 } as const

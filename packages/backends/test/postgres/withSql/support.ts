@@ -70,6 +70,8 @@ export interface Proxy {
   readonly faults: Array<Fault>
   /** Sends the delayed commit, and waits for the server's response. */
   readonly deliver: Effect.Effect<void>
+  /** The next connection that sends this text gets no response from then on. */
+  readonly silenceAt: (text: string) => void
 }
 
 const isCancelRequest = (bytes: Buffer): boolean => bytes.length >= 16 && bytes.readInt32BE(4) === 80_877_102
@@ -80,6 +82,7 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
   const sockets = new Set<net.Socket>()
   let deliver = (done: () => void) => done()
   let silent: net.Socket | undefined
+  let silencingText: string | undefined
   const server = net.createServer({ noDelay: true }, (client) => {
     const upstream = net.connect({ host: target.hostname, port: Number(target.port), noDelay: true })
     for (const socket of [client, upstream]) sockets.add(socket.on("error", () => {}))
@@ -94,6 +97,7 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
       // The driver has given up, and would wait some more seconds.
       if (isCancelRequest(bytes)) silent?.destroy()
       if (bytes.includes("commit_with_sql")) fault = faults.shift()
+      if (silencingText !== undefined && bytes.includes(silencingText)) [fault, silencingText] = ["silent", undefined]
       if (fault === "silent") silent = client
       if (fault === "delayed") deliver = (done) => void upstream.once("data", done).write(bytes)
       if (fault === "unsent" || fault === "delayed") client.destroy()
@@ -114,6 +118,7 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
   const proxy: Proxy = {
     url: own.href,
     faults,
+    silenceAt: (text) => (silencingText = text),
     deliver: Effect.callback((resume) => deliver(() => resume(Effect.void)))
   }
   return proxy

@@ -289,7 +289,7 @@ export const unknownCommit = (
     new StoreError.CommitUnknown({
       message:
         "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
-        "Before you retry it, ask Store.outcome with this session and sequence.",
+        `Before you retry it, ask Store.outcome with the session "${session}" and the sequence ${sequence}.`,
       session,
       sequence,
       ...cause

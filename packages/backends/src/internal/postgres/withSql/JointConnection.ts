@@ -13,6 +13,7 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import type { Connection } from "effect/sql/SqlConnection"
 import { SqlError, UnknownError } from "effect/sql/SqlError"
 import * as Stream from "effect/Stream"
+import type { InTime } from "./inTime.ts"
 import { Savepoints } from "./Savepoints.ts"
 import { transactionControlOf } from "./transactionControl.ts"
 
@@ -39,15 +40,17 @@ export class JointConnection implements DriverConnection {
   conflict: SqlError | undefined = undefined
   private readonly commit: ExternalCommit
   private readonly client: SqlClient
+  private readonly inTime: InTime
   private readonly savepoints = new Savepoints()
   /** Held from the savepoints that a statement needs to its response. */
   private readonly lock = Semaphore.makeUnsafe(1)
   private hasEnded = false
 
-  constructor(inner: DriverConnection, client: SqlClient, commit: ExternalCommit) {
+  constructor(inner: DriverConnection, client: SqlClient, commit: ExternalCommit, inTime: InTime) {
     this.inner = inner
     this.client = client
     this.commit = commit
+    this.inTime = inTime
   }
 
   execute(sql: string, params: Params, transform: Transform) {
@@ -140,9 +143,11 @@ export class JointConnection implements DriverConnection {
 
   /** The stack of savepoints has changed when `statements` returns, so they are sent in any case. */
   private send(statements: () => ReadonlyArray<string>): Effect.Effect<unknown, SqlError> {
-    return Effect.uninterruptible(
-      Effect.suspend(() => this.inner.executeBatch(statements().map((sql) => [sql, []] as const)))
-    )
+    const sent = Effect.suspend(() => {
+      const batch = statements().map((sql) => [sql, []] as const)
+      return batch.length === 0 ? Effect.void : this.inTime("a savepoint", this.inner.executeBatch(batch))
+    })
+    return Effect.uninterruptible(sent)
   }
 
   private nest(control: string, depth: number): Effect.Effect<unknown, SqlError> {

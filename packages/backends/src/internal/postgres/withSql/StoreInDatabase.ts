@@ -8,9 +8,11 @@ import type * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { activeTransactionConnection, type TransactionConnection } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
+import type { InTime } from "./inTime.ts"
 import type { DriverConnection } from "./JointConnection.ts"
 
 export interface StoreInDatabase extends ExternalTransactions {
+  readonly inTime: InTime
   /** Sends `before`, the request and `COMMIT` on a connection of the user. Commits only if the reply is `Committed`. */
   readonly commitOn: (
     connection: DriverConnection,

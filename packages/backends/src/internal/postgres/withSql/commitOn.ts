@@ -10,6 +10,7 @@ import { migrationAdvice, toStoreError } from "../postgresError.ts"
 import type { CommitRow, PostgresStore } from "../PostgresStore.ts"
 import type { Server } from "../Server.ts"
 import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
+import type { InTime } from "./inTime.ts"
 import { invalid, refuseWrite, type StoreInDatabase } from "./StoreInDatabase.ts"
 
 interface Options {
@@ -18,13 +19,14 @@ interface Options {
   readonly limits: Limits.Limits
   /** How messages name the store. */
   readonly label: string
+  readonly inTime: InTime
 }
 
 /** The last known result of `databaseIdSql` on each pool of stores. */
 const databaseIds = new WeakMap<Server, string>()
 
 export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
-  const { limits, server, store } = options
+  const { inTime, limits, server, store } = options
   const sql = `select * from ${store.schema}.commit_with_sql($1, $2, $3, $4, $5, $6, $7, $8, $9)`
   const commitOn: StoreInDatabase["commitOn"] = Effect.fnUntraced(function* (connection, before, request) {
     const refused = Limits.check(limits, request, 0)
@@ -32,12 +34,12 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
     const databaseId = databaseIds.get(server) ?? (yield* askDatabaseId(options))
     const { accept, params } = store.encode([request])
     const statements = [...before.map((each) => [each, []] as const), [sql, [...params, databaseId]] as const]
-    return yield* Effect.matchEffect(connection.executeBatch([...statements, ["COMMIT", []]]), {
+    return yield* Effect.matchEffect(inTime("COMMIT", connection.executeBatch([...statements, ["COMMIT", []]])), {
       onSuccess: (results) => Effect.sync(() => accept(results[before.length]![0] satisfies CommitRow)[0]!),
       onFailure: (error) => explain(options, error, request, databaseId)
     })
   })
-  return { refuseWrite, commitOn: (...args) => store.whileOpen(commitOn(...args)) }
+  return { refuseWrite, inTime, commitOn: (...args) => store.whileOpen(commitOn(...args)) }
 }
 
 const askDatabaseId = ({ label, server }: Options): Effect.Effect<string, StoreError.StoreError> =>

@@ -57,17 +57,21 @@ const nestingKeys = new WeakMap<object, NestingKey>()
 
 /**
  * Returns the key of the semaphore that a nested `sql.withTransaction` expects in its context. Each client has its own, and
- * shows it only inside a transaction. So the first use of a client costs an empty one.
+ * does not export it. But one that seems to be nested, and misses it, names it before it uses its connection.
  */
-const nestingKeyOf = (client: SqlClient): Effect.Effect<NestingKey, SqlError> => {
+const nestingKeyOf = (client: SqlClient): Effect.Effect<NestingKey> => {
   const known = nestingKeys.get(client.transactionService)
   if (known !== undefined) return Effect.succeed(known)
-  const inside = Effect.setContext(client.withTransaction(Effect.context<never>()), Context.empty())
-  return Effect.map(inside, ({ mapUnsafe }) => {
-    const name = [...mapUnsafe.keys()].find((each) => each.startsWith("effect/sql/SqlClient/TransactionSemaphore/"))
-    const key = Context.Service<Semaphore.Semaphore>(name!)
-    nestingKeys.set(client.transactionService, key)
-    return key
+  const nested = Context.makeUnsafe(new Map([[client.transactionService.key, [undefined, 0]]]))
+  return Effect.matchCauseEffect(Effect.setContext(client.withTransaction(Effect.void), nested), {
+    onSuccess: () => Effect.die("PostgresTx does not know how this version of Effect nests SQL transactions"),
+    onFailure: (cause) => {
+      const error = Cause.squash(cause)
+      if (!Context.isServiceNotFoundError(error)) return Effect.orDie(Effect.failCause(cause))
+      const key = Context.Service<Semaphore.Semaphore>(error.key)
+      nestingKeys.set(client.transactionService, key)
+      return Effect.succeed(key)
+    }
   })
 }
 
@@ -83,13 +87,13 @@ const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, 
       // The driver was checked.
       Effect.map(
         restore(client.reserve),
-        (own) => (joint = new JointConnection(own as DriverConnection, client, commit))
+        (own) => (joint = new JointConnection(own as DriverConnection, client, commit, store.inTime))
       ),
-    begin: (_, statement) => joint!.inner.execute(statement ?? "BEGIN", [], undefined),
+    begin: (_, statement) => store.inTime("BEGIN", joint!.inner.execute(statement ?? "BEGIN", [], undefined)),
     // Errors of the store pass through, although the type allows only `SqlError`.
     commit: () => commitBoth(joint!, commit, store) as Effect.Effect<void, SqlError>,
-    onCommitFailure: () => rollBack(joint!),
-    rollback: () => rollBack(joint!),
+    onCommitFailure: () => rollBack(joint!, store),
+    rollback: () => rollBack(joint!, store),
     savepoint: notNested,
     rollbackSavepoint: notNested
   })
@@ -109,5 +113,5 @@ const commitBoth = (joint: JointConnection, commit: ExternalCommit, store: Store
   )
 
 /** If this fails, the connection is lost, and the server rolls back by itself. */
-const rollBack = (joint: JointConnection): Effect.Effect<void> =>
-  joint.end(() => Effect.ignore(joint.inner.executeUnprepared("ROLLBACK", [], undefined)))
+const rollBack = (joint: JointConnection, { inTime }: StoreInDatabase): Effect.Effect<void> =>
+  joint.end(() => Effect.ignore(inTime("ROLLBACK", joint.inner.executeUnprepared("ROLLBACK", [], undefined))))

@@ -1,0 +1,25 @@
+/**
+ * Limits the wait for the statements that `PostgresTx` itself sends on the user's connection, such as `BEGIN` and `COMMIT`.
+ * Nothing can interrupt these, and the user's client has no time limit. So a server that has fallen silent, as after a
+ * failover to another host, would hold the transaction and its connection until TCP gives up.
+ */
+import * as Effect from "effect/Effect"
+import { ConnectionError, SqlError } from "effect/sql/SqlError"
+import { withRealClock } from "../Server.ts"
+
+/** `what` names the statement. The driver cancels it, and closes a connection that does not confirm that. */
+export type InTime = <A>(what: string, response: Effect.Effect<A, SqlError>) => Effect.Effect<A, SqlError>
+
+export const inTime =
+  (maxMillis: number): InTime =>
+  (what, response) => {
+    const orElse = () => {
+      const message =
+        `The SqlClient of PostgresTx.transact got no response to ${what} within ${maxMillis} ms (patienceMillis of the store). ` +
+        "Nothing was written, unless this is the cause of a CommitUnknown. Check the server and the network."
+      return Effect.fail(
+        new SqlError({ reason: new ConnectionError({ message, cause: undefined, operation: "execute" }) })
+      )
+    }
+    return withRealClock(Effect.timeoutOrElse(response, { duration: maxMillis, orElse }))
+  }
