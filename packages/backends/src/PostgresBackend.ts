@@ -21,6 +21,7 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as StoreError from "@weft/domain/StoreError"
 import * as ChangeReader from "./internal/postgres/ChangeReader.ts"
+import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
 import { install } from "./internal/postgres/install.ts"
 import * as Notifier from "./internal/postgres/Notifier.ts"
 import { PostgresStore } from "./internal/postgres/PostgresStore.ts"
@@ -167,7 +168,8 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   const { notifier, server } = yield* schemas.use([common], openSchema(common, place))
   const label = `namespace "${namespace}" in ${place}`
   const { announce } = notifier
-  const store = new PostgresStore({ server, announce, schema, namespace, label, limits, recentBytes, restartEpochs })
+  const own = { namespace, label, limits, recentBytes, restartEpochs, fastPath: (yield* MakeBackoff)() }
+  const store = new PostgresStore({ server, announce, schema, ...own })
   const { cache, commit } = store
   const maxWaitMillis = Math.max(options.patienceMillis, options.replyMillis)
   const read = yield* ReadBatcher.make({ cache, send: store.read, ...readCalls })

@@ -2,7 +2,7 @@
  * A process works out the changes of simple batches itself (`fastPath/Changes.ts`). That must change no result, whatever
  * other processes have written meanwhile. The requests of `BackendSuite` are hardly ever simple, so this has its own.
  */
-import { assert, it, vi } from "@effect/vitest"
+import { assert, it } from "@effect/vitest"
 import { Effect, Layer, Schema, Stream } from "effect"
 import { DJobs, DMap, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
@@ -10,7 +10,7 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
-import { Backoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
+import { Backoff, MakeBackoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { value } from "../file/support.ts"
 import type { Client } from "../redis/support.ts"
@@ -20,18 +20,33 @@ import { Wiretap } from "./wiretap.ts"
 
 const steps = process.env["WEFT_SCALE"] === "full" ? 50_000 : 3000
 
-/** Keeps the fast path open after a failure. Returns how often it has succeeded and failed since. */
-const alwaysFast = Effect.map(
-  Effect.acquireRelease(
-    Effect.sync(() => {
-      vi.spyOn(Backoff.prototype, "isOpen").mockReturnValue(true)
-      return [vi.spyOn(Backoff.prototype, "succeeded"), vi.spyOn(Backoff.prototype, "failed")] as const
-    }),
-    () => Effect.sync(() => vi.restoreAllMocks())
-  ),
-  ([succeeded, failed]) =>
-    () => ({ succeeded: succeeded.mock.calls.length, failed: failed.mock.calls.length })
-)
+/** Opens stores whose tries of the fast path are counted. */
+const probed = () => {
+  let tries = { succeeded: 0, failed: 0 }
+  let isAlwaysOpen = false
+  class Counting extends Backoff {
+    override isOpen(): boolean {
+      return super.isOpen() || isAlwaysOpen
+    }
+    override succeeded(): void {
+      tries.succeeded++
+      super.succeeded()
+    }
+    override failed(): void {
+      tries.failed++
+      super.failed()
+    }
+  }
+  return {
+    open: (...args: Parameters<typeof open>) => Effect.provideService(open(...args), MakeBackoff, () => new Counting()),
+    tries: () => tries,
+    /** From now on, a failure does not close the path. The counts begin again. */
+    keepOpen: (): void => {
+      isAlwaysOpen = true
+      tries = { succeeded: 0, failed: 0 }
+    }
+  }
+}
 
 type Parts = Pick<CommitRequest, "writes"> & Partial<CommitRequest>
 
@@ -143,9 +158,14 @@ const logOf = (store: Service, from: number, to: number) =>
   )
 
 /** Three processes take random turns, beside a store in memory that begins at the same version. */
-const compare = Effect.fnUntraced(function* (url: string, prng: Prng, recentCommits: number) {
+const compare = Effect.fnUntraced(function* (
+  probe: ReturnType<typeof probed>,
+  url: string,
+  prng: Prng,
+  recentCommits: number
+) {
   const limits = { recentCommits, keyBytes: 100, outcomesPerSession: 2 + (recentCommits >> 4) }
-  const processes = yield* Effect.replicateEffect(open(url, { namespace: `log of ${recentCommits}`, limits }), 3)
+  const processes = yield* Effect.replicateEffect(probe.open(url, { namespace: `log of ${recentCommits}`, limits }), 3)
   const first = yield* processes[0]!.version
   const reference = MemoryBackend.make({ version: first, limits })
   const requests = new Requests(prng)
@@ -189,28 +209,30 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   for (const recentCommits of [4, 16_384])
     it.live(`changes no result, with a log of ${recentCommits} commits (replay: WEFT_SEED=${seed})`, () =>
       Effect.gen(function* () {
-        const tries = yield* alwaysFast
-        yield* compare(url(), new Prng(seed), recentCommits)
-        assert.isAbove(tries().succeeded, steps / 50)
-        assert.isAbove(tries().failed, steps / 50)
+        const probe = probed()
+        probe.keepOpen()
+        yield* compare(probe, url(), new Prng(seed), recentCommits)
+        assert.isAbove(probe.tries().succeeded, steps / 50)
+        assert.isAbove(probe.tries().failed, steps / 50)
       })
     )
 
   it.live.each([0, 20])("a take finds what another process has put into an empty range, %i commits earlier", (later) =>
     Effect.gen(function* () {
+      const probe = probed()
       const options = { schema: fresh().schema, limits: { recentCommits: 4 } }
-      const [client, other] = [yield* open(url(), options), yield* open(url(), options)]
+      const [client, other] = [yield* probe.open(url(), options), yield* probe.open(url(), options)]
       const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, to: undefined, suffix: "" } as const]
       const take = Effect.map(
         Effect.suspend(() => client.store.commit(batchOf(client, [{ writes }]))),
         ([reply]) => reply!._tag === "Committed" && reply!.taken![0]!.map(({ key }) => key)
       )
-      const tries = yield* alwaysFast
+      probe.keepOpen()
       assert.deepStrictEqual([yield* take, yield* take], [[], []])
       yield* other.set("q1", "item")
       yield* Effect.replicateEffect(other.set("other", "1"), later)
       assert.deepStrictEqual(yield* take, ["q1"])
-      assert.deepStrictEqual(tries(), { succeeded: 1, failed: 1 })
+      assert.deepStrictEqual(probe.tries(), { succeeded: 1, failed: 1 })
     })
   )
 
@@ -237,66 +259,70 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("commits nothing that has read a lost value, also after a restore that has begun no epoch", () =>
     Effect.gen(function* () {
+      const probe = probed()
       const original = yield* serverOf()
       const network = yield* networkTo(original)
-      const client = yield* open(network.url)
+      const client = yield* probe.open(network.url)
       yield* Effect.promise(() => original.stop())
       const copy = yield* scoped(() => original.copy())
       yield* Effect.promise(() => Promise.all([original.start(), copy.start()]))
       yield* client.store.commit(batchOf(client, [set("balance", "50")]))
       const lost = yield* client.version
       // The copy knows the client, and gets past the version that it has seen.
-      const other = yield* open(copy.url)
+      const other = yield* probe.open(copy.url)
       yield* other.store.commit([{ ...batchOf(client, [set("other", "1")])[0]!, base: lost - 1 }])
       yield* other.set("other", "2")
       network.target = copy
       yield* Effect.promise(() => original.stop())
-      const tries = yield* alwaysFast
+      probe.keepOpen()
       const stale = batchOf(client, [{ ...set("balance", "51"), reads: [{ key: "balance", version: lost }] }])
       assert.strictEqual((yield* client.store.commit(stale))[0]!._tag, "Conflict")
-      assert.deepStrictEqual(tries(), { succeeded: 0, failed: 1 })
+      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 1 })
     })
   )
 
   it.live("commits nothing that was read in an earlier epoch", () =>
     Effect.gen(function* () {
+      const probe = probed()
       const { schema } = fresh()
-      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
+      const [client, other] = [yield* probe.open(url(), { schema }), yield* probe.open(url(), { schema })]
       yield* client.store.commit(batchOf(client, [increment]))
       const [early, late] = [batchOf(client, [increment]), batchOf(client, [increment])]
-      const tries = yield* alwaysFast
+      probe.keepOpen()
       yield* other.store.raiseEpoch!(yield* other.version)
       assert.strictEqual((yield* client.store.commit(early))[0]!._tag, "TooOld")
       assert.strictEqual((yield* client.store.commit(late))[0]!._tag, "TooOld")
-      assert.deepStrictEqual(tries(), { succeeded: 0, failed: 1 })
+      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 1 })
     })
   )
 
   it.live("commits no copy of a request whose client was forgotten, and has come back", () =>
     Effect.gen(function* () {
+      const probe = probed()
       const options = { schema: fresh().schema, limits: { sessions: 1 } }
-      const [client, other] = [yield* open(url(), options), yield* open(url(), options)]
+      const [client, other] = [yield* probe.open(url(), options), yield* probe.open(url(), options)]
       const [delayed, batch] = [batchOf(client, [increment])[0]!, batchOf(client, [increment])]
       yield* client.store.commit(batch)
       yield* other.set("a", "1")
       yield* client.store.commit([{ ...delayed, base: yield* client.version }])
-      const tries = yield* alwaysFast
+      probe.keepOpen()
       yield* client.store.commit(batch)
-      assert.strictEqual(tries().succeeded, 0)
+      assert.strictEqual(probe.tries().succeeded, 0)
     })
   )
 
   it.live("a commit whose response is lost takes effect once", () =>
     Effect.gen(function* () {
+      const probe = probed()
       const network = yield* networkTo(server())
-      const client = yield* open(network.url, { schema: fresh().schema })
+      const client = yield* probe.open(network.url, { schema: fresh().schema })
       yield* client.store.commit(batchOf(client, [increment]))
       const version = (yield* client.version) + 1
-      const tries = yield* alwaysFast
+      probe.keepOpen()
       network.cutsAt = onceAt(version)
       assert.deepStrictEqual(yield* client.store.commit(batchOf(client, [increment])), [{ _tag: "Committed", version }])
       assert.strictEqual(yield* client.version, version)
-      assert.deepStrictEqual(tries(), { succeeded: 0, failed: 1 })
+      assert.deepStrictEqual(probe.tries(), { succeeded: 0, failed: 1 })
     })
   )
 
@@ -337,15 +363,14 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
 
   it.live("costs few further calls if it fails each time", () =>
     Effect.gen(function* () {
+      const probe = probed()
       const { schema } = fresh()
-      const [client, other] = [yield* open(url(), { schema }), yield* open(url(), { schema })]
-      const failed = vi.spyOn(Backoff.prototype, "failed")
-      yield* Effect.addFinalizer(() => Effect.sync(() => failed.mockRestore()))
+      const [client, other] = [yield* probe.open(url(), { schema }), yield* probe.open(url(), { schema })]
       for (let i = 0; i < 240; i++) {
         yield* other.set(`k${i}`, "theirs")
         yield* client.store.commit(batchOf(client, [set(`k${i}`, "mine")]))
       }
-      assert.strictEqual(failed.mock.calls.length, 4)
+      assert.strictEqual(probe.tries().failed, 4)
     })
   )
 })

@@ -19,7 +19,7 @@ import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/dom
 import * as StoreError from "@weft/domain/StoreError"
 import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
-import { Backoff } from "./fastPath/Backoff.ts"
+import type { Backoff } from "./fastPath/Backoff.ts"
 import { type Changes, changesOf, type Knowledge, repliesOf } from "./fastPath/Changes.ts"
 import { Fronts } from "./Fronts.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
@@ -37,6 +37,7 @@ export interface Options {
   readonly limits: Limits.Limits
   readonly recentBytes: number
   readonly restartEpochs: number
+  readonly fastPath: Backoff
 }
 
 /** Some commits after a version. */
@@ -109,7 +110,7 @@ export class PostgresStore {
     cache: this.cache,
     frontOf: (start) => this.fronts.at(start, this.cache.version())
   }
-  private readonly fastPath = new Backoff()
+  private readonly fastPath: Backoff
   /** The client of the last batch. The fast path would fail for one that the server does not know. */
   private knownClient: string | undefined
   /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */
@@ -119,6 +120,7 @@ export class PostgresStore {
     const { limits, recentBytes, restartEpochs } = options
     const settings = { ...limits, recentBytes, restartEpochs }
     this.options = options
+    this.fastPath = options.fastPath
     this.namespace = options.namespace
     this.settings = arrayText(settingFields.map((name) => settings[name]))
   }

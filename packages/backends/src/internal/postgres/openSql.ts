@@ -94,7 +94,9 @@ begin
   select * into head from ${schema}.heads where name = namespace;
   return head;
 end $$;
+`
 
+export const dropSql = (schema: string): string => `
 -- For operators: deletes a store with all its data. Returns whether there was one.
 create or replace function ${schema}.drop_store(namespace text) returns boolean language plpgsql as $$
 declare

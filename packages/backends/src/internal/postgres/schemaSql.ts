@@ -4,7 +4,7 @@
  */
 import { commitSql } from "./commitSql.ts"
 import { changesSql } from "./fastPath/changesSql.ts"
-import { openSql } from "./openSql.ts"
+import { dropSql, openSql } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
 import { commitWithSql } from "./withSql/commitWithSql.ts"
 
@@ -95,7 +95,7 @@ left join lateral (
 `
 
 const functionsSql = (schema: string): string =>
-  [openSql, readSql, commitSql, changesSql, commitWithSql].map((each) => each(schema)).join("")
+  [openSql, dropSql, readSql, commitSql, changesSql, commitWithSql].map((each) => each(schema)).join("")
 
 /** Lists the tables, views and functions that some SQL creates. */
 const createdBy = (sql: string): string =>

@@ -1,9 +1,10 @@
 /**
- * Decides when to try the fast path. Pure.
+ * Decides when to try the fast path.
  *
  * A failed try costs a round trip, and a successful one saves only a part of one. So each failure closes the path for
  * twice as many batches, and each success takes one batch off that. The path stays open while under 5 % of the tries fail.
  */
+import * as Context from "effect/Context"
 
 /** How many batches a failure skips. */
 const minSkipped = 16
@@ -29,3 +30,8 @@ export class Backoff {
     this.nextSkipped = Math.min(this.nextSkipped * 2, maxSkipped)
   }
 }
+
+/** Makes the `Backoff` of a store that is opened. Tests replace it, to count the tries and to keep the path open. */
+export const MakeBackoff = Context.Reference<() => Backoff>("@weft/backends/postgres/MakeBackoff", {
+  defaultValue: () => () => new Backoff()
+})
