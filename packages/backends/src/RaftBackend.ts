@@ -30,8 +30,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { failoverProblem, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { changes as changesOf } from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
-import { defaultLimits } from "@weft/raft"
-import { membersOf } from "@weft/raft"
+import { defaultLimits, isJoint, membersOf } from "@weft/raft"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
 import { RaftError, Refused, Stopped } from "@weft/raft/RaftError"
@@ -95,7 +94,8 @@ export const limitsDefault: Partial<Limits> = { valueBytes: 8 * 1024 * 1024, req
 const recentBytes = 8 * 1024 * 1024
 
 /**
- * Starts a node and opens the store on it. Waits until a majority of the nodes is running.
+ * Starts a node and opens the store on it. Waits until a majority of the nodes is running, and until a node that joins
+ * is a voter.
  *
  * - Errors: `InvalidInput` for options that contradict each other, or limits that differ from those of the cluster.
  *   `Unavailable` if the node can't start or finds no majority.
@@ -126,6 +126,7 @@ export const make = Effect.fnUntraced(function* (
   if (!isMember(node)) return yield* unavailable(removedError(node))
   yield* Effect.ignore(Effect.retry(useLatestRules(node), { times: 3 }))
   yield* createStore(node, machine, options)
+  if (nodeOptions.join !== undefined && options.observer !== true) yield* awaitPromotion(node, options)
   const reach = transport instanceof LocalNetwork ? "process" : "network"
   return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(Context.add(Replica, { node }))
 })
@@ -238,6 +239,24 @@ const withoutLeader = (node: RaftNode.RaftNode, cause: RaftError) =>
     const message = `${cause.message}. ${problems.length > 0 ? problems.join(". ") : guess}.`
     return Effect.fail(StoreError.make(new StoreError.Unavailable({ message, cause })))
   })
+
+/** Whoever sees the store open may stop an older node next. A learner could not stand in for that one. */
+const awaitPromotion = (node: RaftNode.RaftNode, { openMillis = openMillisDefault }: Options) => {
+  const isPromoted = ({ configuration } = node.driver.raft.configuration) =>
+    configuration.voters.includes(node.id) && !isJoint(configuration)
+  const message = `Node "${node.id}" has joined its cluster, but has not become a voter within openMillis (${openMillis}). Nothing was opened. Its warnings say why. Start it again, and it goes on where it is.`
+  return node.events.pipe(
+    Stream.takeUntil(() => isPromoted() || !isMember(node)),
+    Stream.runDrain,
+    Effect.timeoutOrElse({
+      duration: openMillis,
+      orElse: () => Effect.fail(StoreError.make(new StoreError.Unavailable({ message })))
+    }),
+    Effect.flatMap(() =>
+      isPromoted() ? Effect.void : Effect.fail(unavailable(isMember(node) ? stoppedError(node) : removedError(node)))
+    )
+  )
+}
 
 /** Default of `openMillis`: 60 s. */
 const openMillisDefault = 60_000

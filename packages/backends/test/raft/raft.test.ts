@@ -291,6 +291,18 @@ describe("the store on Raft", () => {
     })
   )
 
+  it.live("nodes that have joined and opened the store go on without the founder", () =>
+    Effect.gen(function* () {
+      const transport = new LocalNetwork()
+      yield* RaftBackend.make({ ...raft.quick, id: "a", transport })
+      const join = (id: string) => RaftBackend.make({ ...raft.quick, id, transport, join: ["a"] })
+      const nodes = yield* Effect.forEach(["b", "c"], join, { concurrency: "unbounded" })
+      transport.isolated.add("a")
+      const [store] = yield* storesOf(nodes)
+      yield* Effect.provideContext(Effect.eventually(count.add(1)), store!)
+    })
+  )
+
   it.live("a new epoch reaches all nodes", () =>
     Effect.gen(function* () {
       const nodes = yield* raft.steady({ nodes: 3 })

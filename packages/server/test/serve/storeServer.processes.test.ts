@@ -65,7 +65,8 @@ describe("clients go on while servers are killed and started again, and each com
           const work = yield* Effect.forkChild(Effect.provide(clients, Store.layer(backend)))
           const more = Effect.suspend(() => {
             const enough = acknowledged + 50
-            return Effect.whileLoop({ while: () => acknowledged < enough, body: () => Effect.sleep(5), step: () => {} })
+            const done = Effect.repeat(Effect.sleep(5), { until: () => acknowledged >= enough })
+            return Effect.raceFirst(done, Fiber.join(work))
           })
           for (let kill = 0; kill < (full ? 40 : 2); kill++) {
             yield* more
