@@ -3,7 +3,8 @@
  * other processes have written meanwhile. The requests of `BackendSuite` are hardly ever simple, so this has its own.
  */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Schema, Stream } from "effect"
+import { Context, Effect, Layer, Schema, Stream } from "effect"
+import { SqlClient } from "effect/sql/SqlClient"
 import { DJobs, DMap, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
@@ -11,12 +12,16 @@ import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { Backoff, MakeBackoff } from "../../src/internal/postgres/fastPath/Backoff.ts"
+import type { DriverConnection } from "../../src/internal/postgres/withSql/JointConnection.ts"
+import { storeInDatabase } from "../../src/internal/postgres/withSql/StoreInDatabase.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import * as PostgresTx from "../../src/PostgresTx.ts"
 import { value } from "../file/support.ts"
 import type { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { networkTo, open, scoped, serverOf } from "./operations/support.ts"
 import { Wiretap } from "./wiretap.ts"
+import { bothLayers, clientLayer, placeAt } from "./withSql/support.ts"
 
 const steps = process.env["WEFT_SCALE"] === "full" ? 50_000 : 3000
 
@@ -37,8 +42,10 @@ const probed = () => {
       super.failed()
     }
   }
+  const watch = Effect.provideService(MakeBackoff, () => new Counting())
   return {
-    open: (...args: Parameters<typeof open>) => Effect.provideService(open(...args), MakeBackoff, () => new Counting()),
+    watch,
+    open: (...args: Parameters<typeof open>) => watch(open(...args)),
     tries: () => tries,
     /** From now on, a failure does not close the path. The counts begin again. */
     keepOpen: (): void => {
@@ -65,6 +72,7 @@ class Requests {
   private readonly prng: Prng
   /** Keys come and go, so that each cache lacks some. */
   private firstKey = 0
+  private otherSequence = 0
 
   constructor(prng: Prng) {
     this.prng = prng
@@ -79,7 +87,10 @@ class Requests {
 
   batch(client: Client): ReadonlyArray<CommitRequest> {
     const parts = Array.from({ length: this.prng.between(1, 3) }, (_, i) => this.parts(client, i))
-    return batchOf(client, parts)
+    const batch = batchOf(client, parts)
+    // As with `PostgresTx`, whose requests don't wait for each other.
+    const unresolved = this.prng.pick([0, 0, 1, 4])
+    return batch.map((each) => ({ ...each, resolvedBelow: Math.max(each.resolvedBelow - unresolved, 0) }))
   }
 
   private parts(client: Client, index: number): Parts {
@@ -93,6 +104,7 @@ class Requests {
     })
     const oddities: ReadonlyArray<Partial<CommitRequest>> = [
       { resolvedBelow: 0 },
+      { id: { session: "another", sequence: ++this.otherSequence }, resolvedBelow: 0 },
       { base: cache.version() + 5 },
       { seal: true },
       { ranges: [{ start: "k", end: "l", version: cache.version() - 1 }] },
@@ -157,6 +169,18 @@ const logOf = (store: Service, from: number, to: number) =>
     Stream.runCollect
   )
 
+/** Returns a function that commits a request as `PostgresTx` does. Unless it is committed, it leaves no trace. */
+const commitWithSqlAt = Effect.fnUntraced(function* (url: string) {
+  const sql = Context.get(yield* Layer.build(clientLayer(url)), SqlClient)
+  // The driver is that of PostgreSQL.
+  const connection = (yield* sql.reserve) as DriverConnection
+  const rollBack = connection.executeUnprepared("ROLLBACK", [], undefined)
+  return (store: Service, request: CommitRequest) =>
+    Effect.tap(storeInDatabase(store)!.commitOn(connection, ["BEGIN"], request), ({ _tag }) =>
+      _tag === "Committed" ? Effect.void : rollBack
+    )
+})
+
 /** Three processes take random turns, beside a store in memory that begins at the same version. */
 const compare = Effect.fnUntraced(function* (
   probe: ReturnType<typeof probed>,
@@ -170,23 +194,30 @@ const compare = Effect.fnUntraced(function* (
   const reference = MemoryBackend.make({ version: first, limits })
   const requests = new Requests(prng)
   const sent = new Map<Client, Array<ReadonlyArray<CommitRequest>>>(processes.map((each) => [each, []]))
+  const commitWithSql = yield* commitWithSqlAt(url)
   let client = processes[0]!
   for (let i = 0; i < steps; i++) {
     const same = <A, E>(step: (store: Service) => Effect.Effect<A, E>, store = client.store) =>
       Effect.zipWith(step(store), step(reference), (actual, expected) => assertSame(actual, expected, `step ${i}`))
+    const commit = Effect.fnUntraced(function* (batch: ReadonlyArray<CommitRequest>, isCopy = false) {
+      const withSql = batch.length === 1 && prng.chance(0.5) ? yield* commitWithSql(client.store, batch[0]!) : undefined
+      const replies = withSql?._tag === "Committed" ? [withSql] : yield* client.store.commit(batch)
+      assertSame(replies, yield* reference.commit(batch), `step ${i}`)
+      if (withSql !== undefined && !isCopy) assert.strictEqual(withSql._tag, replies[0]!._tag, `step ${i}`)
+    })
     if (prng.chance(0.25)) client = prng.pick(processes)
     const earlier = sent.get(client)!
     if (prng.chance(0.2)) {
       const keys = Array.from({ length: 8 }, requests.key)
       yield* same((store) => Effect.map(store.read({ keys, ranges: [] }), ({ cells }) => cells))
     } else if (earlier.length > 0 && prng.chance(0.1)) {
-      const copy = prng.pick(earlier.slice(-3))
-      yield* same((store) => store.commit(copy))
+      yield* commit(prng.pick(earlier.slice(-3)), true)
     } else {
       const batch = requests.batch(client)
       earlier.push(batch)
       if (prng.chance(0.03)) yield* same((store) => store.outcome(batch.at(-1)!.id!), processes[2]!.store)
-      yield* same((store) => store.commit(batch))
+      // Otherwise it arrives after later ones, or never.
+      if (prng.chance(0.85)) yield* commit(batch)
     }
   }
   const expected = yield* contents(reference)
@@ -221,7 +252,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
     Effect.gen(function* () {
       const probe = probed()
       const options = { schema: fresh().schema, limits: { recentCommits: 4 } }
-      const [client, other] = [yield* probe.open(url(), options), yield* probe.open(url(), options)]
+      const [client, other] = [yield* probe.open(url(), options), yield* open(url(), options)]
       const writes = [...increment.writes, { _tag: "Take", from: "q", limit: 1, to: undefined, suffix: "" } as const]
       const take = Effect.map(
         Effect.suspend(() => client.store.commit(batchOf(client, [{ writes }]))),
@@ -360,6 +391,23 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
         )
     })
   )
+
+  it.live("serves concurrent transactions of PostgresTx that add jobs", () => {
+    const probe = probed()
+    const jobs = DJobs.make("mails", { value: Schema.Int })
+    const add = (n: number) => PostgresTx.transact(jobs.add(n))
+    return Effect.gen(function* () {
+      for (let n = 0; n < 3; n++) yield* add(n)
+      probe.keepOpen()
+      yield* Effect.forEach(
+        Array.from({ length: 100 }, (_, n) => n),
+        add,
+        { concurrency: 8 }
+      )
+      assert.deepStrictEqual(probe.tries(), { succeeded: 100, failed: 0 })
+      assert.strictEqual((yield* jobs.counts).waiting, 103)
+    }).pipe(Effect.provide(bothLayers(placeAt(url()))), probe.watch)
+  })
 
   it.live("costs few further calls if it fails each time", () =>
     Effect.gen(function* () {

@@ -20,7 +20,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import type { Backoff } from "./fastPath/Backoff.ts"
-import { type Changes, changesOf, type Knowledge, repliesOf } from "./fastPath/Changes.ts"
+import { changeParameters, type Changes, changesOf, type Knowledge, repliesOf } from "./fastPath/Changes.ts"
 import { Fronts } from "./Fronts.ts"
 import { type CallFailed, toStoreError } from "./postgresError.ts"
 import { quoted } from "./schemaSql.ts"
@@ -50,6 +50,8 @@ export interface LogPage {
 }
 
 type Replies = Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>
+
+type Statement = readonly [sql: string, params: ReadonlyArray<unknown>]
 
 type Column<A> = ReadonlyArray<A> | null
 
@@ -91,7 +93,6 @@ interface LogRow {
 
 /** A batch that is ready to be sent. */
 export interface EncodedBatch {
-  /** The arguments of `commit_batch`. */
   readonly params: ReadonlyArray<unknown>
   /** Call it with the result, once that is committed. Updates the read cache, and wakes the streams of all processes. */
   readonly accept: (row: CommitRow) => ReadonlyArray<Reply>
@@ -111,8 +112,8 @@ export class PostgresStore {
     frontOf: (start) => this.fronts.at(start, this.cache.version())
   }
   private readonly fastPath: Backoff
-  /** The client of the last batch. The fast path would fail for one that the server does not know. */
-  private knownClient: string | undefined
+  /** The last client of each kind of commit. The fast path would fail for one that the server does not know. */
+  private readonly knownClient: { ofBatches?: string | undefined; withSql?: string | undefined } = {}
   /** The highest version that the server has reported. A store that lacks it has lost commits, and begins an epoch. */
   private seen: Version = -1
 
@@ -142,8 +143,7 @@ export class PostgresStore {
       const { limits } = this.options
       if (requests.length > limits.batchRequests)
         return Effect.succeed(requests.map(() => Limits.exceeded("batchRequests", limits, requests.length)))
-      const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.session === this.knownClient
-      const changes = mayBeFast ? changesOf(requests, limits, this.knowledge) : undefined
+      const changes = this.changesOf(requests, this.knownClient.ofBatches)
       return changes === undefined ? this.sendRequests(requests, this.seen) : this.sendChanges(requests, changes)
     })
 
@@ -153,14 +153,47 @@ export class PostgresStore {
       Effect.asVoid(this.sendRequests([], Math.max(this.seen, makeVersion(epochOf(above), maxNumber))))
     )
 
-  /** The steps of `commit` before and after the call, for a caller that sends it within a transaction of its own. */
-  encode(requests: ReadonlyArray<CommitRequest>, seen: Version = this.seen): EncodedBatch {
-    const { limits, namespace } = this.options
+  /**
+   * The steps of `commit` before and after a call of `commit_with_sql`. No second call can follow that one, so it gets the
+   * request for both paths.
+   */
+  encodeWithSql(request: CommitRequest): EncodedBatch {
+    const { seen } = this
+    const changes = this.changesOf([request], this.knownClient.withSql)
+    const { accept, params } = this.encode([request], seen)
+    return {
+      params: [...params, ...(changes?.params ?? changeParameters.map(() => null))],
+      accept: (row) => {
+        this.knownClient.withSql = request.id?.session
+        if (row.replies === null) return this.acceptChanges([request], changes!, row, seen)
+        if (changes !== undefined) this.fastPath.failed()
+        return accept(row)
+      }
+    }
+  }
+
+  /** The text and the parameters of a call. */
+  statement(name: string, params: ReadonlyArray<unknown>): Statement {
+    return [`select * from ${this.schema}.${name}(${params.map((_, i) => `$${i + 1}`).join(", ")})`, params]
+  }
+
+  /** Returns the changes if the fast path is worth a try. */
+  private changesOf(requests: ReadonlyArray<CommitRequest>, knownClient: string | undefined): Changes | undefined {
+    const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.session === knownClient
+    return mayBeFast ? changesOf(requests, this.options.limits, this.knowledge) : undefined
+  }
+
+  /** The first arguments of each function that commits. */
+  private commitParams(seen: Version): ReadonlyArray<unknown> {
+    return [this.namespace, String(seen), String(this.cache.version()), this.settings]
+  }
+
+  private encode(requests: ReadonlyArray<CommitRequest>, seen: Version): EncodedBatch {
+    const { limits } = this.options
     const refused = requests.map((request, i) => Limits.check(limits, request, i))
-    const cached = this.cache.version()
     const batch = encodeBatch(requests, refused, this.knowledge.frontOf)
     return {
-      params: [namespace, String(seen), String(cached), this.settings, ...batch],
+      params: [...this.commitParams(seen), ...batch],
       accept: (row) => {
         const replies = decodeReplies(row, requests, refused, limits)
         this.learn(requests, replies, row, recentKeysOf(row.change_keys, row.change_versions), seen)
@@ -171,29 +204,30 @@ export class PostgresStore {
 
   /** The fast path. */
   private sendChanges(requests: ReadonlyArray<CommitRequest>, changes: Changes): Replies {
-    const { namespace, seen, settings } = this
-    const params = [namespace, String(seen), settings, ...changes.params]
-    const invocation = "commit_changes($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18)"
-    return Effect.flatMap(this.send<Update>(requests, invocation, params, false), ({ isResent, rows }) => {
+    const { seen } = this
+    const call = this.statement("commit_changes", [...this.commitParams(seen), ...changes.params])
+    return Effect.flatMap(this.send<Update>(requests, call, false), ({ isResent, rows }) => {
       const row = rows[0]!
-      if (row.store_version === null) {
-        this.fastPath.failed()
-        return this.sendRequests(requests, seen, isResent)
-      }
-      this.fastPath.succeeded()
-      const replies = repliesOf(requests, row.store_version)
-      this.learn(requests, replies, row, changes.keys, seen)
-      return Effect.succeed(replies)
+      if (row.store_version !== null) return Effect.succeed(this.acceptChanges(requests, changes, row, seen))
+      this.fastPath.failed()
+      return this.sendRequests(requests, seen, isResent)
     })
+  }
+
+  private acceptChanges(requests: ReadonlyArray<CommitRequest>, changes: Changes, row: Update, seen: Version) {
+    this.fastPath.succeeded()
+    const replies = repliesOf(requests, row.store_version)
+    this.learn(requests, replies, row, changes.keys, seen)
+    return replies
   }
 
   private sendRequests(requests: ReadonlyArray<CommitRequest>, seen: Version, mayBeCommitted = false): Replies {
     const { accept, params } = this.encode(requests, seen)
-    const invocation = "commit_batch($1, $2, $3, $4, $5, $6, $7, $8)"
-    return Effect.flatMap(this.send<CommitRow>(requests, invocation, params, mayBeCommitted), ({ isResent, rows }) => {
+    const call = this.statement("commit_batch", params)
+    return Effect.flatMap(this.send<CommitRow>(requests, call, mayBeCommitted), ({ isResent, rows }) => {
       const replies = accept(rows[0]!)
       const id = firstId(requests)
-      this.knownClient = id?.session ?? this.knownClient
+      if (id !== undefined) this.knownClient.ofBatches = id.session
       const isForgotten = (mayBeCommitted || isResent) && replies.some(({ _tag }) => _tag === "TooOld")
       // The engine sends the batch again, and asks for the outcomes of these ids.
       return id && isForgotten
@@ -205,16 +239,14 @@ export class PostgresStore {
   /** Calls a function that commits. `mayBeCommitted`: an earlier call of these requests has lost its response. */
   private send<Row>(
     requests: ReadonlyArray<CommitRequest>,
-    invocation: string,
-    params: ReadonlyArray<unknown>,
+    call: Statement,
     mayBeCommitted: boolean
   ): Effect.Effect<Response<Row>, StoreError.StoreError> {
     if (this.isClosed)
       return Effect.fail(
         mayBeCommitted ? this.unknown(firstId(requests)!, "the store was closed") : StoreError.closedError()
       )
-    const sql = `select * from ${this.schema}.${invocation}`
-    return Effect.mapError(this.options.server.query<Row>(sql, params), (failure) => {
+    return Effect.mapError(this.options.server.query<Row>(...call), (failure) => {
       const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
       return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
     })
@@ -259,7 +291,7 @@ export class PostgresStore {
       ranges.map(({ end }) => bytesOf(end))
     ]
     const params = [String(since), keys.map(bytesOf), knownVersions, ...bounds, arrayText(ranges.map(signedLimit))]
-    return Effect.map(this.call<CellsRow>("read_cells($1, $2, $3, $4, $5, $6, $7, $8, $9)", params), ([first]) => {
+    return Effect.map(this.call<CellsRow>("read_cells", params), ([first]) => {
       const row = first!
       const cells: Array<Cell | undefined> = keys.map(() => undefined)
       const found = ranges.map((): Array<Entry> => [])
@@ -278,7 +310,7 @@ export class PostgresStore {
 
   /** Returns the next commits after `from`, if the log has them. */
   readLog(from: Version): Effect.Effect<LogPage, StoreError.StoreError> {
-    return Effect.map(this.call<LogRow>("read_log($1, $2, $3)", [String(from)]), (rows) => {
+    return Effect.map(this.call<LogRow>("read_log", [String(from)]), (rows) => {
       const { log_start: trimmedTo, store_version: version } = rows[0]!
       const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
       this.seen = Math.max(this.seen, version)
@@ -288,16 +320,16 @@ export class PostgresStore {
 
   /** Calls a function that reads. If the store is new or may have lost commits, an empty batch opens it first. */
   private call<Row extends { readonly store_version: Version }>(
-    invocation: string,
+    name: string,
     params: ReadonlyArray<unknown>
   ): Effect.Effect<ReadonlyArray<Row>, StoreError.StoreError> {
     if (this.isClosed) return Effect.fail(StoreError.closedError())
-    const sql = `select * from ${this.schema}.${invocation}`
-    return Effect.matchEffect(this.options.server.query<Row>(sql, [this.namespace, String(this.seen), ...params]), {
+    const call = this.statement(name, [this.namespace, String(this.seen), ...params])
+    return Effect.matchEffect(this.options.server.query<Row>(...call), {
       onFailure: (failure) => Effect.fail(this.toError(failure)),
       onSuccess: ({ rows }) =>
         rows[0]!.store_version === null
-          ? Effect.flatMap(this.commit([]), () => this.call<Row>(invocation, params))
+          ? Effect.flatMap(this.commit([]), () => this.call<Row>(name, params))
           : Effect.succeed(rows)
     })
   }

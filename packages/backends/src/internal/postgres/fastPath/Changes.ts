@@ -15,6 +15,25 @@ import { arrayText, bytesOf } from "../columns.ts"
 /** For each change of a counter: the index of the change, that of the counter, and all that the batch has added so far. */
 export const additionFields = ["change", "counter", "sum"] as const
 
+/** The names and types of the arguments that describe the changes. */
+export const changeParameters = Object.entries({
+  client_name: "bytea",
+  commit_sequences: "bigint[]",
+  commit_times: "float8[]",
+  resolved_below: "bigint",
+  min_base: "bigint",
+  change_keys: "bytea[]",
+  change_versions: "bigint[]",
+  old_versions: "bigint[]",
+  old_values: "bytea[]",
+  new_values: "bytea[]",
+  last_changes: "int[]",
+  assumed_keys: "bytea[]",
+  assumed_versions: "bigint[]",
+  counter_count: "int",
+  additions: "bigint[]"
+})
+
 /** No sum is unsafe while a counter, and all that its batch adds to counters, are each below this. */
 export const maxCounter = 2 ** 52
 
@@ -29,7 +48,7 @@ export interface Knowledge {
 }
 
 export interface Changes {
-  /** The arguments of `commit_changes`, from `cached` on. */
+  /** The arguments of `commit_changes` that `changeParameters` names. */
   readonly params: ReadonlyArray<unknown>
   /** The keys that each request changes. */
   readonly keys: RecentKeys
@@ -37,7 +56,7 @@ export interface Changes {
 
 /**
  * Returns `undefined` unless the batch is *simple*:
- * - Its requests are the next ones of one client. Each changes a cell, and none has a conflict in the cache.
+ * - Its requests have consecutive ids of one client. Each changes a cell, and none has a conflict in the cache.
  * - They read only cached keys, and no range. They set, delete, add, count, or take from an empty range.
  * - None reads or writes a key that was written before in the batch, except to add to it again.
  *
@@ -48,10 +67,11 @@ export const changesOf = (
   limits: Limits.Limits,
   knowledge: Knowledge
 ): Changes | undefined => {
-  if (!hasNextIds(batch, limits)) return undefined
+  if (!hasConsecutiveIds(batch, limits)) return undefined
   const list = new ChangeList(knowledge)
   const isSimple = batch.every((request, i) => list.request(request) && Limits.check(limits, request, i) === undefined)
-  return isSimple && !list.writesInEmptyRange() ? { params: list.params(batch), keys: list.keysByRequest } : undefined
+  if (!isSimple || list.writesInEmptyRange()) return undefined
+  return { params: list.params(batch, limits), keys: list.keysByRequest }
 }
 
 /** The replies to a simple batch that has brought the store to `version`. */
@@ -62,15 +82,21 @@ export const repliesOf = (batch: ReadonlyArray<CommitRequest>, version: Version)
     return takes.length === 0 ? reply : { ...reply, taken: takes.map(() => []) }
   })
 
-/** Whether the outcomes of this batch are all that the store has to remember of its client. */
-const hasNextIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): boolean => {
+/** Also false if the store may forget one of their outcomes at once. */
+const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): boolean => {
   const first = batch[0]?.id
-  if (first === undefined || batch.length > limits.outcomesPerSession) return false
-  return batch.every(
-    ({ id, resolvedBelow }, i) =>
-      id?.session === first.session && id.sequence === first.sequence + i && resolvedBelow === first.sequence
-  )
+  if (first === undefined) return false
+  const watermark = watermarkOf(batch, limits)
+  if (!Number.isSafeInteger(watermark) || watermark > first.sequence) return false
+  return batch.every(({ id }, i) => id?.session === first.session && id.sequence === first.sequence + i)
 }
+
+/** After the batch, the store may forget the outcomes of its client below this sequence. */
+const watermarkOf = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): number =>
+  batch.reduce(
+    (max, { resolvedBelow }) => Math.max(max, resolvedBelow),
+    batch[0]!.id!.sequence + batch.length - limits.outcomesPerSession
+  )
 
 interface Counter {
   /** Its place among the counters. */
@@ -123,7 +149,7 @@ class ChangeList {
     return false
   }
 
-  params(batch: ReadonlyArray<CommitRequest>): ReadonlyArray<unknown> {
+  params(batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): ReadonlyArray<unknown> {
     const { assumed, counters, emptyRanges } = this
     const lastChanges = [...this.written.values()]
     const assumedKeys = Array.from(assumed.keys(), bytesOf)
@@ -134,10 +160,10 @@ class ChangeList {
     for (const [start, end] of emptyRanges) assumedKeys.push(bytesOf(start), bytesOf(end))
     const minBase = batch.reduce((min, { base }) => Math.min(min, base), Infinity)
     return [
-      String(this.cached),
       bytesOf(batch[0]!.id!.session),
       arrayText(batch.map(({ id }) => id!.sequence)),
       arrayText(batch.map(({ atMillis }) => atMillis)),
+      String(watermarkOf(batch, limits)),
       String(minBase),
       this.keys,
       arrayText(this.versions),

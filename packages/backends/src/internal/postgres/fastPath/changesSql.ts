@@ -7,7 +7,7 @@ import { appendToLog } from "../logSql.ts"
 import { commitSettings } from "../openSql.ts"
 import { loadMissedKeys } from "../readSql.ts"
 import { counterValue, isNoCounter, loadCells, readCounter } from "../writesSql.ts"
-import { additionFields, maxCounter } from "./Changes.ts"
+import { additionFields, changeParameters, maxCounter } from "./Changes.ts"
 
 const setting = field("settings", "1", settingFields)
 const addition = field("additions", "addition_at", additionFields)
@@ -64,7 +64,10 @@ const addToCounters = (schema: string): string => `
     end loop;
   end if;`
 
-/** The last check, and the first write. A client that is unknown, or may have sent these ids before, fails it. */
+/**
+ * The last check, and the first write. A client that is unknown, or may have sent these ids before, fails it. The ids of
+ * `PostgresTx` arrive in any order.
+ */
 const saveClient = (schema: string): string => `
   current_version := head.version + cardinality(commit_sequences);
   with replaced as (
@@ -72,13 +75,18 @@ const saveClient = (schema: string): string => `
     where ctid = (
         select ctid from ${schema}.clients where store = head.id and name = client_name order by revision desc limit 1
       )
-      and commit_sequences[1] > all (sequences) and commit_sequences[1] >= sequence_watermark and min_base >= head.version_watermark
-    returning revision, first_sequence
+      and (commit_sequences[1] > all (sequences) or not sequences && commit_sequences)
+      and commit_sequences[1] >= sequence_watermark and min_base >= head.version_watermark
+    returning *
   )
   insert into ${schema}.clients
-  select head.id, client_name, revision + 1, clock_timestamp(), commit_sequences[1], first_sequence, current_version,
-    commit_sequences, array(select generate_series(head.version + 2, current_version + 1))
-  from replaced;
+  select head.id, client_name, revision + 1, clock_timestamp(), greatest(sequence_watermark, resolved_below),
+    first_sequence, current_version, kept.sequences || commit_sequences,
+    kept.outcomes || array(select generate_series(head.version + 2, current_version + 1))
+  from replaced r, lateral (
+    select array_agg(sequence) as sequences, array_agg(outcome) as outcomes
+    from (select unnest(r.sequences) as sequence, unnest(r.outcomes) as outcome) o where sequence >= resolved_below
+  ) kept;
   if not found then
     return;
   end if;`
@@ -107,10 +115,8 @@ export const changesSql = (schema: string): string => `
 -- Stores changes that a process has worked out at the version "cached", if what it has assumed still holds. Otherwise it
 -- returns no version, and the process calls commit_batch. The "change", "old" and "new" arrays are those of the log.
 create or replace function ${schema}.commit_changes(
-  namespace text, seen bigint, settings bigint[],
-  cached bigint, client_name bytea, commit_sequences bigint[], commit_times float8[], min_base bigint,
-  change_keys bytea[], change_versions bigint[], old_versions bigint[], old_values bytea[], new_values bytea[],
-  last_changes int[], assumed_keys bytea[], assumed_versions bigint[], counter_count int, additions bigint[],
+  namespace text, seen bigint, cached bigint, settings bigint[],
+  ${changeParameters.map(([name, type]) => `${name} ${type}`).join(",\n  ")},
   out store_version float8, out missed_keys bytea[], out missed_versions float8[]
 ) language plpgsql ${commitSettings} as $$
 declare

@@ -27,13 +27,13 @@ const databaseIds = new WeakMap<Server, string>()
 
 export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
   const { inTime, limits, server, store } = options
-  const sql = `select * from ${store.schema}.commit_with_sql($1, $2, $3, $4, $5, $6, $7, $8, $9)`
   const commitOn: StoreInDatabase["commitOn"] = Effect.fnUntraced(function* (connection, before, request) {
     const refused = Limits.check(limits, request, 0)
     if (refused !== undefined) return refused
     const databaseId = databaseIds.get(server) ?? (yield* askDatabaseId(options))
-    const { accept, params } = store.encode([request])
-    const statements = [...before.map((each) => [each, []] as const), [sql, [...params, databaseId]] as const]
+    const { accept, params } = store.encodeWithSql(request)
+    const call = store.statement("commit_with_sql", [...params, databaseId])
+    const statements = [...before.map((each) => [each, []] as const), call]
     return yield* Effect.matchEffect(inTime("COMMIT", connection.executeBatch([...statements, ["COMMIT", []]])), {
       onSuccess: (results) => Effect.sync(() => accept(results[before.length]![0] satisfies CommitRow)[0]!),
       onFailure: (error) => explain(options, error, request, databaseId)
@@ -69,7 +69,8 @@ const explain = Effect.fnUntraced(function* (
     const taken = { taken_requests: null, taken_writes: null, taken_values: null }
     const row = { ...rest, ...taken, taken_keys: keys.map((hex) => Buffer.from(hex, "hex")) }
     const reply = decodeReplies(row, [request], [undefined], limits)[0]!
-    return reply._tag === "TooOld" ? yield* tooOld : reply
+    // `Committed` is about an earlier request with this id. This transaction was aborted, and needs a new one.
+    return reply._tag === "TooOld" || reply._tag === "Committed" ? yield* tooOld : reply
   }
   if (code === sqlStates.wrongIsolation) return yield* wrongIsolation()
   // The server has restarted since the store last asked.

@@ -62,6 +62,7 @@ const nestingKeys = new WeakMap<object, NestingKey>()
 const nestingKeyOf = (client: SqlClient): Effect.Effect<NestingKey> => {
   const known = nestingKeys.get(client.transactionService)
   if (known !== undefined) return Effect.succeed(known)
+  // No connection stands behind it, which the typed constructors would ask for.
   const nested = Context.makeUnsafe(new Map([[client.transactionService.key, [undefined, 0]]]))
   return Effect.matchCauseEffect(Effect.setContext(client.withTransaction(Effect.void), nested), {
     onSuccess: () => Effect.die("PostgresTx does not know how this version of Effect nests SQL transactions"),
