@@ -118,7 +118,9 @@ class Requests {
     const { prng } = this
     const roll = prng.unit()
     if (roll < 0.4) return [this.put()]
-    if (roll < 0.7) return [{ _tag: "Add", key: this.counter(), delta: this.number() }]
+    const add = { _tag: "Add", key: this.counter(), delta: this.number() } as const
+    if (roll < 0.44) return [{ _tag: "Set", key: add.key, value: fromCounter(this.number()) }]
+    if (roll < 0.7) return [add]
     if (roll < 0.85) return [{ _tag: "Count", key: this.counter(), delta: -prng.below(2), length: 1 }, this.put()]
     if (roll < 0.99) return [{ _tag: "Take", from: "q", limit: 2, to: prng.pick(["k", undefined]), suffix: "" }]
     return [{ _tag: "Append", prefix: "q", index: 0, suffix: "", value: value("") }]
