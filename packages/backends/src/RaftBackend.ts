@@ -16,6 +16,7 @@ import { setImmediate } from "node:timers/promises"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
@@ -126,7 +127,8 @@ export const make = Effect.fnUntraced(function* (
   if (!isMember(node)) return yield* unavailable(removedError(node))
   yield* Effect.ignore(Effect.retry(useLatestRules(node), { times: 3 }))
   yield* createStore(node, machine, options)
-  if (nodeOptions.join !== undefined && options.observer !== true) yield* awaitPromotion(node, options)
+  const { join, members = {}, observer = false } = nodeOptions
+  if (!observer && (join !== undefined || Object.hasOwn(members, node.id))) yield* awaitPromotion(node, options)
   const reach = transport instanceof LocalNetwork ? "process" : "network"
   return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(Context.add(Replica, { node }))
 })
@@ -246,14 +248,17 @@ const awaitPromotion = (node: RaftNode.RaftNode, { openMillis = openMillisDefaul
     configuration.voters.includes(node.id) && !isJoint(configuration)
   const message = `Node "${node.id}" has joined its cluster, but has not become a voter within openMillis (${openMillis}). Nothing was opened. Its warnings say why. Start it again, and it goes on where it is.`
   return node.events.pipe(
-    Stream.takeUntil(() => isPromoted() || !isMember(node)),
-    Stream.runDrain,
+    Stream.takeWhile(() => isMember(node)),
+    Stream.filter(() => isPromoted()),
+    Stream.runHead,
     Effect.timeoutOrElse({
       duration: openMillis,
       orElse: () => Effect.fail(StoreError.make(new StoreError.Unavailable({ message })))
     }),
-    Effect.flatMap(() =>
-      isPromoted() ? Effect.void : Effect.fail(unavailable(isMember(node) ? stoppedError(node) : removedError(node)))
+    Effect.flatMap((promotion) =>
+      Option.isSome(promotion)
+        ? Effect.void
+        : Effect.fail(unavailable(isMember(node) ? stoppedError(node) : removedError(node)))
     )
   )
 }

@@ -17,7 +17,8 @@ const refusalTexts: Record<Because, string> = {
   ChangeInProgress: "another change of the members is in progress. Retry when it is finished",
   BadConfiguration:
     "the members, names or addresses are not valid. A cluster needs a voter and at most maxMembers members",
-  NotCaughtUp: "a new voter does not have the log yet. Add it as a learner first, and retry when it has caught up",
+  NotCaughtUp:
+    "a voter would lack the log: a new one that has not caught up yet, or one that has lost its disk. Retry when it has the log. If that node is down, start it, or remove or replace it",
   NoQuorum: "the leader cannot reach a majority of the new voters. Check that they are running",
   BadTarget: "only another voter can become the leader",
   VersionUnsupported: "a member cannot run this code version yet, or the cluster already has a higher one",

@@ -179,6 +179,7 @@ describe("a lost majority", () => {
       const [a] = yield* startAll(["a"])
       assert.deepStrictEqual([yield* a!.epoch, yield* a!.get], [1, "kept"])
       const [b, c] = yield* startAll(["b", "c"])
+      for (const { node } of [b!, c!]) assert.include((yield* node.status).configuration.configuration.voters, node.id)
       for (const { node } of [b!, c!]) yield* untilComplete(node)
       yield* a!.stop
       yield* b!.set("new")
