@@ -1,7 +1,8 @@
 /** `PostgresTx.transact` ends by itself if its connection falls silent at any statement that it sends. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer } from "effect"
+import { Deferred, Effect, Fiber, Layer, Option, Stream } from "effect"
 import { Tx } from "@weft/domain"
+import type { JointConnection } from "../../../src/internal/postgres/withSql/JointConnection.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { clientLayer, makeTable, placeAt, startProxy, storeLayer } from "./support.ts"
@@ -9,6 +10,14 @@ import { clientLayer, makeTable, placeAt, startProxy, storeLayer } from "./suppo
 /** On a busy machine, a call that does get its response may take longer, so those of the test are retried. */
 const impatient = { replyMillis: 1500, patienceMillis: 1500 }
 const again = { times: 20 }
+
+/** Starts a stream that keeps its connection for longer than the time limit. */
+const forkSlow = Effect.fnUntraced(function* <E>(rows: Stream.Stream<unknown, E>) {
+  const begun = yield* Deferred.make<void>()
+  const wait = Effect.andThen(Deferred.succeed(begun, undefined), Effect.sleep(impatient.patienceMillis + 500))
+  const fiber = yield* Effect.forkDetach(Stream.runForEach(rows, () => wait))
+  return yield* Effect.as(Deferred.await(begun), fiber)
+})
 
 onPostgres("PostgresTx on a connection that falls silent", (on) => {
   const setUp = Effect.gen(function* () {
@@ -37,6 +46,34 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
         assert.deepStrictEqual(yield* written, [["next"], ["next"]])
       })
     )
+
+  it.live("a savepoint waits for a stream of the body, however long that takes", () =>
+    Effect.gen(function* () {
+      const { run, sql, write, written } = yield* setUp
+      const body = Effect.andThen(forkSlow(sql`select 1`.stream), Tx.transact(write("a")))
+      yield* Effect.retry(run(body), { times: 3 })
+      assert.deepStrictEqual(yield* written, [["a"], ["a"]])
+    })
+  )
+
+  it.live("commits nothing after a savepoint that was never sent, even if the body ignores the error", () =>
+    Effect.gen(function* () {
+      const { run, sql, write, written } = yield* setUp
+      const body = Effect.gen(function* () {
+        yield* Effect.ignore(Tx.transact(Effect.andThen(write("dropped"), Effect.fail("no"))))
+        // That is the connection of each body. Its own streams would be waited for.
+        const [{ inner }] = (yield* Effect.serviceOption(sql.transactionService)).pipe(Option.getOrThrow) as readonly [
+          JointConnection,
+          number
+        ]
+        const stream = yield* forkSlow(inner.executeStream("select 1", [], undefined))
+        yield* Effect.ignore(sql`select 1`)
+        yield* Fiber.join(stream)
+      })
+      yield* Effect.exit(run(body))
+      assert.deepStrictEqual(yield* written, [[], []])
+    })
+  )
 
   it.live("keeps the error of its body at ROLLBACK", () =>
     Effect.gen(function* () {

@@ -7,6 +7,7 @@ import { attemptOf, beginSavepoint, endSavepoint, type ExternalCommit } from "@w
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
 import * as Scope from "effect/Scope"
 import * as Semaphore from "effect/Semaphore"
 import type { SqlClient } from "effect/sql/SqlClient"
@@ -38,12 +39,16 @@ export class JointConnection implements DriverConnection {
   readonly inner: DriverConnection
   /** A deadlock or a serialization failure that a statement has had, whatever the body has made of it. */
   conflict: SqlError | undefined = undefined
+  /** Why nobody knows which savepoints the server has. Then the transaction can only roll back. */
+  lost: SqlError | undefined = undefined
   private readonly commit: ExternalCommit
   private readonly client: SqlClient
   private readonly inTime: InTime
   private readonly savepoints = new Savepoints()
   /** Held from the savepoints that a statement needs to its response. */
   private readonly lock = Semaphore.makeUnsafe(1)
+  /** Closed while a stream has the connection. The time limit of a savepoint must not run meanwhile. */
+  private readonly noStream = Latch.makeUnsafe(true)
   private hasEnded = false
 
   constructor(inner: DriverConnection, client: SqlClient, commit: ExternalCommit, inTime: InTime) {
@@ -83,7 +88,11 @@ export class JointConnection implements DriverConnection {
   executeStream(sql: string, params: Params, transform: Transform) {
     const rows = Stream.tapError(this.inner.executeStream(sql, params, transform), (error) => this.notice(error))
     // The lock is held until the stream has begun. From then on, the driver keeps the connection for it.
-    const begin = (scope: Scope.Scope) => this.run([sql], Scope.provide(Stream.toPull(rows), scope))
+    const pull = Effect.andThen(
+      Effect.acquireRelease(this.noStream.close, () => this.noStream.open),
+      Stream.toPull(rows)
+    )
+    const begin = (scope: Scope.Scope) => this.run([sql], Scope.provide(pull, scope))
     return Stream.scoped(Stream.fromPull(Effect.flatMap(Effect.scope, begin)))
   }
 
@@ -126,14 +135,15 @@ export class JointConnection implements DriverConnection {
   }
 
   private inTurn<A>(self: Effect.Effect<A, SqlError>): Effect.Effect<A, SqlError> {
-    const { lock, savepoints } = this
+    const { lock, noStream, savepoints } = this
     const turn = Effect.withFiber((fiber): Effect.Effect<Effect.Effect<A, SqlError>, SqlError> => {
       if (this.hasEnded) return Effect.fail(refusal("The transaction has already ended. The statement was not sent."))
+      if (this.lost !== undefined) return Effect.fail(this.lost)
       const attempt = attemptOf(fiber)
       // Without one, the engine runs a function of the user for itself: a Schema, when it builds an index.
       const isOurs = attempt?.root === this.commit.attempt
       if (isOurs) attempt.check()
-      const obstacle = isOurs ? savepoints.obstacleOf(attempt) : undefined
+      const obstacle = !noStream.isOpen() ? noStream : isOurs ? savepoints.obstacleOf(attempt) : undefined
       if (obstacle !== undefined) return Effect.succeed(Effect.andThen(obstacle.await, () => this.inTurn(self)))
       const before = this.send(() => (isOurs ? savepoints.enter(attempt) : savepoints.closeEnded()))
       return Effect.map(Effect.andThen(before, self), Effect.succeed)
@@ -147,7 +157,12 @@ export class JointConnection implements DriverConnection {
       const batch = statements().map((sql) => [sql, []] as const)
       return batch.length === 0 ? Effect.void : this.inTime("a savepoint", this.inner.executeBatch(batch))
     })
-    return Effect.uninterruptible(sent)
+    // An error of the server aborts the transaction by itself.
+    const remember = (error: SqlError) =>
+      Effect.sync(() => {
+        if (error.reason._tag === "ConnectionError") this.lost = error
+      })
+    return Effect.uninterruptible(Effect.tapError(sent, remember))
   }
 
   private nest(control: string, depth: number): Effect.Effect<unknown, SqlError> {

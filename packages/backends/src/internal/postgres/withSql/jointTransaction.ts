@@ -107,10 +107,12 @@ const runAttempt = (body: AnyEffect, commit: ExternalCommit, client: SqlClient, 
 
 const commitBoth = (joint: JointConnection, commit: ExternalCommit, store: StoreInDatabase) =>
   joint.end((before) =>
-    Effect.tapError(
-      commit.commit((request) => store.commitOn(joint.inner, before, request)),
-      (error) => (isSqlError(error) ? joint.notice(error) : Effect.void)
-    )
+    joint.lost !== undefined
+      ? Effect.fail(joint.lost)
+      : Effect.tapError(
+          commit.commit((request) => store.commitOn(joint.inner, before, request)),
+          (error) => (isSqlError(error) ? joint.notice(error) : Effect.void)
+        )
   )
 
 /** If this fails, the connection is lost, and the server rolls back by itself. */
