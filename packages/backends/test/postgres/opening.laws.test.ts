@@ -27,7 +27,7 @@ const refusal = (backend: Layer.Layer<Backend, StoreError>) =>
   Effect.map(Effect.flip(Effect.scoped(Layer.build(backend))), ({ reason }) => `${reason._tag}: ${reason.message}`)
 
 it.live.each([
-  ["postgres://ada:s3cret@h/db?namespce=a", /namespce/],
+  ["postgres://ada:s3cret@h/db?namespce=a", /namespce.*The settings are .*namespace/s],
   ["postgres://ada:s3cret@h/db?schema=a;b", /at most 63 letters/],
   ["postgres://ada:s3cret@h/db?namespace=%00", /zero character/],
   ["postgres://ada:s3cret@h:port/db", /not the address of a PostgreSQL server/],
@@ -53,6 +53,17 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
       const backends = Array.from({ length: 8 }, () => PostgresBackend.layer({ ...new Wiretap(url()).options, schema }))
       yield* Effect.forEach(backends, visit, { concurrency: "unbounded" })
       assert.strictEqual(yield* visit(Backends.layer(`${url()}?sslmode=disable&schema=${schema}`)), 9)
+    })
+  )
+
+  it.live("a role that may only read can read a store", () =>
+    Effect.gen(function* () {
+      const { schema } = fresh()
+      yield* visit(PostgresBackend.layer({ url: url(), schema }))
+      yield* ask("create role reader login in role pg_read_all_data")
+      const reader = PostgresBackend.layer({ url: url().replace("weft@", "reader@"), schema })
+      assert.strictEqual(yield* Effect.provide(visits.get, Store.layer(reader)), 1)
+      assert.match((yield* Effect.flip(visit(reader))).message, /^Denied.*permission denied/)
     })
   )
 

@@ -65,7 +65,8 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
 /** The most that PostgreSQL holds in one array or row, in bytes. */
 export const maxRowBytes = 2 ** 30
 
-export const migrationAdvice = "Let the owner of the database run the SQL that `weft postgres-sql --role ROLE` prints."
+export const migrationAdvice =
+  "Let the role that owns the schema, or may create it, run the SQL that `weft postgres-sql --role ROLE --schema SCHEMA` prints."
 
 /** `subject` names the store or its server. */
 export const toStoreError = (subject: string, { cause, kind, message: said }: CallFailed): StoreError.StoreError => {

@@ -61,10 +61,17 @@ export const decodeAddress = <A>(
   const decode = (onExcessProperty: "error" | "ignore") =>
     Effect.mapError(Schema.decodeUnknownEffect(schema, { onExcessProperty })(settings), ({ message }) => message)
   const secret = secretSetting.exec(address)
-  if (secret === null || !address.includes("&", secret.index + 1)) return decode("error")
   // The name of an unknown setting may be the rest of the secret.
+  const mayShowName = secret === null || !address.includes("&", secret.index + 1)
   return Effect.andThen(
     decode("ignore"),
-    Effect.mapError(decode("error"), () => `A setting has an unknown name. ${howToEncode}`)
+    Effect.mapError(decode("error"), (message) =>
+      mayShowName ? `${message}${knownSettings(schema)}` : `A setting has an unknown name. ${howToEncode}`
+    )
   )
 }
+
+const knownSettings = ({ ast }: Schema.Constraint): string =>
+  ast._tag === "Objects"
+    ? `. The settings are ${ast.propertySignatures.map(({ name }) => String(name)).join(", ")}`
+    : ""

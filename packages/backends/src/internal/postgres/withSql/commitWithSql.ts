@@ -29,7 +29,7 @@ create or replace function ${schema}.commit_with_sql(
 ) language plpgsql as $$
 begin
   if database_id <> ${databaseIdSql} then
-    raise 'The store of Weft is in another database' using errcode = '${withSqlStates.otherDatabase}';
+    raise 'The server has restarted, or the store of Weft is in another database. Weft checks which' using errcode = '${withSqlStates.otherDatabase}';
   end if;
   -- The user's deferred checks may be slow, or wait for other transactions. They must not hold the lock meanwhile.
   set constraints all immediate;
