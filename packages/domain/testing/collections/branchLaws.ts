@@ -7,6 +7,7 @@
  * once, and no others. The same steps on plain values must give the same results and the same final state.
  */
 import * as Cause from "effect/Cause"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
@@ -273,6 +274,23 @@ export const runBranches = (seed: number, count: number): Effect.Effect<void, un
     )
   )
 
+/** One branch appends an item and takes the first one. Then another one appends, and ends before it. */
+const overtaken = Effect.gen(function* () {
+  const [hasTaken, hasEnded] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+  const slow = Cells.append("overtaken", "slow").pipe(
+    Effect.andThen(Cells.takeFirst("overtaken")),
+    Effect.tap(Effect.andThen(Deferred.succeed(hasTaken, undefined), Deferred.await(hasEnded)))
+  )
+  // With an earlier append, its item has a higher index than that of the other branch.
+  const fast = Effect.andThen(Cells.append("elsewhere", 0), Cells.append("overtaken", "fast"))
+  const overtake = Deferred.await(hasTaken).pipe(
+    Effect.andThen(Tx.transact(fast)),
+    Effect.andThen(Deferred.succeed(hasEnded, undefined))
+  )
+  const [taken] = yield* Tx.transact(Effect.all([Tx.transact(slow), overtake], { concurrency: 2 }))
+  ensureSame([taken, yield* Cells.log("overtaken")], ["fast", ["slow"]], "the item that was taken, and those left")
+})
+
 /** 200 trees, or 20,000 with `WEFT_SCALE=full`. */
 export const branchLaws: ReadonlyArray<Law> = [
   {
@@ -281,5 +299,9 @@ export const branchLaws: ReadonlyArray<Law> = [
       const seed = chooseSeed()
       return runBranches(seed, process.env["WEFT_SCALE"] === "full" ? 20_000 : 200)
     })
+  },
+  {
+    name: "a branch takes an item that another branch has appended before it ends, not its own later one",
+    run: overtaken
   }
 ]

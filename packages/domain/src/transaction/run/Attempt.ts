@@ -331,11 +331,17 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     } else {
       const read = (chunk: Range) => this.reader.range(this, chunk)
       const merged = readMerged(journal, rest, limit, read, (entry) => this.ownValue(entry))
-      this.addRangeToReadSet(rest, merged.entries, merged.last)
+      this.addRangeToReadSet(rest, merged.entries, this.mayBeOvertaken(merged.last, rest) ? undefined : merged.last)
       items = merged.items
     }
     journal.addEmptyRange(rest, items[0]?.key)
     return items
+  }
+
+  /** Whether a read has ended at an append of this branch. What other branches append further on may yet come before it. */
+  private mayBeOvertaken(last: Key | undefined, { reverse }: Range): boolean {
+    if (this.parent === undefined || last === undefined || reverse === true) return false
+    return this.journal.find(last)?.appendedKey !== undefined
   }
 
   peek(range: Range): ReadonlyArray<Item> {
