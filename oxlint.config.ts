@@ -90,14 +90,43 @@ const layer = (name: string, files: ReadonlyArray<string>, ban: Ban): OxlintOver
     [...inSource(`packages/${name}`), ban]
   )
 
+const engine = ["backend", "transaction", "schema"]
+const structures = [...engine, "sessions", "collections"]
+
+/** The other folders of `domain/src` that each folder may import, besides `core`. */
+const domainArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
+  backend: [],
+  transaction: ["backend"],
+  schema: engine,
+  sessions: structures,
+  collections: structures,
+  jobs: structures,
+  locks: structures,
+  coordination: [...structures, "locks"],
+  admin: [...structures, "jobs", "locks", "coordination"],
+  partitions: [...structures, "jobs", "admin"],
+  effect: [...structures, "jobs", "locks"]
+}
+
+const domainBan = (folder: string, more: ReadonlyArray<string> = []): Ban => {
+  const allowed = [folder, ...domainArrows[folder]!, ...more]
+  return {
+    regex: `^(\\.\\./)+(${Object.keys(domainArrows)
+      .filter((other) => !allowed.includes(other))
+      .join("|")})/`,
+    message: `${folder}/ must not import what is built on it. \`domainArrows\` in oxlint.config.ts lists what it may import.`
+  }
+}
+
+const domainLayer = (folder: string): OxlintOverride => layer("domain", [`${folder}/**`], domainBan(folder))
+
 const clientOnly = "The client loads nothing of the server: import only client/ and protocol/."
 const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
-  layer("domain", ["transaction/**"], {
-    regex: "^(\\.\\./)+(sessions|collections|locks|coordination|backup|partitions|effect)/",
-    message: "transaction/ must not import what is built on it."
-  }),
+  ...Object.keys(domainArrows).map(domainLayer),
+  // Any process cleans up after any other, so the cleanup knows the cells of jobs.
+  layer("domain", ["sessions/cleanup.ts"], domainBan("sessions", ["jobs"])),
   // These three allow only each other, so the client can't load the server through a third module either.
   layer("server", ["protocol/**"], { regex: "^\\.\\./", message: "protocol/ must import neither client nor server." }),
   layer("server", ["client/**"], { regex: `^\\.\\./${noneOf(["protocol/"])}`, message: clientOnly }),

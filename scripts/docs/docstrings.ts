@@ -7,8 +7,9 @@ import type { Source } from "../files.ts"
 
 /** The files that declare public operations, under `packages`. */
 const publicFiles = [
-  /domain\/src\/collections\/(D[A-Z]\w+|Catalog|Migrations|View|\w+\/\w+Types|jobs\/control\/ControlTypes)/,
-  /domain\/src\/(transaction\/(Tx|Store|Namespaces)|backup\/Backup|partitions\/Partitions)/,
+  /domain\/src\/(collections|jobs)\/(\w+\/)?(D[A-Z]\w+|\w+Types)/,
+  /domain\/src\/admin\/(Catalog|migrate\/Migrations|backup\/Backup)/,
+  /domain\/src\/(transaction\/(Tx|Store|Namespaces|View)|partitions\/Partitions)/,
   /domain\/src\/(locks\/(Lock|LockTree|StoreLock|FenceVerifier)|coordination\/Coordination(Types)?)/,
   /tuplespace\/src\/TupleSpace|raft\/src\/(Replicated|Locks)/,
   /backends\/src\/(\w+Backend|Backends|PostgresTx)|server\/src\/([A-Z]\w+|client\/RemoteBackend)/

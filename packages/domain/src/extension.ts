@@ -12,13 +12,13 @@ export type { StoreKey, StoreShape } from "./transaction/engine/StoreKey.ts"
 export { versionedOf } from "./transaction/run/withVersion.ts"
 
 // Values with a Schema, which the store records, and with an expiry time.
-export { codecOf, Collection, isExpiredNow } from "./collections/Collection.ts"
-export { Codec } from "./collections/schema/Codec.ts"
+export { codecOf, Collection, isExpiredNow } from "./collections/base/Collection.ts"
+export { Codec } from "./schema/Codec.ts"
 
 // Work that must stay within the limits of a store, or within a capacity.
 export { limitsOf } from "./transaction/run/refusals.ts"
-export { inSmallSteps } from "./collections/scan.ts"
-export { ShardedCapacity } from "./collections/ShardedCapacity.ts"
+export { inSmallSteps } from "./transaction/scan.ts"
+export { ShardedCapacity } from "./collections/base/ShardedCapacity.ts"
 
 // Takes of many fibers in one commit, and cleanup that must happen although its caller is interrupted.
 export { GroupTake, hasLostToOtherProcess, shapeOf, type Source } from "./transaction/run/GroupTake.ts"

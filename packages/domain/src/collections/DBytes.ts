@@ -18,11 +18,11 @@ import { wholeNumber } from "../transaction/run/numbers.ts"
 import { attemptOf } from "../transaction/run/runTransaction.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import type { Store } from "../transaction/Store.ts"
-import * as Changes from "./Changes.ts"
-import { codecOf, Collection } from "./Collection.ts"
-import { withDescription } from "./Description.ts"
-import { clearItems } from "./Items.ts"
-import { isTooLarge } from "./scan.ts"
+import * as Changes from "./base/Changes.ts"
+import { codecOf, Collection } from "./base/Collection.ts"
+import { withDescription } from "./base/Description.ts"
+import { clearItems } from "./base/Items.ts"
+import { isTooLarge } from "../transaction/scan.ts"
 
 /** A part of the bytes: from the offset `from` (0) to before `until` (the end). */
 export interface Part {

@@ -7,10 +7,10 @@
  */
 import type * as Effect from "effect/Effect"
 import type * as Stream from "effect/Stream"
-import * as Changes from "./Changes.ts"
-import { Collection } from "./Collection.ts"
+import * as Changes from "./base/Changes.ts"
+import { Collection } from "./base/Collection.ts"
 import { fromCounter } from "../core/values/Value.ts"
-import { withDescription } from "./Description.ts"
+import { withDescription } from "./base/Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
 import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"

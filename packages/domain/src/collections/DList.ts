@@ -26,14 +26,14 @@ import { wholeNumber } from "../transaction/run/numbers.ts"
 import { attemptOf } from "../transaction/run/runTransaction.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 import type { Store } from "../transaction/Store.ts"
-import * as Changes from "./Changes.ts"
-import { codecOf, Collection } from "./Collection.ts"
-import { withDescription } from "./Description.ts"
-import { clearItems } from "./Items.ts"
-import { nextPageLength } from "./scan.ts"
-import type { Migration } from "./schema/SchemaRegistry.ts"
+import * as Changes from "./base/Changes.ts"
+import { codecOf, Collection } from "./base/Collection.ts"
+import { withDescription } from "./base/Description.ts"
+import { clearItems } from "./base/Items.ts"
+import { nextPageLength } from "../transaction/scan.ts"
+import type { Migration } from "../schema/SchemaRegistry.ts"
 
-export { migration, type Migration } from "./schema/SchemaRegistry.ts"
+export { migration, type Migration } from "../schema/SchemaRegistry.ts"
 
 /** A part of a list, like the arguments of `Array.slice`. Negative indexes count from the end. */
 export interface Slice {

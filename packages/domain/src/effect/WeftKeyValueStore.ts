@@ -18,7 +18,7 @@ import * as Option from "effect/Option"
 import * as KeyValueStore from "effect/persistence/KeyValueStore"
 import * as Schema from "effect/Schema"
 import { Store } from "../transaction/Store.ts"
-import * as DMap from "../collections/DMap.ts"
+import * as DMap from "../collections/map/DMap.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { removeRange } from "./internal/removeRange.ts"
 

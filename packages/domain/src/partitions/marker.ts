@@ -7,8 +7,8 @@
  */
 import * as Effect from "effect/Effect"
 import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
-import { hasData } from "../backup/Restore.ts"
-import { refuseDuringRestore } from "../backup/restoreMarker.ts"
+import { hasData } from "../admin/backup/Restore.ts"
+import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
 import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"
 import type { StoreShape } from "../transaction/engine/StoreKey.ts"

@@ -3,7 +3,7 @@
  * checks the actions of its users by this table. So `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
-import { fractionOf, JobStates } from "../collections/jobs/JobStates.ts"
+import { fractionOf, JobStates } from "../jobs/stored/JobStates.ts"
 import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"

@@ -10,8 +10,8 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
-import * as Archive from "../../src/collections/Archive.ts"
-import * as DQueue from "../../src/collections/DQueue.ts"
+import * as Archive from "../../src/admin/archive/Archive.ts"
+import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import { ensure, type Law } from "./concurrentLaws.ts"
 
 /** Its program cannot read a note that is not empty. */

@@ -1,7 +1,7 @@
 /** The steps of a history that read a map in pages and by its index. Other kinds read all their values instead. */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
-import type { Page, PageOptions } from "../../src/collections/DMap.ts"
+import type { Page, PageOptions } from "../../src/collections/map/DMap.ts"
 import type { Operation, Target } from "./kinds.ts"
 import { type Entry, isReadable } from "./Model.ts"
 import { eraOffset, indexFields, indexKeys } from "./releases.ts"

@@ -4,8 +4,8 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import * as DMap from "../../src/collections/DMap.ts"
-import * as DQueue from "../../src/collections/DQueue.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
+import * as DQueue from "../../src/collections/queue/DQueue.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import * as Tx from "../../src/transaction/Tx.ts"

@@ -2,7 +2,7 @@
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import type * as DJobs from "../../src/collections/DJobs.ts"
+import type * as DJobs from "../../src/jobs/DJobs.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import type { Store } from "../../src/transaction/Store.ts"
 import { waitUntil } from "./jobLaws.ts"

@@ -4,7 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import * as DMap from "../../src/collections/DMap.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
 import { prefixEnd } from "../../src/core/keys/Key.ts"
 import { encode } from "../../src/core/keys/KeyCodec.ts"
 import { decodePart } from "../../src/core/keys/KeyDecode.ts"

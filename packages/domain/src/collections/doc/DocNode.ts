@@ -9,8 +9,8 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { cellPath } from "../../core/values/Shape.ts"
-import { codecOf } from "../Collection.ts"
-import type { Codec } from "../schema/Codec.ts"
+import { codecOf } from "../base/Collection.ts"
+import type { Codec } from "../../schema/Codec.ts"
 
 const Empty = Schema.Struct({})
 

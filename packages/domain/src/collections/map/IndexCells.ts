@@ -21,8 +21,8 @@ import type { Value } from "../../core/values/Value.ts"
 import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import { type Collection, isExpiredNow, presenceMarker, tryRead } from "../Collection.ts"
-import { KeyOf } from "../schema/Key.ts"
+import { type Collection, isExpiredNow, presenceMarker, tryRead } from "../base/Collection.ts"
+import { KeyOf } from "../../schema/Key.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
 /** Stale cells that one read removes. */

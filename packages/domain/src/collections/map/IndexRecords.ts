@@ -20,7 +20,7 @@ import * as Shape from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { decodeString, encodeString } from "../../core/values/ValueCodec.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import type { Collection } from "../Collection.ts"
+import type { Collection } from "../base/Collection.ts"
 
 /** Everything that decides which index cells a stored entry has, except the code of `of` and of migrations. */
 export interface Definition extends Pick<Generation, "name" | "version" | "isUnique"> {

@@ -9,10 +9,10 @@ import type * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Store } from "../../transaction/Store.ts"
-import type * as Changes from "../Changes.ts"
-import type { SetOptions } from "../Collection.ts"
-import type { Check } from "../schema/Key.ts"
-import type { Bounds, Range } from "../schema/KeyRange.ts"
+import type * as Changes from "../base/Changes.ts"
+import type { SetOptions } from "../base/Collection.ts"
+import type { Check } from "../../schema/Key.ts"
+import type { Bounds, Range } from "../../schema/KeyRange.ts"
 
 /** A value and the version of the commit that wrote it. Pass the version to `compareAndSet`. */
 export interface Versioned<out V> {

@@ -12,7 +12,7 @@ import type { Value } from "../../core/values/Value.ts"
 import { hasSameContent } from "../../core/values/ValueMetadata.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { liveQuery } from "../../transaction/run/liveQuery.ts"
-import type { Difference, Snapshot } from "../Changes.ts"
+import type { Difference, Snapshot } from "../base/Changes.ts"
 
 /** An entry as it is stored, and as this process reads it. */
 export interface Row<K, V> {

@@ -12,7 +12,7 @@ import { format } from "../../core/keys/KeyDecode.ts"
 import type { Attempt } from "../../transaction/run/Attempt.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
-import { isExpiredNow, outdatedIndex, presenceMarker } from "../Collection.ts"
+import { isExpiredNow, outdatedIndex, presenceMarker } from "../base/Collection.ts"
 import { type EntryCells, formatEntry, holdersOf, type IndexCells } from "./IndexCells.ts"
 import { jsonOf, jsonValue, rangeWithin } from "./IndexRecords.ts"
 

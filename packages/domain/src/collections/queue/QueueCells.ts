@@ -9,9 +9,9 @@
  * letters. In a priority queue, the keys of available items begin with the priority. All keys also end with it, so that
  * the other sections have it, too.
  */
-import type { Collection } from "../Collection.ts"
+import type { Collection } from "../base/Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import { isExpiredNow } from "../Collection.ts"
+import { isExpiredNow } from "../base/Collection.ts"
 import {
   expiryOf,
   deliveredBytes,
@@ -27,8 +27,8 @@ import type { Value } from "../../core/values/Value.ts"
 import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import { checkRoomToGrow, limitsOf } from "../../transaction/run/refusals.ts"
-import { nextPageLength } from "../scan.ts"
-import { ShardedCapacity } from "../ShardedCapacity.ts"
+import { nextPageLength } from "../../transaction/scan.ts"
+import { ShardedCapacity } from "../base/ShardedCapacity.ts"
 
 /** Bytes of a number in a key. */
 const numberLength = 9

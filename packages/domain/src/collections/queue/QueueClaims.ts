@@ -23,7 +23,7 @@ import { Attempt } from "../../transaction/run/Attempt.ts"
 import { eventually, releaseInBackground } from "../../transaction/run/eventually.ts"
 import { hasLostToOtherProcess, shapeOf } from "../../transaction/run/GroupTake.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import type { Collection } from "../Collection.ts"
+import type { Collection } from "../base/Collection.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
 
 /** Claims after one conflict. Then a take reads again, because that is cheaper if the other consumers have gone. */

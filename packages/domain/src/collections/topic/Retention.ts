@@ -11,8 +11,8 @@ import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
-import type { Collection } from "../Collection.ts"
-import { inSmallSteps } from "../scan.ts"
+import type { Collection } from "../base/Collection.ts"
+import { inSmallSteps } from "../../transaction/scan.ts"
 import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
 
 /** Messages that one transaction reads or removes at most. */

@@ -13,7 +13,12 @@ import * as Lock from "../../locks/LockTree.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
-import { type Appended, enqueue, type Requester, requestUnderSession } from "../../sessions/requestUnderSession.ts"
+import {
+  type Appended,
+  enqueue,
+  type Requester,
+  requestUnderSession
+} from "../../locks/internal/requestUnderSession.ts"
 import type { HeldRecord } from "../../locks/internal/HeldRecord.ts"
 import { outsideLocks } from "../../transaction/run/eventually.ts"
 import type { Restore } from "../../locks/internal/heldLocks.ts"

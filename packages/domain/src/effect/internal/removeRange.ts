@@ -1,8 +1,8 @@
 /** Removes a range of a map, however large it is. */
 import * as Effect from "effect/Effect"
 import type { Store } from "../../transaction/Store.ts"
-import type { DMap } from "../../collections/DMap.ts"
-import type { Bounds } from "../../collections/schema/KeyRange.ts"
+import type { DMap } from "../../collections/map/DMap.ts"
+import type { Bounds } from "../../schema/KeyRange.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Tx from "../../transaction/Tx.ts"
 

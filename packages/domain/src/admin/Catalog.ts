@@ -1,0 +1,272 @@
+/**
+ * Lists the collections that a store contains, and opens them without the application that made them. Command lines,
+ * web pages and exports use it.
+ *
+ * The store keeps a description of each collection's Schemas, but no code. So values have their encoded form: a number
+ * where the application's Schema gives a `DateTime`, a plain object for a class.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import { StoreError } from "../backend/StoreError.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import { Store } from "../transaction/Store.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import { FirstLine } from "./archive/exportFormat.ts"
+import * as Description from "../collections/base/Description.ts"
+import * as DBytes from "../collections/DBytes.ts"
+import * as DCounter from "../collections/DCounter.ts"
+import * as DDoc from "../collections/doc/DDoc.ts"
+import * as DJobs from "../jobs/DJobs.ts"
+import * as DList from "../collections/DList.ts"
+import * as DMap from "../collections/map/DMap.ts"
+import * as DPriorityQueue from "../collections/queue/DPriorityQueue.ts"
+import * as DQueue from "../collections/queue/DQueue.ts"
+import * as DRef from "../collections/DRef.ts"
+import * as DSet from "../collections/DSet.ts"
+import * as DStruct from "../collections/DStruct.ts"
+import * as DTopic from "../collections/topic/DTopic.ts"
+import { JobCells } from "../jobs/stored/JobCells.ts"
+import { countsOf, oldestAge } from "../jobs/operations/backlog.ts"
+import { StoredJson } from "../jobs/stored/reportCodec.ts"
+import { toJsonBy } from "../schema/json/toJson.ts"
+import { Codec, undecodable } from "../schema/Codec.ts"
+import type { Part } from "../schema/Key.ts"
+import * as Registry from "../schema/SchemaRegistry.ts"
+import { type Checks, type RestoredSchema, restoreSchema } from "../schema/restoreSchema.ts"
+
+/** A handle and its kind. `DStruct` and `DDoc` have only what was set: their initial values are not stored. */
+export type Handle =
+  | { readonly kind: "DBytes"; readonly handle: DBytes.DBytes<Store> }
+  | { readonly kind: "DCounter"; readonly handle: DCounter.DCounter<Store> }
+  | { readonly kind: "DDoc"; readonly handle: DDoc.DDoc<unknown, Store> }
+  | { readonly kind: "DJobs"; readonly handle: DJobs.DJobs<unknown, unknown, Store> }
+  | { readonly kind: "DList"; readonly handle: DList.DList<unknown, Store> }
+  | { readonly kind: "DMap"; readonly handle: DMap.DMap<Part, unknown, Store> }
+  | { readonly kind: "DPriorityQueue"; readonly handle: DPriorityQueue.DPriorityQueue<unknown, Store> }
+  | { readonly kind: "DQueue"; readonly handle: DQueue.DQueue<unknown, Store> }
+  | { readonly kind: "DRef"; readonly handle: DRef.DRef<unknown, Store> }
+  | { readonly kind: "DSet"; readonly handle: DSet.DSet<Part, Store> }
+  | { readonly kind: "DStruct"; readonly handle: DStruct.DStruct<Readonly<Record<string, unknown>>, Store> }
+  | { readonly kind: "DTopic"; readonly handle: DTopic.DTopic<unknown, Store> }
+
+/** A collection of a store. */
+export type Entry = Handle & {
+  readonly name: string
+  /** Schema of the keys of a map, or the elements of a set. */
+  readonly key: Schema.Codec<unknown, unknown> | undefined
+  /** The newest Schema of the values. Older values are read by the Schema that they were written under. */
+  readonly value: Schema.Codec<unknown, unknown> | undefined
+  /** Returns the JSON of a value that `handle` has returned, with all its fields, also if its Schema is an older one. */
+  readonly toJson: (value: unknown) => Schema.Json
+  /**
+   * Why you should only read it: something that the application checks is not stored. `undefined` if its other
+   * applications can use whatever you write.
+   */
+  readonly readOnly: string | undefined
+}
+
+/** A collection that cannot be opened: its Schema has a type of the application's own, or is corrupted. */
+export interface Unreadable {
+  readonly kind: "unreadable"
+  /** The kind as it is stored, such as `TupleSpace()`. Empty if it is corrupted. */
+  readonly storedKind: string
+  readonly name: string
+  readonly reason: string
+  /** Schema of the values, if they can be read: those of a tuple space, for example. */
+  readonly value: Schema.Codec<unknown, unknown> | undefined
+}
+
+/**
+ * Which checks of the stored Schemas the handles run. Whoever may write a collection chooses its checks, and a pattern can
+ * block a process for hours. So a server uses `bounded`, which leaves out patterns and checks of uniqueness. Collections
+ * that have such checks are then `readOnly`. Default `all`.
+ */
+export const StoredChecks = Context.Reference<Checks>("@weft/Catalog/StoredChecks", { defaultValue: () => "all" })
+
+/**
+ * Lists all collections of the store by name. A collection is there from its first write on.
+ *
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses.
+ * - Conflicts: first writes of a collection or of a new Schema.
+ * - Cost: one cell for each Schema that was ever used.
+ */
+export const list: Effect.Effect<ReadonlyArray<Entry | Unreadable>, StoreError, Store> = Effect.zipWith(
+  Operation.make(Store, "Catalog.list", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
+  StoredChecks,
+  (stored, checks) => [...Map.groupBy(stored, ({ name }) => name)].map(([name, schemas]) => open(name, schemas, checks))
+)
+
+/**
+ * Lists the names of all collections.
+ *
+ * - Errors: as `list`.
+ * - Conflicts: as `list`.
+ * - Cost: as many cells as `list`, but it opens no collection.
+ */
+export const names: Effect.Effect<ReadonlyArray<string>, StoreError, Store> = Effect.map(
+  Operation.make(Store, "Catalog.names", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
+  (stored) => [...new Set(stored.map(({ name }) => name))]
+)
+
+const isOfJobs = ({ text }: Registry.SchemaRecord): boolean =>
+  // A corrupt description must not hide the other queues.
+  Result.getOrElse(
+    Result.try(() => (JSON.parse(text) as Registry.Description).kind === "DJobs"),
+    () => false
+  )
+
+/**
+ * Lists all job queues for `DJobs.reportMetrics`, also those whose Schema can't be read.
+ *
+ * - Errors: as `list`.
+ * - Conflicts: as `list`.
+ * - Cost: as `names`.
+ */
+export const jobQueues: Effect.Effect<
+  ReadonlyArray<Pick<DJobs.DJobs<unknown>, "name" | "counts" | "oldestAgeMillis">>,
+  StoreError,
+  Store
+> = Effect.map(
+  Operation.make(Store, "Catalog.jobQueues", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix)),
+  (stored) =>
+    [...new Set(stored.filter(isOfJobs).map(({ name }) => name))].map((name) => {
+      const cells = new JobCells(name)
+      return {
+        name,
+        counts: Operation.make(Store, "Catalog.counts", (tx) => countsOf(tx, cells)),
+        oldestAgeMillis: Operation.make(Store, "Catalog.oldestAgeMillis", (tx) => oldestAge(tx, cells))
+      }
+    })
+)
+
+/**
+ * Returns one collection, or `None` if nothing was ever written to it.
+ *
+ * - Errors: as `list`.
+ * - Conflicts: first writes of this collection or of a new Schema of it.
+ * - Cost: one cell for each Schema of the collection.
+ */
+export const get = (name: string): Effect.Effect<Option.Option<Entry | Unreadable>, StoreError, Store> =>
+  Effect.zipWith(
+    Operation.make(Store, "Catalog.get", (tx) => Registry.readSchemas(tx, Registry.schemasPrefix + encodePart(name))),
+    StoredChecks,
+    (stored, checks) => (stored.length === 0 ? Option.none() : Option.some(open(name, stored, checks)))
+  )
+
+const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks: Checks): Entry | Unreadable => {
+  let storedKind = ""
+  let readable: RestoredSchema | undefined
+  try {
+    storedKind = String((JSON.parse(stored.at(-1)!.text) as Registry.Description).kind)
+    const descriptions = stored.map(({ text }) => JSON.parse(text) as Registry.Description)
+    const values = descriptions.map(({ value }) => value && restoreSchema(value, checks))
+    const [description, value] = [descriptions.at(-1)!, values.at(-1)]
+    readable = value
+    const key = description.key && restoreSchema(description.key, checks)
+    const opened = handleOf(name, description.kind, { key: key?.schema, value: value?.schema })
+    // Records and documents have a codec for each part, so they read only schemas that are compatible with the newest.
+    const hasParts = opened.kind === "DStruct" || opened.kind === "DDoc"
+    Description.of(opened.handle)!.base.registration.adopt(description, hasParts ? undefined : readerOf)
+    return {
+      ...opened,
+      name,
+      key: key?.schema,
+      value: value?.schema,
+      toJson: toJsonBy(...values.toReversed().map((each) => each?.schema)),
+      readOnly: readOnlyOf(key, value)
+    }
+  } catch (error) {
+    // Whatever is wrong with the schemas of one collection, the others must be listed.
+    const reason = error instanceof StoreError ? error.reason.message : String(error).replace("TypeError: ", "")
+    return { kind: "unreadable", storedKind, name, reason, value: readable?.schema }
+  }
+}
+
+/**
+ * Returns a collection that only `Archive` can use, for any Schema. `kind` is the kind as it is stored. Throws
+ * `TypeError` for a tuple space, and for a kind that this version of Weft does not know.
+ */
+export const forArchive = (name: string, kind: string): { readonly name: string } => {
+  const { handle } = handleOf(name, kind, { key: Schema.String, value: Schema.Record(Schema.String, Schema.String) })
+  const { registration } = Description.of(handle)!.base
+  registration.adopt(registration.description, readerOf)
+  return handle
+}
+
+const decodeFirstLine = Schema.decodeUnknownSync(FirstLine)
+
+/**
+ * Returns the collections that an export contains, to import them without their applications (`Archive`). `line`: its
+ * first line. Throws if this is another text.
+ */
+export const ofExport = (line: string): ReadonlyArray<{ readonly name: string }> =>
+  decodeFirstLine(JSON.parse(line)).collections.map(({ name, schemas }) => forArchive(name, schemas[0].kind))
+
+interface Schemas {
+  readonly key: Schema.Codec<unknown, unknown> | undefined
+  readonly value: Schema.Codec<unknown, unknown> | undefined
+}
+
+const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: Schemas): Handle => {
+  // A stored key Schema encodes to parts, or it would not have been accepted.
+  const parts = key as Schema.Codec<Part, Part>
+  switch (kind) {
+    case "DBytes":
+      return { kind, handle: DBytes.make(name) }
+    case "DCounter":
+      return { kind, handle: DCounter.make(name) }
+    case "DDoc":
+      return { kind, handle: DDoc.make(name, { value, initial: {} }) }
+    case "DJobs":
+      return { kind, handle: DJobs.make<typeof value, unknown>(name, { value, result: StoredJson, error: StoredJson }) }
+    case "DList":
+      return { kind, handle: DList.make(name, { value }) }
+    case "DMap":
+      return { kind, handle: DMap.make(name, { key: parts, value }) }
+    case "DPriorityQueue":
+      return { kind, handle: DPriorityQueue.make(name, { value }) }
+    case "DPriorityQueue (highest first)":
+      return { kind: "DPriorityQueue", handle: DPriorityQueue.make(name, { value, first: "highest" }) }
+    case "DQueue":
+      return { kind, handle: DQueue.make(name, { value }) }
+    case "DRef":
+      return { kind, handle: DRef.make(name, { value, initial: undefined }) }
+    case "DSet":
+      return { kind, handle: DSet.make(name, { value: parts }) }
+    case "DStruct":
+      return { kind, handle: DStruct.make(name, { fields: fieldsOf(value), initial: {} }) }
+    case "DTopic":
+      return { kind, handle: DTopic.make(name, { value }) }
+    default:
+      if (kind.startsWith("TupleSpace")) throw new TypeError("it is a tuple space")
+      throw new TypeError(`a newer version of Weft made it: it is a ${kind}`)
+  }
+}
+
+/** The Schemas of a record's fields. Its own Schema has each as an optional key. */
+const fieldsOf = ({ ast }: Schema.Constraint): Readonly<Record<string, Schema.Codec<unknown, unknown>>> => {
+  const fields = SchemaAST.isObjects(ast) ? ast.propertySignatures : []
+  return Object.fromEntries(fields.map(({ name, type }) => [name, Schema.make<Schema.Codec<unknown, unknown>>(type)]))
+}
+
+/** Reads the values of another schema of a collection. */
+const readerOf = ({ value }: Registry.Description): Registry.ValueReader => {
+  let codec: Codec<unknown> | undefined
+  return (stored, key) => {
+    try {
+      codec ??= new Codec(restoreSchema(value!, "bounded").schema)
+    } catch (error) {
+      throw undecodable(key, String(error))
+    }
+    return codec.decode(stored, key)
+  }
+}
+
+const readOnlyOf = (key: RestoredSchema | undefined, value: RestoredSchema | undefined): string | undefined =>
+  key?.isExact === false || value?.isExact === false
+    ? "Its Schema has a check or a transformation that only its application knows"
+    : undefined

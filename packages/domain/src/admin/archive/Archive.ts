@@ -1,0 +1,97 @@
+/**
+ * Exports collections as text and imports them again, into this store or another one. People and other tools can
+ * read and change the text. Each line is JSON: an entry, an item or a job.
+ *
+ * ```ts
+ * const collections = [users, inbox]
+ * const file = Archive.export(collections).pipe(Stream.encodeText)
+ * yield* Archive.import(collections, text).pipe(Stream.runForEach(({ line }) => Console.log(`${line} lines`)))
+ * ```
+ *
+ * Each value is written under the Schema that it was stored with, and an import stores the same bytes. Only numbers of
+ * schemas and positions in queues change.
+ *
+ * All lines are of one version of the store. Expiry times are in milliseconds since 1970, so they stay the same. If
+ * you import an export into an empty store and export it again, you get the same bytes.
+ *
+ * docs/guide/collections.md shows a file. Locks, sessions and tuple spaces are not collections.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
+import { StoreError } from "../../backend/StoreError.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { Exporter } from "./Exporter.ts"
+import { Importer, type ImportError, type ImportOptions, type Progress } from "./Importer.ts"
+import { endLine, firstLine, type PreparedCollection, prepareCollections } from "./exportFormat.ts"
+import type { ServicesOf } from "../../collections/base/Description.ts"
+import { scan } from "../../transaction/scan.ts"
+
+export { ImportError, type ImportOptions, type Progress } from "./Importer.ts"
+
+type Collections = ReadonlyArray<{ readonly name: string }>
+
+/**
+ * Streams lines, each with its line end. Each value is exported under the Schema that it was written with, also if this
+ * process can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
+ *
+ * Fails with `SchemaMismatch` if a collection is stored as another kind, with `Corrupt`, or with `Unavailable` if the
+ * store forgets the version of the export or is being restored. Then the last line, `{"end":true}`, is missing, and an
+ * import fails.
+ *
+ * - Conflicts: none, it joins no transaction.
+ * - Cost: reads each cell of the collections once, and the changes that commit meanwhile.
+ */
+const exportLines = <const C extends Collections>(
+  collections: C
+): Stream.Stream<string, StoreError, ServicesOf<C[number]>> =>
+  Stream.suspend(() => contentOf(prepareCollections(collections))).pipe(
+    Stream.concat(Stream.succeed(endLine)),
+    Stream.map((line) => `${line}\n`)
+  )
+
+/** All lines but the last one. */
+const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<string, StoreError, any> => {
+  const exporter = new Exporter(prepared)
+  const [first, ...others] = exporter.ranges
+  if (first === undefined) return Stream.succeed(firstLine([]))
+  const { store } = prepared[0]!.base
+  return Stream.unwrap(Effect.map(store, ({ engine }: StoreShape) => scan(engine.backend, [first, ...others]))).pipe(
+    Stream.mapEffect((page) =>
+      Effect.catchDefect(
+        Effect.map(Clock.currentTimeMillis, (now) => exporter.linesOf(page, now)),
+        (thrown) => (thrown instanceof StoreError ? Effect.fail(thrown) : Effect.die(thrown))
+      )
+    ),
+    Stream.flattenIterable
+  )
+}
+
+/**
+ * Stores the collections of an export. `text` can be cut anywhere. Runs while you read the stream, which says after
+ * each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run when
+ * you read them. Processes should not write to the collections meanwhile.
+ *
+ * Fails with `ImportError` at a line that is wrong, and if the last line is missing. Steps before it remain stored, so
+ * check a text with `dryRun` before you `replace` something by it. Fails before it changes anything with `InvalidInput`
+ * if a collection is not empty, and with `SchemaMismatch` if the store has another kind or other keys under its name.
+ *
+ * - Conflicts: writers of these collections.
+ * - Cost: writes each line's cells, in many transactions.
+ */
+const importLines = <const C extends Collections, E, R>(
+  collections: C,
+  text: Stream.Stream<string, E, R>,
+  options: ImportOptions = {}
+): Stream.Stream<Progress, E | ImportError | StoreError, R | ServicesOf<C[number]>> =>
+  Stream.suspend(() => {
+    const importer = new Importer(prepareCollections(collections), options)
+    return text.pipe(
+      Stream.splitLines,
+      Stream.grouped(Importer.stepLines),
+      Stream.mapEffect((lines) => importer.store(lines)),
+      Stream.concat(Stream.unwrap(Effect.as(importer.end, Stream.empty)))
+    )
+  })
+
+export { exportLines as export, importLines as import }

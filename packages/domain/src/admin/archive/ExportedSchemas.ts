@@ -1,0 +1,127 @@
+/**
+ * The schemas of one collection in an export. Each line says which of them its value was written under, and an import
+ * registers them all. So an application reads an imported value exactly as it read the original, by the same migration.
+ */
+import { make as storeError, SchemaMismatch, type StoreError } from "../../backend/StoreError.ts"
+import { equal } from "../../core/values/Shape.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { incompatibilities } from "../../schema/Comparison.ts"
+import * as Records from "../../schema/SchemaRecords.ts"
+import type { Heading } from "./exportFormat.ts"
+import { ValueText } from "./ValueText.ts"
+
+const descriptionOf = ({ text }: Records.SchemaRecord) => JSON.parse(text) as Records.Description
+
+const liveRecords = ({ history, records }: Records.StoredSchemas) =>
+  records.filter(({ number }) => !history.dropped.includes(number))
+
+export class ExportedSchemas {
+  readonly heading: Heading
+  /** The schemas as an empty store has them after the import. */
+  readonly stored: Records.StoredSchemas
+  /** The number of lines that name none: the newest schema that is not retired. */
+  readonly current: number
+  readonly #texts = new Map<number, ValueText>()
+
+  constructor(heading: Heading) {
+    const { migrations = [], name, retired = [], schemas } = heading
+    this.heading = heading
+    const records = schemas.map(({ format, key, kind, value }, i) => ({
+      key: Records.recordKey(name, i + 1),
+      name,
+      number: i + 1,
+      text: JSON.stringify({ format, kind, key, value })
+    }))
+    // The first line has the shapes as plain JSON.
+    this.stored = {
+      records,
+      history: { ...Records.noHistory, retired, migrations: migrations as Records.History["migrations"] }
+    }
+    this.current = records.findLast(({ number }) => !retired.includes(number))?.number ?? records.length
+  }
+
+  /** Makes the schemas of an export from those of a store. `numbers`: those of the store, in the export's order. */
+  static from(stored: Records.StoredSchemas, name: string, own: Records.Description) {
+    const records = liveRecords(stored)
+    const numbers = records.map(({ number }) => number)
+    const migrations = stored.history.migrations
+      .map(({ from, to }) => ({ from, to: numbers.indexOf(to) + 1 }))
+      .filter(({ to }) => to > 0)
+    const retired = numbers.flatMap((number, i) => (stored.history.retired.includes(number) ? [i + 1] : []))
+    const heading = {
+      name,
+      // Nothing was ever written to the collection.
+      schemas: records.length === 0 ? [own] : records.map(descriptionOf),
+      ...(migrations.length === 0 ? {} : { migrations }),
+      ...(retired.length === 0 ? {} : { retired })
+    }
+    return { numbers, schemas: new ExportedSchemas(JSON.parse(JSON.stringify(heading)) as Heading) }
+  }
+
+  get descriptions(): ReadonlyArray<Records.Description> {
+    return this.stored.records.map(descriptionOf)
+  }
+
+  /** Converts the values of a schema. `undefined` if the export has no schema with this number. */
+  textOf(number: number): ValueText | undefined {
+    const record = this.stored.records[number - 1]
+    if (record !== undefined && !this.#texts.has(number)) this.#texts.set(number, new ValueText(descriptionOf(record)))
+    return this.#texts.get(number)
+  }
+
+  /** Throws `StoreError` (`SchemaMismatch`) if the collection of a store can't take these schemas. */
+  checkAgainst(target: Records.StoredSchemas): void {
+    if (target.history.isDropping) throw this.#mismatch("is being dropped", "Finish the drop first")
+    const own = this.descriptions[this.current - 1]!
+    for (const { key, kind } of liveRecords(target).map(descriptionOf)) {
+      const advice = "Drop it first, or import into another store"
+      if (kind !== own.kind) throw this.#mismatch(`is a ${kind} in the store, and a ${own.kind} in the export`, advice)
+      const differences = incompatibilities(own.key, key, "key")
+      if (differences.length > 0 && incompatibilities(key, own.key, "key").length > 0) {
+        throw this.#mismatch(`has other keys in the store than in the export (${differences.join("; ")})`, advice)
+      }
+    }
+  }
+
+  #mismatch(what: string, advice: string): StoreError {
+    const { name } = this.heading
+    const message = `Collection ${JSON.stringify(name)} ${what}. It is unchanged. ${advice}`
+    return storeError(new SchemaMismatch({ collection: name, message }))
+  }
+
+  /**
+   * Registers the schemas and migrations that a store lacks. Returns the store's numbers, in the export's order. Call it
+   * in each transaction that writes values, because `migrate` may have retired a schema meanwhile.
+   */
+  register(tx: TxView): ReadonlyArray<number> {
+    const { name } = this.heading
+    const target = Records.readStored(tx, name)
+    this.checkAgainst(target)
+    const { history } = target
+    const known = new Map(target.records.map(({ number, text }) => [text, number]))
+    let last = target.records.at(-1)?.number ?? 0
+    const numbers = this.stored.records.map(({ text }) => {
+      if (known.has(text)) return known.get(text)!
+      tx.set(Records.recordKey(name, ++last), Records.jsonValue(text))
+      known.set(text, last)
+      return last
+    })
+    const migrations = this.stored.history.migrations
+      .map(({ from, to }) => ({ from, to: numbers[to - 1]! }))
+      .filter(({ from, to }) => !history.migrations.some((each) => each.to === to && equal(each.from, from)))
+    const inUse = numbers.filter((_, i) => !this.stored.history.retired.includes(i + 1))
+    // An application may still write under a schema that the store has in use.
+    const wasInUse = liveRecords(target).map(({ number }) => number)
+    const next = {
+      ...history,
+      migrations: [...history.migrations, ...migrations],
+      retired: [
+        ...history.retired,
+        ...numbers.filter((number) => !wasInUse.includes(number) && !history.retired.includes(number))
+      ].filter((number) => !inUse.includes(number)),
+      dropped: history.dropped.filter((number) => !numbers.includes(number))
+    }
+    if (JSON.stringify(next) !== JSON.stringify(history)) Records.writeHistory(tx, name, next)
+    return numbers
+  }
+}

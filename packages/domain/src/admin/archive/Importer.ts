@@ -1,0 +1,290 @@
+/**
+ * Imports a text that `Archive.export` has written. Checks and stores its lines in steps of up to 500. Each step is a
+ * transaction.
+ */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { prefixEnd } from "../../core/keys/Key.ts"
+import { encode } from "../../core/keys/KeyCodec.ts"
+import { Value } from "../../core/values/Value.ts"
+import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { generationsKey } from "../../core/commits/Generations.ts"
+import { isTooLarge } from "../../transaction/scan.ts"
+import { readStored } from "../../schema/SchemaRecords.ts"
+import { ExportedSchemas } from "./ExportedSchemas.ts"
+import type { Line } from "./Layout.ts"
+import { type CheckedLine, LineReader, messageOf } from "./LineReader.ts"
+import { FirstLine, type Heading, type PreparedCollection } from "./exportFormat.ts"
+
+/** A line of an import is wrong. The message says which lines are stored, and what to do. */
+export class ImportError extends Schema.TaggedError<ImportError>()("ImportError", {
+  message: Schema.String,
+  /** The line, counted from 1. */
+  line: Schema.Int
+}) {}
+
+/** Options of `import`. */
+export interface ImportOptions {
+  /** Replaces what the collections contain. Default: they must be empty. */
+  readonly replace?: boolean | undefined
+  /** Only checks the text and the store, and changes nothing. */
+  readonly dryRun?: boolean | undefined
+}
+
+/** How far an import is. */
+export interface Progress {
+  /** This line and all before it are stored. */
+  readonly line: number
+  /** The name of its collection. */
+  readonly collection: string | undefined
+}
+
+/** Characters of the lines that one transaction stores, unless it is a single line. */
+const maxStepCharacters = 4_000_000
+
+/** Most cells that one transaction removes. */
+const maxClearedCells = 1_000
+
+/** A line that is not stored yet. */
+interface PendingLine extends CheckedLine {
+  /** Its number in the text, and the number of lines of its collection before it. */
+  readonly number: number
+  readonly index: number
+}
+
+const decodeFirstLine = Schema.decodeUnknownEffect(FirstLine, { onExcessProperty: "error" })
+
+export class Importer {
+  /** Lines of one step. */
+  static readonly stepLines = 500
+  readonly #collections: ReadonlyMap<string, PreparedCollection>
+  readonly #options: ImportOptions
+  /** The collections of the file, from its first line on. Those that have begun are removed. */
+  #sources: Map<string, LineReader> | undefined
+  #source: LineReader | undefined
+  /** How many lines of this collection were read. */
+  #lineCount = 0
+  #pending: Array<PendingLine> = []
+  /** Length of the waiting lines. */
+  #pendingCharacters = 0
+  /** The number of the line that is being read, from 1. */
+  #lineNumber = 0
+  /** All lines up to this one are stored. */
+  #lastStoredLine = 0
+  #hasEnded = false
+
+  constructor(collections: ReadonlyArray<PreparedCollection>, options: ImportOptions) {
+    this.#collections = new Map(collections.map((collection) => [collection.base.name, collection]))
+    this.#options = options
+  }
+
+  #error(why: string, line = this.#lineNumber): ImportError {
+    const done =
+      this.#lastStoredLine === 0 || this.#options.dryRun === true
+        ? "Nothing was imported"
+        : `Lines 1 to ${this.#lastStoredLine} are imported, the others are not. Correct the file, then import it again with \`replace: true\``
+    return new ImportError({ message: `Line ${line} ${why}. ${done}`, line })
+  }
+
+  #fail(why: string): Effect.Effect<never, ImportError> {
+    return Effect.suspend(() => Effect.fail(this.#error(why)))
+  }
+
+  /** Stores the next lines of the text. */
+  store(texts: ReadonlyArray<string>): Effect.Effect<Progress, ImportError | StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      for (const text of texts) {
+        this.#lineNumber++
+        if (text.trim() === "") continue
+        if (this.#hasEnded) return yield* this.#fail("is behind the last line of the export")
+        if (this.#pendingCharacters + text.length > maxStepCharacters) yield* this.#flush
+        yield* this.#readLine(yield* this.#parse(text), text)
+      }
+      yield* this.#flush
+      this.#lastStoredLine = this.#lineNumber
+      return { line: this.#lastStoredLine, collection: this.#source?.collection.base.name }
+    })
+  }
+
+  #parse(text: string): Effect.Effect<Line, ImportError> {
+    return Effect.flatMap(
+      Effect.try({
+        try: (): unknown => JSON.parse(text),
+        catch: (error) => this.#error(`is no JSON: ${String(error)}`)
+      }),
+      (json) =>
+        typeof json === "object" && json !== null && !Array.isArray(json)
+          ? Effect.succeed(json as Line)
+          : this.#fail("is no JSON object")
+    )
+  }
+
+  #readLine(json: Line, text: string): Effect.Effect<void, ImportError | StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      if (this.#sources === undefined) return yield* this.#readFirstLine(json)
+      if (json["end"] === true) {
+        this.#hasEnded = true
+        return
+      }
+      if ("collection" in json) return yield* this.#beginCollection(json["collection"])
+      if (this.#source === undefined) return yield* this.#fail("belongs to no collection")
+      const checked = yield* Effect.mapError(this.#source.read(json), (why) => this.#error(why))
+      if (this.#options.dryRun === true) return
+      this.#pending.push({ ...checked, number: this.#lineNumber, index: this.#lineCount++ })
+      this.#pendingCharacters += text.length
+    })
+  }
+
+  /** Checks the first line, and the collections that it names. Nothing is changed before. */
+  #readFirstLine(json: Line): Effect.Effect<void, ImportError | StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { collections } = yield* Effect.mapError(decodeFirstLine(json), ({ message }) =>
+        this.#error(`is not the first line of an export: ${message}`)
+      )
+      const sources = new Map<string, LineReader>()
+      for (const heading of collections) {
+        const source = yield* this.#sourceOf(heading)
+        sources.set(heading.name, source)
+        yield* this.#checkStore(source)
+      }
+      this.#sources = sources
+    })
+  }
+
+  /** Fails unless the application could use the collection after the import. */
+  #sourceOf(heading: Heading): Effect.Effect<LineReader, ImportError> {
+    const label = JSON.stringify(heading.name)
+    const collection = this.#collections.get(heading.name)
+    if (collection === undefined) return this.#fail(`names the collection ${label}, which you have not given`)
+    const own = collection.base.registration.description.kind
+    const other = heading.schemas.find(({ kind }) => kind !== own)
+    if (other !== undefined) return this.#fail(`has a ${other.kind} ${label}, but yours is a ${own}`)
+    return Effect.flatMap(
+      Effect.try({
+        try: () => new LineReader(collection, new ExportedSchemas(heading)),
+        catch: (error) => this.#error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
+      }),
+      (source) =>
+        source.mismatch === undefined
+          ? Effect.succeed(source)
+          : this.#fail(`has another Schema for ${label}. ${source.mismatch}`)
+    )
+  }
+
+  #checkStore({ collection, schemas }: LineReader): Effect.Effect<void, StoreError, any> {
+    const { base } = collection
+    return operation(collection, (tx) => {
+      schemas.checkAgainst(readStored(tx, base.name))
+      if (this.#options.replace === true) return
+      for (const start of [base.items, base.index]) {
+        if (tx.range({ start, end: prefixEnd(start), limit: 1 }).length > 0) throw notEmpty(base.name)
+      }
+    })
+  }
+
+  /** Begins the next collection. */
+  #beginCollection(name: unknown): Effect.Effect<void, ImportError | StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      yield* this.#flush
+      const source = this.#sources!.get(name as string)
+      if (source === undefined) {
+        return yield* this.#fail("begins a collection that the first line does not name, or that was there already")
+      }
+      this.#sources!.delete(name as string)
+      this.#source = source
+      this.#lineCount = 0
+      if (this.#options.dryRun === true) return
+      yield* operation(source.collection, (tx) => source.schemas.register(tx))
+      yield* this.#clear(source.collection)
+      this.#lastStoredLine = this.#lineNumber
+    })
+  }
+
+  /**
+   * Removes all cells of a collection, also those that `clear` keeps. Only the records of its indexes stay, so that
+   * running processes keep them up to date. It goes from the highest key down, so no entry outlives its index cells.
+   */
+  #clear(collection: PreparedCollection, limit = maxClearedCells): Effect.Effect<void, StoreError, any> {
+    const { base } = collection
+    const start = encode([base.name])
+    const step = operation(collection, (tx) => {
+      const kept = generationsKey(base.meta)
+      for (const span of [
+        { start: prefixEnd(kept), end: prefixEnd(start) },
+        { start, end: kept }
+      ]) {
+        const cells = tx.range({ ...span, limit, reverse: true })
+        if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)
+        if (cells.length === limit) return true
+      }
+      return false
+    })
+    return Effect.matchEffect(step, {
+      onFailure: (error) =>
+        isTooLarge(error) && limit > 1 ? this.#clear(collection, Math.ceil(limit / 4)) : Effect.fail(error),
+      onSuccess: (hasMore) => (hasMore ? this.#clear(collection, limit) : Effect.void)
+    })
+  }
+
+  /** Stores the lines that wait. */
+  get #flush(): Effect.Effect<void, ImportError | StoreError, any> {
+    return Effect.suspend(() => {
+      const lines = this.#pending
+      if (lines.length === 0) return Effect.void
+      const { collection, schemas } = this.#source!
+      const { layout } = collection
+      let writtenLine = 0
+      const stored = operation(collection, (tx) => {
+        tx.prefetch(
+          lines.flatMap(({ line }) => layout.cellOf?.(line) ?? []),
+          []
+        )
+        const numbers = schemas.register(tx)
+        for (const { bytes, index, line, number, schema: exported } of lines) {
+          writtenLine = number
+          const schema = numbers[exported - 1]!
+          layout.write(
+            tx,
+            { ...line, schema, ...(bytes && { value: new Value(withSchemaNumber(bytes, schema)) }) },
+            index
+          )
+        }
+      })
+      return Effect.matchEffect(stored, {
+        onFailure: (error) =>
+          Effect.fail(
+            error.reason._tag === "InvalidInput"
+              ? this.#error(`can't be stored: ${error.reason.message}`, writtenLine)
+              : error
+          ),
+        onSuccess: () =>
+          Effect.sync(() => {
+            this.#lastStoredLine = lines.at(-1)!.number
+            this.#pending = []
+            this.#pendingCharacters = 0
+          })
+      })
+    })
+  }
+
+  /** Checks that the text is complete. */
+  get end(): Effect.Effect<void, ImportError> {
+    return Effect.suspend(() =>
+      this.#hasEnded ? Effect.void : this.#fail("is the last one, but the export has more. The file is incomplete")
+    )
+  }
+}
+
+/** An import needs no Schema of the application, so it does not open the collection. */
+const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
+  Operation.make(base.store, "import", run)
+
+const notEmpty = (name: string): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `Collection ${JSON.stringify(name)} is not empty. Nothing was imported. Set \`replace: true\` to replace what it contains`
+    })
+  )

@@ -1,0 +1,76 @@
+/**
+ * Describes how the content of a collection becomes lines of an export, and how an import stores such lines. There is
+ * one `Layout` for each kind of collection.
+ */
+import * as Schema from "effect/Schema"
+import { type Key, type Part, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
+import { expiryOf, withExpiry } from "../../core/values/ValueMetadata.ts"
+import type { Value } from "../../core/values/Value.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import type { KeySpan } from "../../transaction/scan.ts"
+
+/**
+ * The content of one line. Its type follows from the collection's kind. If the layout has `pathOf`, the field `value` is
+ * a `Value`, as it is stored. `schema` is a schema number of the store: `write` always gets one, and `read` gives one if
+ * a cell without a value has it.
+ */
+export type Line = Readonly<Record<string, any>>
+
+export interface Layout {
+  /** What an export reads, in this order. */
+  readonly ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>]
+  /** The Schema of a line, with `storedValue` in the place of its value. */
+  readonly schemaOf: (line: Line) => Schema.Codec<Line, unknown>
+  /** Which part of the collection's Schema the value of a line has. `undefined` if the kind stores no values. */
+  readonly pathOf?: (line: Line) => ReadonlyArray<string>
+  /** The key of a line, for kinds with a Schema of keys. */
+  readonly keyOf?: (line: Line) => Part
+  /** Makes the line of a cell. `undefined` if it needs none. */
+  readonly read: (item: Item) => Line | undefined
+  /** Called for items that have expired, if their absence matters to other lines. */
+  readonly readExpired?: (key: Key) => Line
+  /** The cell that `write` reads. An import fetches those of many lines at once. Throws `StoreError` for a bad key. */
+  readonly cellOf?: (line: Line) => Key
+  /** Stores a line. `index`: how many lines of the collection come before. */
+  readonly write: (tx: TxView, line: Line, index: number) => void
+  /** Puts the lines of a page into their final order. Lines may wait for a later page. Called once per page. */
+  readonly arrange?: (lines: ReadonlyArray<Line>, isLast: boolean) => ReadonlyArray<Line>
+}
+
+/** Stands for the value of a line, which `ValueText` converts. */
+export const storedValue = Schema.Any
+
+/** For kinds whose values have the whole Schema. */
+export const wholeValue = (): ReadonlyArray<string> => []
+
+/** All keys that begin with `prefix`. */
+export const keysWithin = (prefix: Key): KeySpan => ({ start: prefix, end: prefixEnd(prefix) })
+
+/** A single key. */
+export const onlyKey = (key: Key): KeySpan => ({ start: key, end: successor(key) })
+
+/** The expiry time of a value, in milliseconds since 1970. */
+export const expiryField = { expiresMillis: Schema.optionalKey(Schema.Number) }
+
+/** Returns the expiry time of a value as a part of its line. */
+export const expiryPart = (value: Value): Line => {
+  const expiry = expiryOf(value)
+  return expiry === undefined ? {} : { expiresMillis: expiry }
+}
+
+/** Adds the expiry time of a line to its value. The store then removes it in time. */
+export const withLineExpiry = (base: Collection<any>, tx: TxView, value: Value, { expiresMillis }: Line): Value => {
+  if (expiresMillis === undefined) return value
+  tx.scheduleEviction(base.expiring!, expiresMillis, "ownWrite")
+  return withExpiry(value, expiresMillis)
+}
+
+const stampsPerVersion = 0x10000
+
+/**
+ * The stamp of an imported item. It is below those of all items that are added later: an import makes more than one
+ * commit for `stampsPerVersion` lines, so the store's version is higher by then.
+ */
+export const stampOf = (index: number): Stamp =>
+  new Stamp(Math.floor(index / stampsPerVersion), index % stampsPerVersion)

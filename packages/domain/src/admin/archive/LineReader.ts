@@ -1,0 +1,100 @@
+/** Checks the lines of one collection of an export, and encodes their values under the schemas that they name. */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import { StoreError } from "../../backend/StoreError.ts"
+import { Value } from "../../core/values/Value.ts"
+import { NeedsEffect } from "../../schema/Codec.ts"
+import { Comparison, type Verdict } from "../../schema/Comparison.ts"
+import { restoreSchema } from "../../schema/restoreSchema.ts"
+import type { ExportedSchemas } from "./ExportedSchemas.ts"
+import { lineCodecOf, type PreparedCollection } from "./exportFormat.ts"
+import type { Line } from "./Layout.ts"
+import { type CodecAt, isBytes, partsOf, type Path } from "./ValueText.ts"
+
+/** A line that can be stored. */
+export interface CheckedLine {
+  readonly line: Line
+  /** The number of its schema in the export. */
+  readonly schema: number
+  /** The bytes of its value, if it has one that is stored under a schema. */
+  readonly bytes: Uint8Array | undefined
+}
+
+export const messageOf = (error: unknown): string =>
+  error instanceof StoreError ? error.reason.message : error instanceof Error ? error.message : String(error)
+
+const doesNotFit = (error: unknown): string => `does not fit its Schema: ${messageOf(error)}`
+
+/** Its effects fail with the rest of a sentence that begins with "Line 7". */
+export class LineReader {
+  readonly collection: PreparedCollection
+  readonly schemas: ExportedSchemas
+  /** How the importing application reads each schema. Empty without an application. */
+  readonly #verdicts: ReadonlyArray<Verdict>
+  /** The number of the application's own schema in the export, and its codecs. */
+  readonly #own: { readonly number: number; readonly codecAt: CodecAt | undefined } | undefined
+  readonly #keyTests: ReadonlyArray<(part: unknown) => boolean>
+
+  /** May throw if the first line has something that is no shape. */
+  constructor(collection: PreparedCollection, schemas: ExportedSchemas) {
+    this.collection = collection
+    this.schemas = schemas
+    const { registration } = collection.base
+    const { fields, key, kind, value } = collection.description
+    const comparison = registration.isAdopted ? undefined : new Comparison(registration, schemas.stored)
+    this.#verdicts = comparison === undefined ? [] : schemas.stored.records.map((each) => comparison.verdictOn(each))
+    const schema = fields === undefined ? value : Schema.Struct(fields as Schema.Struct.Fields)
+    this.#own = comparison?.own && { number: comparison.own.number, codecAt: schema && partsOf(kind, schema) }
+    this.#keyTests = schemas.descriptions.map((description, i) => {
+      // Without its application, a key of a type of the user's own can't be checked.
+      const restored = () =>
+        Option.getOrElse(Option.liftThrowable(() => restoreSchema(description.key!).schema)(), () => Schema.Any)
+      const decode = Schema.decodeUnknownOption(
+        ((i + 1 === this.#own?.number && key) || restored()) as Schema.Codec<unknown>
+      )
+      return (part) => Option.isSome(decode(part))
+    })
+  }
+
+  /** Why the importing application could not use the collection afterwards. */
+  get mismatch(): string | undefined {
+    const refused = this.#verdicts.find(
+      ({ dependsOnValues, mismatch }) => mismatch !== undefined && dependsOnValues !== true
+    )
+    return refused?.mismatch?.reason.message
+  }
+
+  read({ schema = this.schemas.current, ...json }: Line): Effect.Effect<CheckedLine, string, any> {
+    const { base, layout } = this.collection
+    const text = typeof schema === "number" ? this.schemas.textOf(schema) : undefined
+    if (text === undefined) return Effect.fail("names a schema that the first line does not have")
+    const decoded = lineCodecOf(layout.schemaOf(json)).decode(json)
+    if (Result.isFailure(decoded)) return Effect.fail(doesNotFit(decoded.failure))
+    const line = decoded.success
+    if (layout.keyOf !== undefined && !this.#keyTests.some((fits) => fits(layout.keyOf!(line)))) {
+      return Effect.fail("has a key that does not fit its Schema")
+    }
+    const key = Result.try(() => layout.cellOf?.(line) ?? base.items)
+    if (Result.isFailure(key)) return Effect.fail(`can't be stored: ${messageOf(key.failure)}`)
+    const path = "value" in line ? layout.pathOf?.(line) : undefined
+    if (path === undefined) return Effect.succeed({ line, schema, bytes: undefined })
+    const mismatch = this.#verdicts[schema - 1]?.mismatch
+    if (mismatch !== undefined) return Effect.fail(`has a value that this process can't read: ${messageOf(mismatch)}`)
+    const bytes = Result.try(() => text.fromJson(line["value"], path, key.success))
+    if (Result.isFailure(bytes)) return Effect.fail(doesNotFit(bytes.failure))
+    const checked = { line, schema, bytes: bytes.success }
+    if (text.isExact || schema !== this.#own?.number || isBytes(line["value"])) return Effect.succeed(checked)
+    return Effect.as(this.#checkByProgram(bytes.success, path, key.success), checked)
+  }
+
+  /** Runs the checks and transformations that only the application has. */
+  #checkByProgram(bytes: Uint8Array, path: Path, key: string): Effect.Effect<unknown, string, any> {
+    try {
+      return Effect.succeed(this.#own?.codecAt?.(path)?.codec.decode(new Value(bytes), key))
+    } catch (error) {
+      return error instanceof NeedsEffect ? Effect.mapError(error.effect, doesNotFit) : Effect.fail(doesNotFit(error))
+    }
+  }
+}

@@ -1,0 +1,124 @@
+/**
+ * Converts the stored values of one schema to JSON and back, without the application that wrote them.
+ *
+ * A value is written as JSON only if importing that JSON gives the same bytes. Any other value is written as its bytes.
+ * So an export loses nothing, also if the Schema has a type that only its application knows.
+ */
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import type { Key } from "../../core/keys/Key.ts"
+import { Value } from "../../core/values/Value.ts"
+import { headerBytes, withSchemaNumber } from "../../core/values/ValueCodec.ts"
+import { hasMetadata, withoutMetadata } from "../../core/values/ValueMetadata.ts"
+import { codecOf } from "../../collections/base/Collection.ts"
+import { DocNode } from "../../collections/doc/DocNode.ts"
+import { markKey } from "../../schema/json/forms.ts"
+import * as JsonCodec from "../../schema/json/JsonCodec.ts"
+import type { Codec } from "../../schema/Codec.ts"
+import { restoreSchema } from "../../schema/restoreSchema.ts"
+import type { Description } from "../../schema/SchemaRecords.ts"
+
+/** The field of a `DStruct`, or the keys that lead to a leaf of a `DDoc`. Empty for all other kinds. */
+export type Path = ReadonlyArray<string>
+
+/** Returns the codec of the cell at a path, or `undefined` if the Schema has no such part. */
+export type CodecAt = (path: Path) => Part | undefined
+
+interface Part {
+  readonly schema: Schema.Constraint
+  readonly codec: Codec<unknown>
+}
+
+/** Divides a Schema into cells, as the kind of its collection does. */
+export const partsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
+  if (kind === "DDoc") {
+    const root = new DocNode(schema.ast)
+    return (path) => {
+      const node = path.reduce<DocNode | undefined>((above, key) => above?.child(key), root)
+      return node?.codec !== undefined || node?.isOptional === true ? node.cell : undefined
+    }
+  }
+  const partOf = (ast: SchemaAST.AST): Part => {
+    const part = Schema.make<Schema.Top>(ast)
+    return { schema: part, codec: codecOf(part) }
+  }
+  if (kind !== "DStruct" || !SchemaAST.isObjects(schema.ast)) {
+    const whole = partOf(schema.ast)
+    return () => whole
+  }
+  const fields = new Map(schema.ast.propertySignatures.map(({ name, type }) => [name, partOf(type)]))
+  return ([field]) => fields.get(field!)
+}
+
+/** A value as its bytes, with schema number 0. */
+const StoredBytes = Schema.Struct({
+  [markKey]: Schema.Literal("stored"),
+  value: Schema.Uint8ArrayFromBase64.check(
+    Schema.makeFilter((bytes) => bytes.length >= headerBytes && !hasMetadata(bytes), { expected: "a stored value" })
+  )
+})
+
+const encodeBytes = Schema.encodeSync(StoredBytes)
+const decodeBytes = Schema.decodeUnknownSync(StoredBytes)
+
+/** Whether a value was exported as its bytes. */
+export const isBytes = (json: unknown): boolean => (json as Schema.JsonObject | null)?.[markKey] === "stored"
+
+interface Converter {
+  readonly toJson: (value: unknown) => Schema.Json
+  readonly fromJson: (json: unknown) => unknown
+}
+
+export class ValueText {
+  /** Whether the stored schema refuses all that its application refuses. */
+  readonly isExact: boolean
+  readonly #partAt: CodecAt
+  readonly #converters = new Map<Part, Converter>()
+
+  constructor({ kind, value }: Description) {
+    const restored = Option.liftThrowable(() => {
+      const { isExact, schema } = restoreSchema(value!)
+      return { isExact, partAt: partsOf(kind, schema) }
+    })()
+    this.isExact = Option.exists(restored, ({ isExact }) => isExact)
+    this.#partAt = Option.isSome(restored) ? restored.value.partAt : () => undefined
+  }
+
+  #converterOf(part: Part): Converter {
+    const known = this.#converters.get(part)
+    if (known !== undefined) return known
+    // A restored Schema needs no services.
+    const json = JsonCodec.of(part.schema as Schema.Codec<unknown, unknown>)
+    const converter = {
+      toJson: Schema.encodeUnknownSync(json),
+      fromJson: Schema.decodeUnknownSync(json, { onExcessProperty: "error" })
+    }
+    this.#converters.set(part, converter)
+    return converter
+  }
+
+  /** Returns the JSON of a value, without its metadata. */
+  toJson(stored: Value, path: Path, key: Key): Schema.Json {
+    const bytes = withSchemaNumber(hasMetadata(stored.bytes) ? withoutMetadata(stored.bytes) : stored.bytes, 0)
+    const part = this.#partAt(path)
+    const readable =
+      part &&
+      Result.try(() => {
+        const json = this.#converterOf(part).toJson(part.codec.decode(new Value(bytes), key))
+        const again = this.fromJson(json, path, key)
+        return again.length === bytes.length && again.every((byte, i) => byte === bytes[i]) ? json : undefined
+      })
+    const json = readable && Result.getOrUndefined(readable)
+    return json === undefined ? encodeBytes({ [markKey]: "stored", value: bytes }) : json
+  }
+
+  /** Returns the bytes of a value, with schema number 0. Throws an error that says why the JSON does not fit. */
+  fromJson(json: unknown, path: Path, key: Key): Uint8Array {
+    if (isBytes(json)) return decodeBytes(json).value
+    const part = this.#partAt(path)
+    if (part === undefined) throw new TypeError("its Schema has no such part, or only its application can encode it")
+    return part.codec.encode(this.#converterOf(part).fromJson(json), 0, key).bytes
+  }
+}

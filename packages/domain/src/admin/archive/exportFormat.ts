@@ -1,0 +1,95 @@
+/**
+ * Defines the text format of exports: the first line, the last line, and how the lines between them become JSON. Also
+ * checks which collections can be exported or imported together.
+ */
+import * as Schema from "effect/Schema"
+import type * as Result from "effect/Result"
+import type { Collection } from "../../collections/base/Collection.ts"
+import * as Description from "../../collections/base/Description.ts"
+import type { Layout, Line } from "./Layout.ts"
+import { layoutOf } from "./layouts.ts"
+
+/** The version of the format. */
+const format = 1
+
+/** A collection to export or import. */
+export interface PreparedCollection {
+  readonly base: Collection<any>
+  readonly description: Description.Description
+  readonly layout: Layout
+}
+
+/**
+ * Returns the given collections in the order of their names, with all that is needed to export or import them. Throws
+ * if they can't be exported together.
+ */
+export const prepareCollections = (
+  collections: ReadonlyArray<{ readonly name: string }>
+): ReadonlyArray<PreparedCollection> => {
+  const prepared = collections.map((handle): PreparedCollection => {
+    const description = Description.of(handle)
+    if (description === undefined) throw new TypeError("Give collections, such as those that DMap.make returns")
+    return { base: description.base, description, layout: layoutOf(description) }
+  })
+  prepared.sort((a, b) => (a.base.items < b.base.items ? -1 : 1))
+  for (const [i, { base }] of prepared.entries()) {
+    const before = prepared[i - 1]?.base
+    if (before?.name === base.name) throw new TypeError(`Give collection ${JSON.stringify(base.name)} once`)
+    if (before !== undefined && before.store !== base.store) {
+      throw new TypeError(`${JSON.stringify(before.name)} and ${JSON.stringify(base.name)} belong to different stores`)
+    }
+  }
+  return prepared
+}
+
+const Shape = Schema.JsonObject
+
+/** What the first line says of a collection. An export numbers its schemas from 1, whatever their numbers in the store. */
+const Heading = Schema.Struct({
+  name: Schema.String,
+  /** As the store keeps them, the oldest first. */
+  schemas: Schema.NonEmptyArray(
+    Schema.Struct({
+      format: Schema.Literal(1),
+      kind: Schema.String,
+      key: Schema.optionalKey(Shape),
+      value: Schema.optionalKey(Shape)
+    })
+  ),
+  migrations: Schema.optionalKey(Schema.Array(Schema.Struct({ from: Shape, to: Schema.Int }))),
+  retired: Schema.optionalKey(Schema.Array(Schema.Int))
+}).check(
+  Schema.makeFilter(({ migrations = [], schemas }) => migrations.every(({ to }) => schemas[to - 1] !== undefined), {
+    expected: "migrations to schemas of this collection"
+  })
+)
+
+export type Heading = typeof Heading.Type
+
+export const FirstLine = Schema.Struct({ weft: Schema.Literal(format), collections: Schema.Array(Heading) })
+
+export const firstLine = (collections: ReadonlyArray<Heading>): string => JSON.stringify({ weft: format, collections })
+
+/** The last line. Without it the file is incomplete. */
+export const endLine = JSON.stringify({ end: true })
+
+interface LineCodec {
+  /** What was read from a store always fits. */
+  readonly encode: (line: Line) => unknown
+  readonly decode: (json: unknown) => Result.Result<Line, Schema.SchemaError>
+}
+
+const codecs = new WeakMap<object, LineCodec>()
+
+/** The codec of a line, apart from its value. A field that its Schema doesn't have is an error, because it would be lost. */
+export const lineCodecOf = (schema: Schema.Codec<Line, unknown>): LineCodec => {
+  const known = codecs.get(schema)
+  if (known !== undefined) return known
+  const json = Schema.toCodecJson(schema)
+  const codec = {
+    encode: Schema.encodeUnknownSync(json),
+    decode: Schema.decodeUnknownResult(json, { onExcessProperty: "error" })
+  }
+  codecs.set(schema, codec)
+  return codec
+}

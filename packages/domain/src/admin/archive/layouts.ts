@@ -1,0 +1,247 @@
+/**
+ * Defines how the content of each kind of collection is exported as lines of text, and imported again. Sizes and
+ * indexes are not exported. An import computes them, so you can add, change and remove lines.
+ */
+import * as Schema from "effect/Schema"
+import type { Key, Part } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodeFrom, decodePart } from "../../core/keys/KeyDecode.ts"
+import { deliveriesOf, failureOf, withDeliveries } from "../../core/values/ValueMetadata.ts"
+import { fromCounter, toCounter, Value } from "../../core/values/Value.ts"
+import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { type Collection, presenceMarker } from "../../collections/base/Collection.ts"
+import { blockBytes } from "../../collections/DBytes.ts"
+import type { Description } from "../../collections/base/Description.ts"
+import * as JsonCodec from "../../schema/json/JsonCodec.ts"
+import type { QueueCells } from "../../collections/queue/QueueCells.ts"
+import { KeyOf, StampSchema } from "../../schema/Key.ts"
+import { jobLayout } from "./jobLayout.ts"
+import {
+  expiryField,
+  withLineExpiry,
+  expiryPart,
+  type Layout,
+  type Line,
+  onlyKey,
+  stampOf,
+  keysWithin,
+  storedValue as value,
+  wholeValue
+} from "./Layout.ts"
+import { topicLayout } from "./topicLayout.ts"
+
+const AnyPart: Schema.Codec<unknown, unknown> = Schema.Union([
+  Schema.String,
+  Schema.Number,
+  Schema.Boolean,
+  Schema.Null,
+  Schema.BigInt,
+  Schema.Uint8Array,
+  StampSchema,
+  Schema.Array(Schema.suspend(() => AnyPart))
+])
+
+/** A stored key says its own type, so it needs no schema. */
+const PartJson = JsonCodec.of(AnyPart)
+
+/** Returns a function that appends a part to a key. It throws `StoreError` if the key would be too long. */
+const keysOf = (base: Collection<any>): ((part: Part) => Key) => {
+  const keys = new KeyOf<Part>(Schema.Any, JSON.stringify(base.name))
+  return (part) => keys.encode(base.items, part)
+}
+
+const mapLayout = (base: Collection<any>): Layout => {
+  const cellOf = keysOf(base)
+  const schema = Schema.Struct({ key: PartJson, value, ...expiryField })
+  return {
+    ranges: [keysWithin(base.items)],
+    schemaOf: () => schema,
+    pathOf: wholeValue,
+    keyOf: ({ key }) => key,
+    read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryPart(value) }),
+    cellOf: ({ key }) => cellOf(key),
+    write: (tx, { expiresMillis, key, value }) => {
+      const cellKey = cellOf(key)
+      base.write(tx, cellKey, tx.get(cellKey), value, expiresMillis, "import")
+    }
+  }
+}
+
+const setLayout = (base: Collection<any>): Layout => {
+  const cellOf = keysOf(base)
+  const schema = Schema.Struct({ value: PartJson, ...expiryField })
+  return {
+    ranges: [keysWithin(base.items)],
+    schemaOf: () => schema,
+    keyOf: ({ value }) => value,
+    read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryPart(value) }),
+    cellOf: ({ value }) => cellOf(value),
+    write: (tx, { expiresMillis, value }) => {
+      const cellKey = cellOf(value)
+      base.write(tx, cellKey, tx.get(cellKey), presenceMarker, expiresMillis)
+    }
+  }
+}
+
+const refLayout = (base: Collection<any>): Layout => {
+  const schema = Schema.Struct({ value, ...expiryField })
+  return {
+    ranges: [onlyKey(base.items)],
+    schemaOf: () => schema,
+    pathOf: wholeValue,
+    read: ({ value }) => ({ value, ...expiryPart(value) }),
+    write: (tx, line) => tx.set(base.items, withLineExpiry(base, tx, line["value"], line))
+  }
+}
+
+const counterLayout = (base: Collection<any>): Layout => {
+  const schema = Schema.Struct({ value: Schema.Int })
+  return {
+    ranges: [onlyKey(base.items)],
+    schemaOf: () => schema,
+    read: ({ value }) => ({ value: toCounter(value) ?? 0 }),
+    write: (tx, { value }) => tx.set(base.items, fromCounter(value))
+  }
+}
+
+const listLayout = (base: Collection<any>): Layout => {
+  const end = base.meta + encodePart("end")
+  const schema = Schema.Struct({ value })
+  return {
+    ranges: [keysWithin(base.items)],
+    schemaOf: () => schema,
+    pathOf: wholeValue,
+    read: ({ value }) => ({ value }),
+    write: (tx, { value }, index) => {
+      tx.set(base.items + encodePart(index), value)
+      tx.set(end, fromCounter(index + 1))
+    }
+  }
+}
+
+const bytesLayout = (base: Collection<any>): Layout => {
+  const size = base.meta + encodePart("size")
+  const whole = Schema.Struct({ size: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0)) })
+  const block = Schema.Struct({
+    offset: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0), Schema.isMultipleOf(blockBytes)),
+    bytes: Schema.Uint8Array.check(Schema.makeFilter(({ length }) => length <= blockBytes))
+  })
+  return {
+    ranges: [onlyKey(size), keysWithin(base.items)],
+    schemaOf: (line) => ("size" in line ? whole : block),
+    read: ({ key, value }) =>
+      key === size
+        ? { size: toCounter(value) ?? 0 }
+        : {
+            offset: (decodePart(key, base.items.length).part as number) * blockBytes,
+            bytes: base.codec!.decode(value, key)
+          },
+    write: (tx, line) => {
+      // Emptied bytes have a size of 0, and new ones have none.
+      if ("size" in line) return tx.set(size, fromCounter(line["size"]))
+      const { bytes, offset, schema } = line
+      const cellKey = base.items + encodePart(offset / blockBytes)
+      tx.set(cellKey, base.codec!.encode(bytes, schema, cellKey))
+      if (offset + bytes.length > tx.counter(size)) tx.set(size, fromCounter(offset + bytes.length))
+    }
+  }
+}
+
+/**
+ * One line for each field of a `DStruct`, or each leaf of a `DDoc`. The line with an empty path stands for the marker of
+ * the object (`Parts.ts`). It says that a `DDoc` has no initial value any more, and up to which schema it is migrated.
+ */
+const partsLayout = (base: Collection<any>, kind: "DDoc" | "DStruct"): Layout => {
+  const marker = base.meta + encodePart("stored")
+  const whole = Schema.Struct({ path: Schema.Tuple([]) })
+  const part: Schema.Codec<Line, unknown> =
+    kind === "DDoc"
+      ? Schema.Struct({ path: Schema.NonEmptyArray(Schema.String), value })
+      : Schema.Struct({ field: Schema.String, value })
+  const pathOf = ({ field, path = [field] }: Line): ReadonlyArray<string> => path
+  return {
+    ranges: [onlyKey(marker), keysWithin(base.items)],
+    schemaOf: ({ path }) => (path?.length === 0 ? whole : part),
+    pathOf,
+    read: ({ key, value }) => {
+      if (key === marker)
+        return schemaNumberOf(value.bytes) === 0 ? undefined : { path: [], schema: schemaNumberOf(value.bytes) }
+      const path = decodeFrom(key, base.items.length)
+      return kind === "DDoc" ? { path, value } : { field: path[0], value }
+    },
+    write: (tx, line) => {
+      const path = pathOf(line)
+      if (path.length === 0) return tx.set(marker, new Value(encodeString("", line["schema"])))
+      if (kind === "DDoc" && tx.get(marker) === undefined) tx.set(marker, presenceMarker)
+      tx.set(base.items + path.map((key) => encodePart(key)).join(""), line["value"])
+    }
+  }
+}
+
+/** Items that are being processed are due at once, as if their process had ended. */
+const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
+  const schema = Schema.Struct({
+    value,
+    // Lower ones are taken first, also if the queue takes the highest priority first.
+    order: Schema.optionalKey(Schema.Number),
+    dueMillis: Schema.optionalKey(Schema.Number),
+    isDead: Schema.optionalKey(Schema.Literal(true)),
+    deliveries: Schema.optionalKey(Schema.Int),
+    failure: Schema.optionalKey(Schema.String),
+    ...expiryField
+  })
+  const stateOf = (key: Key): Line => {
+    if (key.startsWith(cells.dead)) return { isDead: true }
+    if (key.startsWith(cells.inFlight)) return { dueMillis: 0 }
+    return key.startsWith(cells.delayed) ? { dueMillis: cells.dueMillis(key) } : {}
+  }
+  return {
+    ranges: [keysWithin(cells.inFlight), keysWithin(cells.delayed), keysWithin(cells.dead), keysWithin(cells.items)],
+    schemaOf: () => schema,
+    pathOf: wholeValue,
+    read: ({ key, value }) => {
+      const [order, deliveries, failure] = [cells.storedOrderOf(key), deliveriesOf(value), failureOf(value)]
+      return {
+        value,
+        ...(order === 0 ? {} : { order }),
+        ...stateOf(key),
+        ...(deliveries === 0 ? {} : { deliveries }),
+        ...(failure === undefined ? {} : { failure }),
+        ...expiryPart(value)
+      }
+    },
+    write: (tx, line, index) => {
+      const { deliveries = 0, dueMillis, failure, isDead, order = 0, value } = line
+      const item = withLineExpiry(base, tx, deliveries === 0 ? value : withDeliveries(value, deliveries, failure), line)
+      cells.restore(tx, stampOf(index), item, isDead === true ? "dead" : dueMillis, order)
+    }
+  }
+}
+
+/** The layout of a collection. */
+export const layoutOf = ({ base, kind, queueCells }: Description): Layout => {
+  switch (kind) {
+    case "DBytes":
+      return bytesLayout(base)
+    case "DCounter":
+      return counterLayout(base)
+    case "DDoc":
+    case "DStruct":
+      return partsLayout(base, kind)
+    case "DJobs":
+      return jobLayout(base)
+    case "DList":
+      return listLayout(base)
+    case "DMap":
+      return mapLayout(base)
+    case "DPriorityQueue":
+    case "DQueue":
+      return queueLayout(base, queueCells!)
+    case "DRef":
+      return refLayout(base)
+    case "DSet":
+      return setLayout(base)
+    case "DTopic":
+      return topicLayout(base)
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * Exports and imports a `DTopic` as lines of text: one for each message and each subscription. The line of a
+ * subscription comes after the last message that it has read. So the file needs no positions, which differ between
+ * stores.
+ */
+import * as Schema from "effect/Schema"
+import type { Key } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import { type Cursor, cursorOf, cursorValue } from "../../collections/topic/Cursor.ts"
+import {
+  expiryField,
+  withLineExpiry,
+  expiryPart,
+  type Layout,
+  type Line,
+  onlyKey,
+  stampOf,
+  keysWithin,
+  storedValue as value,
+  wholeValue
+} from "./Layout.ts"
+
+/** A line with its position in the topic, by which `arrange` orders the lines. */
+interface PositionedLine {
+  readonly kind: "message" | "subscription" | "expired"
+  readonly cursor: Cursor
+  readonly line: Line
+}
+
+/**
+ * Returns a function that puts subscriptions between messages. Those between the same two messages are in the order of
+ * their names. All subscriptions are passed to it before the first message.
+ */
+const makeArrange = (): NonNullable<Layout["arrange"]> => {
+  const subscriptions: Array<PositionedLine> = []
+  let isSorted = false
+  let next = 0
+  let expired: Cursor = ""
+  let hasMessages = false
+  const subscriptionsBefore = (cursor: Cursor | undefined): ReadonlyArray<Line> => {
+    const first = next
+    if (!isSorted) subscriptions.sort((a, b) => (a.cursor < b.cursor ? -1 : 1))
+    isSorted = true
+    while (next < subscriptions.length && (cursor === undefined || subscriptions[next]!.cursor < cursor)) next++
+    return subscriptions
+      .slice(first, next)
+      .sort((a, b) => (a.line["subscription"] < b.line["subscription"] ? -1 : 1))
+      .map(({ cursor: at, line }) => (at < expired ? { ...line, hasMissed: true } : line))
+  }
+  return (lines, isLast) => {
+    const out: Array<Line> = []
+    for (const positioned of lines as ReadonlyArray<PositionedLine>) {
+      if (positioned.kind === "expired") {
+        // An import lets a subscription that has missed something begin at the first message.
+        if (!hasMessages) expired = positioned.cursor
+      } else if (positioned.kind === "subscription") subscriptions.push(positioned)
+      else {
+        hasMessages = true
+        out.push(...subscriptionsBefore(positioned.cursor), positioned.line)
+      }
+    }
+    return isLast ? [...out, ...subscriptionsBefore(undefined)] : out
+  }
+}
+
+export const topicLayout = (base: Collection<any>): Layout => {
+  const subscriptions: Key = base.index + encodePart("subscription")
+  const expired: Key = base.meta + encodePart("expired")
+  const message = Schema.Struct({ value, ...expiryField })
+  const subscription = Schema.Struct({
+    subscription: Schema.String,
+    /** Whether messages have expired that it had not read. */
+    hasMissed: Schema.optionalKey(Schema.Literal(true))
+  })
+  return {
+    ranges: [onlyKey(expired), keysWithin(subscriptions), keysWithin(base.items)],
+    schemaOf: (line) => ("subscription" in line ? subscription : message),
+    pathOf: wholeValue,
+    read: ({ key, value }): PositionedLine => {
+      if (key === expired) return { kind: "expired", cursor: cursorOf(value), line: {} }
+      if (key.startsWith(subscriptions)) {
+        const line = { subscription: decodePart(key, subscriptions.length).part }
+        return { kind: "subscription", cursor: cursorOf(value), line }
+      }
+      const line = { value, ...expiryPart(value) }
+      return { kind: "message", cursor: key.slice(base.items.length), line }
+    },
+    readExpired: (key): PositionedLine => ({ kind: "expired", cursor: key.slice(base.items.length), line: {} }),
+    write: (tx, line, index) => {
+      const cursor: Cursor = encodePart(stampOf(index))
+      if (!("subscription" in line)) return tx.set(base.items + cursor, withLineExpiry(base, tx, line["value"], line))
+      const { hasMissed, subscription: name } = line
+      tx.set(subscriptions + encodePart(name), cursorValue(hasMissed === true ? "" : cursor))
+      if (hasMissed === true) tx.set(expired, cursorValue(encodePart(stampOf(0))))
+    },
+    arrange: makeArrange()
+  }
+}

@@ -1,0 +1,246 @@
+/**
+ * Backs up a whole store, and restores it into a store of any kind. This is also how you move to another store.
+ *
+ * ```ts
+ * yield* Backup.toFile("shop.backup").pipe(Effect.provide(oldStore))
+ * yield* Backup.restore(Backup.fromFile("shop.backup")).pipe(Effect.provide(newStore))
+ * ```
+ *
+ * A backup has the stored bytes of everything at one version: collections, tuple spaces, indexes, schemas and the rights
+ * of a server's users. It needs no Schema, and it is not encrypted. For single collections as text, see `Archive`.
+ */
+import * as Effect from "effect/Effect"
+import * as FileSystem from "effect/FileSystem"
+import type { PlatformError } from "effect/PlatformError"
+import * as Stream from "effect/Stream"
+import * as StoreError from "../../backend/StoreError.ts"
+import type { Limits } from "../../core/commits/Limits.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { format } from "../../core/keys/KeyDecode.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { Fences } from "../../transaction/run/LockFences.ts"
+import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
+import { Store } from "../../transaction/Store.ts"
+import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
+import { copyStore, fellBehind } from "./copyStore.ts"
+import { isBackedUp, Restore, stagedKey, withoutEpochs } from "./Restore.ts"
+import { writeAtomically } from "./writeAtomically.ts"
+
+/** Describes a complete backup. */
+export interface Summary {
+  /** The backup has the store as it was at this version. */
+  readonly version: Version
+  /** When the store had that version, in milliseconds since 1970. */
+  readonly takenMillis: number
+  /** One for each cell, and one more each time that a cell changed after the backup had passed it. */
+  readonly records: number
+  readonly bytes: number
+  /** Identifies the backup: 64 hexadecimal digits. */
+  readonly checksum: string
+}
+
+/** How far the work has come. A restore verifies the backup, clears the store, and writes to it. */
+export interface Progress {
+  readonly phase: "backup" | "verify" | "clear" | "write"
+  /** Bytes of the backup that are done in this phase. */
+  readonly bytes: number
+}
+
+export interface Options<Id> {
+  /** `Store` (default), or a class made by `Store.named`. */
+  readonly store?: StoreKey<Id> | undefined
+  /** Runs after each megabyte, or more often. */
+  readonly onProgress?: ((progress: Progress) => Effect.Effect<void>) | undefined
+}
+
+export interface RestoreOptions<Id> extends Options<Id> {
+  /** Deletes everything that the store has. Without it, the store must be empty. */
+  readonly replace?: boolean | undefined
+}
+
+const storeOf = <Id>({ store }: Pick<Options<Id>, "store">): StoreKey<Id> => store ?? (Store as StoreKey<any>)
+
+const withoutTransient = (frame: Frame): Frame =>
+  frame._tag === "End" ? frame : { ...frame, records: frame.records.filter(({ key }) => isBackedUp(key)) }
+
+/**
+ * Streams the bytes of a backup, while others use the store. It has every commit that was acknowledged before it began,
+ * and delays no writer. If the stream fails, `verify` and `restore` refuse what it has emitted.
+ *
+ * Fails with `Denied` unless you may read the whole store. Fails with `Unavailable` if the store forgets commits before
+ * the backup has them, or begins a new epoch.
+ *
+ * - Conflicts: none.
+ * - Cost: reads each cell once, and each commit until the end. Keeps at most 16 MiB of changes in memory.
+ */
+export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uint8Array, StoreError.StoreError, Id> =>
+  Stream.unwrap(
+    Effect.map(storeOf(options), ({ engine }) => {
+      let bytes = 0
+      return Stream.tap(encode(Stream.map(copyStore(engine.backend), withoutTransient)), ({ length }) => {
+        bytes += length
+        return options.onProgress?.({ phase: "backup", bytes }) ?? Effect.void
+      })
+    })
+  )
+
+/**
+ * Writes a backup to a new file that only its owner can read, and verifies it. The file gets its name only when it is
+ * complete and on the disk. Fails like `stream`, and with `InvalidInput` if the file exists. Returns a summary of the
+ * backup.
+ *
+ * - Errors: also `PlatformError` if the file can't be written.
+ * - Conflicts: none.
+ * - Cost: that of `stream`, and it reads the file once.
+ */
+export const toFile = <Id = Store>(
+  path: string,
+  options: Options<Id> = {}
+): Effect.Effect<Summary, StoreError.StoreError | PlatformError, Id | FileSystem.FileSystem> =>
+  Effect.retry(
+    writeAtomically(path, stream(options), (written) => verify(fromFile(written), options)),
+    // A burst of writes may have passed.
+    { while: (error) => error === fellBehind, times: 2 }
+  )
+
+/**
+ * Streams the bytes of a backup in a file, for `restore` and `verify`.
+ *
+ * - Errors: `PlatformError` if the file can't be read.
+ * - Conflicts: none, it needs no store.
+ * - Cost: reads the file once for each run of the stream.
+ */
+export const fromFile = (path: string): Stream.Stream<Uint8Array, PlatformError, FileSystem.FileSystem> =>
+  Stream.unwrap(Effect.map(FileSystem.FileSystem, (fs) => fs.stream(path, { chunkSize: 1024 * 1024 })))
+
+/** Reads a backup to its end. `use` gets each frame whose checksum is right. */
+const readFrames = Effect.fnUntraced(function* <E, R, R2>(
+  backup: Stream.Stream<Uint8Array, E, R>,
+  use: (frame: CheckedFrame) => Effect.Effect<void, StoreError.StoreError, R2>
+) {
+  let records = 0
+  let summary: Summary | undefined
+  yield* Stream.runForEach(decode(backup), (frame) => {
+    if (frame._tag === "Records") records += frame.records.length
+    else {
+      const { checksum, endBytes: bytes, takenMillis, version } = frame
+      summary = { version, takenMillis, records, bytes, checksum }
+    }
+    return use(frame)
+  })
+  // `decode` fails without the last frame.
+  return summary!
+})
+
+/**
+ * Checks that a backup is complete, and that each byte is as it was written. Needs no store. Fails with `Corrupt`, or
+ * with `InvalidInput` if the backup has another format. Returns a summary of the backup.
+ *
+ * - Conflicts: none, it needs no store.
+ * - Cost: reads the backup once.
+ */
+export const verify = <E, R>(
+  backup: Stream.Stream<Uint8Array, E, R>,
+  { onProgress }: Pick<Options<never>, "onProgress"> = {}
+): Effect.Effect<Summary, E | StoreError.StoreError, R> =>
+  readFrames(backup, ({ endBytes }) => onProgress?.({ phase: "verify", bytes: endBytes }) ?? Effect.void)
+
+/**
+ * Makes a store equal to a backup. It reads `backup` twice, so the stream must give the same bytes each time.
+ *
+ * Nothing changes if the backup is incomplete or corrupt (`Corrupt`), if a cell is too large for the store
+ * (`LimitExceeded`), if you may not write the whole store (`Denied`), or if the store is not empty and `replace` is not
+ * set (`InvalidInput`).
+ *
+ * From then on until the end, all operations on collections fail with `Unavailable`, and all sessions and locks of the
+ * store are lost. If the restore fails or is killed, the store stays so until you run it again. Afterwards the store is
+ * in a new epoch, and processes go on without a restart. What processes held in the backup is released as if they had
+ * died. Returns a summary of the backup.
+ *
+ * - Errors: those above, and those of `backup`. `Unavailable` if it can't finish, or another restore has begun.
+ * - Conflicts: it stops all other use of the store.
+ * - Cost: reads the backup twice, and writes every cell.
+ */
+export const restore = <E, R, Id = Store>(
+  backup: Stream.Stream<Uint8Array, E, R>,
+  options: RestoreOptions<Id> = {}
+): Effect.Effect<Summary, E | StoreError.StoreError, R | Id> =>
+  Effect.gen(function* () {
+    const { onProgress = () => Effect.void, replace = false } = options
+    const { engine } = yield* storeOf(options)
+    const steps = new Restore(storeOf(options), engine)
+    yield* steps.check(replace)
+    const summary = yield* readFrames(backup, (frame) =>
+      Effect.andThen(checkLimits(frame, engine.limits), onProgress({ phase: "verify", bytes: frame.endBytes }))
+    )
+    yield* steps.begin(summary.version, replace)
+    const replaceCells = Effect.gen(function* () {
+      yield* onProgress({ phase: "clear", bytes: 0 })
+      yield* steps.clear
+      const written = yield* readFrames(backup, (frame) =>
+        Effect.andThen(
+          steps.write(frame._tag === "Records" ? frame.records : []),
+          onProgress({ phase: "write", bytes: frame.endBytes })
+        )
+      )
+      if (written.checksum !== summary.checksum) return yield* backupHasChanged()
+      yield* steps.finish
+    })
+    yield* Effect.mapError(replaceCells, (error) =>
+      error instanceof StoreError.StoreError ? unfinished(error) : error
+    )
+    return summary
+  }).pipe(outsideTransactions, Effect.provideService(Fences, []))
+
+/**
+ * Tells all processes that the store may have lost commits, by beginning a new epoch. Call it after you have put back an
+ * older copy with other tools, such as a snapshot of a disk. Running transactions start again, change streams report a
+ * `Gap`, and no version or fencing token is used twice. `restore` does this by itself.
+ *
+ * - Errors: `InvalidInput` if the backend has no epochs. `Unavailable` or `Denied` if the store does not answer or
+ *   refuses.
+ * - Conflicts: every running transaction starts again.
+ * - Cost: 1 read and 1 call to the store.
+ */
+export const raiseEpoch = <Id = Store>(
+  options: Pick<Options<Id>, "store"> = {}
+): Effect.Effect<void, StoreError.StoreError, Id> =>
+  Effect.gen(function* () {
+    const { backend } = (yield* storeOf(options)).engine
+    const { version } = yield* backend.read({ keys: [], ranges: [] })
+    yield* backend.raiseEpoch?.(version) ?? withoutEpochs()
+  })
+
+/** What a request needs besides the cell that it writes, in bytes. */
+const requestOverheadBytes = 64
+
+const checkLimits = (frame: Frame, limits: Limits): Effect.Effect<void, StoreError.StoreError> => {
+  for (const { key, value } of frame._tag === "Records" ? frame.records : []) {
+    const [keyBytes, valueBytes] = [stagedKey(key).length, value?.size ?? 0]
+    if (keyBytes > limits.keyBytes) return tooLarge(key, "keyBytes", limits, keyBytes)
+    if (valueBytes > limits.valueBytes) return tooLarge(key, "valueBytes", limits, valueBytes)
+    const requestBytes = keyBytes + valueBytes + requestOverheadBytes
+    if (requestBytes > limits.requestBytes) return tooLarge(key, "requestBytes", limits, requestBytes)
+  }
+  return Effect.void
+}
+
+const tooLarge = (key: Key, limit: keyof Limits, limits: Limits, actual: number) => {
+  const max = limits[limit]
+  const message = `${format(key)} in the backup is too large for this store: ${actual} bytes, and ${limit} is ${max}. Nothing was changed. Raise the limit, or use another store`
+  return Effect.fail(StoreError.make(new StoreError.LimitExceeded({ message, limit, max, actual, key: format(key) })))
+}
+
+const backupHasChanged = (): StoreError.StoreError =>
+  StoreError.make(new StoreError.Corrupt({ message: "The backup had other bytes when it was read a second time" }))
+
+/** The error of a step would say that nothing was changed. */
+const unfinished = (cause: StoreError.StoreError): StoreError.StoreError => {
+  const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
+  const message = `The restore is not complete, and no process can use the store. Run it again when this is solved: ${why}`
+  const isCorrupt = cause.reason._tag === "Corrupt"
+  return StoreError.make(
+    isCorrupt ? new StoreError.Corrupt({ message }) : new StoreError.Unavailable({ message, cause })
+  )
+}

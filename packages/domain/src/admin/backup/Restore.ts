@@ -1,0 +1,200 @@
+/**
+ * Replaces the contents of a store by the records of a backup, in many transactions:
+ *
+ * 1. It sets the marker that keeps processes away (`restoreMarker.ts`). Each later step checks that it is still its own.
+ * 2. It begins an epoch above that of the store and that of the backup. Running processes then open their collections
+ *    again, and find the marker. All later stamps, fencing tokens and versions are higher than those in the backup.
+ * 3. It ends all sessions, and deletes all other cells.
+ * 4. It writes the records. Cleanup actions go below the marker, so that no process runs them on a part of the data.
+ * 5. It runs the cleanup actions, as if all processes of the backup had died. Then it deletes the marker.
+ */
+import * as Effect from "effect/Effect"
+import { InvalidInput, make as storeError, type StoreError, Unavailable } from "../../backend/StoreError.ts"
+import { inSmallSteps, isTooLarge } from "../../transaction/scan.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { cleanupPrefix, prefixes, sidOf } from "../../core/sessions/SessionCells.ts"
+import { auditLog, perCollection, restoreMarker, shared } from "../../core/SystemKeys.ts"
+import { fromCounter } from "../../core/values/Value.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { Engine } from "../../transaction/engine/Engine.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import { type BackupRecord, inGroups } from "./backupFormat.ts"
+
+/** Most cells and bytes that one transaction writes, if the store's limits allow it. */
+const maxStepCells = 1_000
+const maxStepBytes = 1024 * 1024
+
+/** Most cells that one transaction reads and deletes. They may be large. */
+const maxDeletedCells = 256
+
+/** Cells that mean nothing without the processes that wrote them. */
+const transient = [prefixes.exists, prefixes.heartbeat, shared.priority, restoreMarker]
+
+/** Whether a key belongs into a backup. */
+export const isBackedUp = (key: Key): boolean => !transient.some((prefix) => key.startsWith(prefix))
+
+/** Returns the key that a record is written to at first. */
+export const stagedKey = (key: Key): Key => (key.startsWith(prefixes.cleanup) ? restoreMarker + key : key)
+
+const keysBelow = (start: Key): Range => ({ start, end: prefixEnd(start) })
+
+/** Returns the ranges of all keys that begin with none of the prefixes. */
+const allKeysExcept = (excluded: ReadonlyArray<Key>): ReadonlyArray<Range> => {
+  const sorted = [...excluded].sort()
+  return ["", ...sorted.map(prefixEnd)].map((start, i) => ({ start, end: sorted[i] ?? prefixEnd("") }))
+}
+
+const staged: Range = { start: successor(restoreMarker), end: prefixEnd(restoreMarker) }
+
+/** A restore must not erase the record of who changed the store. The server also goes on writing it. */
+const auditPrefixes = [encodePart(auditLog), perCollection.schemas + encodePart(auditLog)]
+
+/** Sessions come first. Otherwise their processes could take locks that nothing would release. */
+const deletedRanges = [keysBelow(prefixes.exists), staged, ...allKeysExcept([restoreMarker, ...auditPrefixes])]
+
+/** A store is empty if it has no cell here. Idle processes and servers write the others. */
+const dataRanges = allKeysExcept([
+  restoreMarker,
+  shared.sessions,
+  shared.priority,
+  shared.waiterQuotas,
+  ...auditPrefixes
+])
+
+const firstCells = dataRanges.map((range) => ({ ...range, limit: 1 }))
+
+/** Whether a store is not empty. Only an administrator may read all of these ranges. */
+export const hasData = (tx: TxView): boolean => {
+  tx.prefetch([restoreMarker], firstCells)
+  return firstCells.some((range) => tx.range(range).length > 0)
+}
+
+export class Restore {
+  readonly #store: StoreKey<any>
+  readonly #engine: Engine
+  /** The version of the marker that this restore has set. */
+  #markerVersion: Version = 0
+
+  constructor(store: StoreKey<any>, engine: Engine) {
+    this.#store = store
+    this.#engine = engine
+  }
+
+  /** Fails unless the caller may restore the store. Changes nothing. */
+  check(replace: boolean): Effect.Effect<void, StoreError, any> {
+    return Operation.make(this.#store, "restore.check", (tx) => void this.#check(tx, replace))
+  }
+
+  /** Returns whether an earlier restore has not ended. Its data need no protection. */
+  #check(tx: TxView, replace: boolean): boolean {
+    if (this.#engine.backend.raiseEpoch === undefined) throw withoutEpochs()
+    const isUsed = hasData(tx)
+    const isUnfinished = tx.get(restoreMarker) !== undefined
+    if (!replace && !isUnfinished && isUsed) throw notEmpty()
+    return isUnfinished
+  }
+
+  /** Steps 1 and 2. If the store refuses a new epoch, it stays as it was. */
+  begin(backupVersion: Version, replace: boolean): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { backend } = this.#engine
+      const wasUnfinished = yield* Operation.make(this.#store, "restore.begin", (tx) => {
+        const isUnfinished = this.#check(tx, replace)
+        tx.set(restoreMarker, fromCounter(backupVersion))
+        return isUnfinished
+      })
+      const { cells, version } = yield* backend.read({ keys: [restoreMarker], ranges: [] })
+      this.#markerVersion = cells[0]?.version ?? -1
+      const undo = wasUnfinished ? Effect.void : this.#step("undo", (tx) => tx.delete(restoreMarker))
+      yield* Effect.tapError(backend.raiseEpoch!(Math.max(version, backupVersion)), () => Effect.ignore(undo))
+    })
+  }
+
+  /** Step 3. */
+  get clear(): Effect.Effect<void, StoreError, any> {
+    return Effect.forEach(deletedRanges, (range) => this.#consume(range, () => {}), { discard: true })
+  }
+
+  /** Step 4, for some records. */
+  write(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError, any> {
+    const { requestBytes, requestWrites } = this.#engine.limits
+    // A server may add its audit record to each request.
+    const groups = inGroups(
+      records,
+      Math.min(maxStepBytes, requestBytes / 2),
+      Math.min(maxStepCells, requestWrites / 2)
+    )
+    return Effect.forEach(groups, (group) => this.#writeGroup(group), { discard: true })
+  }
+
+  #writeGroup(records: ReadonlyArray<BackupRecord>): Effect.Effect<void, StoreError, any> {
+    const write = this.#step("write", (tx) => {
+      for (const { key, value } of records) {
+        if (value === undefined) tx.delete(stagedKey(key))
+        else tx.set(stagedKey(key), value)
+      }
+    })
+    const half = Math.ceil(records.length / 2)
+    return Effect.catchIf(
+      write,
+      (error) => isTooLarge(error) && records.length > 1,
+      () => Effect.andThen(this.#writeGroup(records.slice(0, half)), this.#writeGroup(records.slice(half)))
+    )
+  }
+
+  /** Step 5. */
+  get finish(): Effect.Effect<void, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      yield* this.#consume(staged, (tx, { key, value }) => tx.set(key.slice(restoreMarker.length), value))
+      const { end } = keysBelow(prefixes.cleanup)
+      for (let start = prefixes.cleanup; ;) {
+        const [action] = yield* this.#step("cleanup", (tx) => tx.range({ start, end, limit: 1 }))
+        if (action === undefined) break
+        const sid = sidOf(action.key, prefixes.cleanup)
+        yield* Sessions.runCleanup(this.#store, sid)
+        start = prefixEnd(cleanupPrefix(sid))
+      }
+      yield* this.#step("finish", (tx) => tx.delete(restoreMarker))
+    })
+  }
+
+  /** Deletes all cells of a range, in steps. Calls `use` with each one. */
+  #consume(range: Range, use: (tx: TxView, item: Item) => void): Effect.Effect<void, StoreError, any> {
+    let { start } = range
+    const step = inSmallSteps(maxDeletedCells, (limit) =>
+      this.#step("clear", (tx) => {
+        const page = { start, end: range.end, limit: limit() }
+        const items = tx.range(page)
+        for (const item of items) {
+          use(tx, item)
+          tx.delete(item.key)
+        }
+        return items.length < page.limit ? range.end : successor(items.at(-1)!.key)
+      })
+    )
+    return Effect.asVoid(Effect.repeat(step, { while: (next) => (start = next) < range.end }))
+  }
+
+  #step<A>(label: string, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+    return Operation.make(this.#store, `restore.${label}`, (tx) => {
+      if (tx.versionOf(restoreMarker) !== this.#markerVersion) throw replacedByAnother()
+      return run(tx)
+    })
+  }
+}
+
+const invalid = (message: string): StoreError => storeError(new InvalidInput({ message }))
+
+const notEmpty = (): StoreError =>
+  invalid("The store is not empty. Nothing was changed. To replace all that it has by the backup, add `replace: true`")
+
+export const withoutEpochs = (): StoreError =>
+  invalid("This store can't begin a new epoch: its Backend has no `raiseEpoch`. Nothing was changed. Use another store")
+
+const replacedByAnother = (): StoreError =>
+  storeError(new Unavailable({ message: "Another restore of the store has begun. Wait for its end" }))

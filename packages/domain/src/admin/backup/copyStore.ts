@@ -1,0 +1,173 @@
+/**
+ * Reads a whole store at one version while others write, as records for a backup.
+ *
+ * It reads pages in key order, each at the store's current version. Meanwhile it follows the change stream. After each
+ * page it adds the changes of all keys that it has passed. So the records always give those keys as of one version, and
+ * after the last page the whole store.
+ *
+ * `scan` keeps the version of its first page instead, and needs memory for all changes ahead of it. This needs memory
+ * for the changes during one page, however long the backup takes.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import type { Backend } from "../../backend/Backend.ts"
+import { make as storeError, type StoreError, Unavailable } from "../../backend/StoreError.ts"
+import { isTooLarge } from "../../transaction/scan.ts"
+import type { Change } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { type BackupRecord, bytesOf, type Frame } from "./backupFormat.ts"
+import { restoreMarker } from "../../core/SystemKeys.ts"
+import { restoreNotComplete } from "../../transaction/restoreMarker.ts"
+
+const allKeys = { start: "", end: prefixEnd("") }
+
+/** Pages begin short. They grow to `maxPageCells` while they have fewer than `pageBytes` bytes. */
+const maxPageCells = 512
+const pageBytes = 1024 * 1024
+
+/** Most bytes of changes that wait to be written. Then the change stream waits. */
+const maxBufferedBytes = 16 * 1024 * 1024
+
+/** What a buffered change costs besides its key and value, in bytes. */
+const overheadBytes = 300
+
+/** The error of a backup that could not keep up with the writers. */
+export const fellBehind = storeError(
+  new Unavailable({
+    message:
+      "The store forgot commits before the backup had copied them, because others write faster than it reads. No backup was made, and the store is unchanged. " +
+      "Try again, write the backup to a faster disk, or let the store keep more commits (the limit recentCommits)"
+  })
+)
+
+const newEpoch = storeError(
+  new Unavailable({
+    message: "The store began a new epoch during the backup, so it may have lost commits. No backup was made. Try again"
+  })
+)
+
+/** Follows the change stream, and keeps the latest change of each key until it is taken. */
+class ChangeBuffer {
+  /** All changes up to this version have come. */
+  version: Version
+  #changes = new Map<Key, BackupRecord>()
+  #bytes = 0
+  #error: StoreError | undefined = undefined
+  readonly #updated = Latch.makeUnsafe()
+  readonly #hasRoom = Latch.makeUnsafe(true)
+
+  constructor(version: Version) {
+    this.version = version
+  }
+
+  follow(backend: Backend["Service"]): Effect.Effect<void> {
+    const changes = backend.changes({ from: this.version, ranges: [allKeys], values: true, progress: true })
+    return Stream.runForEachArray(changes, (some) => this.#add(some)).pipe(
+      Effect.catch((error) => {
+        this.#error = error
+        return Effect.asVoid(this.#updated.open)
+      })
+    )
+  }
+
+  #add(changes: ReadonlyArray<Change>): Effect.Effect<void, StoreError> {
+    for (const change of changes) {
+      if (change._tag === "Gap") return Effect.fail(change.reason === "epoch" ? newEpoch : fellBehind)
+      for (const { after, key } of change._tag === "Commit" ? change.changes : []) {
+        const [older, record] = [this.#changes.get(key), { key, value: after?.value }]
+        this.#bytes += bytesOf(record) + (older === undefined ? overheadBytes : -bytesOf(older))
+        this.#changes.set(key, record)
+      }
+      this.version = change.version
+    }
+    if (this.#bytes > maxBufferedBytes) this.#hasRoom.closeUnsafe()
+    this.#updated.openUnsafe()
+    return this.#hasRoom.await
+  }
+
+  /** Waits until the changes up to `version` have come, or the buffer is full. */
+  waitFor(version: Version): Effect.Effect<void, StoreError> {
+    return Effect.suspend(() => {
+      if (this.version >= version || this.#bytes > maxBufferedBytes) return Effect.void
+      if (this.#error !== undefined) return Effect.fail(this.#error)
+      this.#updated.closeUnsafe()
+      return Effect.andThen(this.#updated.await, this.waitFor(version))
+    })
+  }
+
+  /** Returns the changes of the keys before `end`, and the version that they reach. Forgets all changes. */
+  take(end: Key): { readonly records: ReadonlyArray<BackupRecord>; readonly version: Version } {
+    const taken = { records: [...this.#changes.values()].filter(({ key }) => key < end), version: this.version }
+    this.#changes = new Map()
+    this.#bytes = 0
+    this.#hasRoom.openUnsafe()
+    return taken
+  }
+}
+
+/** Cells up to the key `end`, which is excluded. */
+interface Page {
+  readonly records: ReadonlyArray<BackupRecord>
+  readonly end: Key
+  readonly version: Version
+}
+
+/** The records so far give all keys before `from` as of `version`. `page` was read, but its changes have not all come. */
+interface Position {
+  readonly from: Key
+  readonly version: Version
+  readonly page?: Page | undefined
+}
+
+/** Returns a function that reads the page at a position. */
+const pageReader = (backend: Backend["Service"]) => {
+  let limit = 16
+  const read = (position: Position): Effect.Effect<Page, StoreError> =>
+    Effect.matchEffect(backend.read({ keys: [], ranges: [{ start: position.from, end: allKeys.end, limit }] }), {
+      onFailure: (error) => {
+        if (!isTooLarge(error) || limit === 1) return Effect.fail(error)
+        limit = Math.ceil(limit / 4)
+        return read(position)
+      },
+      onSuccess: ({ ranges, version }) => {
+        // A server with local reads may be behind the change stream. Its page would lack changes that are forgotten.
+        if (version < position.version) return Effect.andThen(Effect.yieldNow, read(position))
+        const records = ranges[0]!.map(({ cell, key }) => ({ key, value: cell.value }))
+        const end = records.length < limit ? allKeys.end : successor(records.at(-1)!.key)
+        const bytes = records.reduce((sum, record) => sum + bytesOf(record), 1)
+        limit = Math.min(maxPageCells, 2 * limit, Math.ceil((limit * pageBytes) / bytes))
+        return Effect.succeed({ records, end, version })
+      }
+    })
+  return read
+}
+
+/** Streams the frames of a backup. A user who may not read all keys gets `Denied` before the first one. */
+export const copyStore = (backend: Backend["Service"]): Stream.Stream<Frame, StoreError> =>
+  Stream.unwrap(
+    Effect.gen(function* () {
+      const first = yield* backend.read({ keys: [restoreMarker], ranges: [{ ...allKeys, limit: 1 }] })
+      if (first.cells[0] !== undefined) return yield* restoreNotComplete()
+      const buffer = new ChangeBuffer(first.version)
+      yield* Effect.forkScoped(buffer.follow(backend), { startImmediately: true })
+      const readPage = pageReader(backend)
+      const step = Effect.fnUntraced(function* (position: Position) {
+        const page = position.page ?? (yield* readPage(position))
+        yield* buffer.waitFor(page.version)
+        const hasCaughtUp = buffer.version >= page.version
+        const from = hasCaughtUp ? page.end : position.from
+        const { records, version } = buffer.take(from)
+        const frames: Array<Frame> = [
+          { _tag: "Records", records: hasCaughtUp ? [...page.records, ...records] : records }
+        ]
+        if (from === allKeys.end) frames.push({ _tag: "End", version, takenMillis: yield* Clock.currentTimeMillis })
+        const next: Position = { from, version, page: hasCaughtUp ? undefined : page }
+        return [frames, from === allKeys.end ? Option.none() : Option.some(next)] as const
+      })
+      return Stream.paginate<Position, Frame, StoreError>({ from: allKeys.start, version: first.version }, step)
+    })
+  )

@@ -1,0 +1,89 @@
+/** Lists the processes that have a session in a store, and the locks that they hold or wait for. */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as modeOps from "../../coordination/internal/modeOps.ts"
+import { type Part, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { treePrefix } from "../../core/locks/LockCells.ts"
+import * as Cells from "../../core/sessions/SessionCells.ts"
+import * as lockOps from "../../locks/internal/lockOps.ts"
+import { checkAction } from "../../sessions/cleanup.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import { Store } from "../../transaction/Store.ts"
+
+export interface Process {
+  readonly session: string
+  /** Its `Sessions.Owner`, if it has one. */
+  readonly name: string | undefined
+  readonly leaseMillis: number | undefined
+}
+
+/** Returns all sessions. Reads one cell for each, as every process does four times in a lease. */
+export const sessions: Effect.Effect<ReadonlyArray<Process>, StoreError, Store> = Operation.make(
+  Store,
+  "inspect.sessions",
+  (tx) =>
+    tx.peek(Cells.rangeOf(Cells.prefixes.exists, undefined)).flatMap(({ key, value }) => {
+      const session = Cells.trySidOf(key, Cells.prefixes.exists)
+      const name = Cells.existsOf(value)?.name
+      return session === undefined ? [] : [{ session, name, leaseMillis: Cells.leaseOf(value) }]
+    })
+)
+
+/** Returns the number of the last heartbeat of each session. Reads one cell for each. */
+export const heartbeats: Effect.Effect<ReadonlyMap<string, number>, StoreError, Store> = Operation.make(
+  Store,
+  "inspect.heartbeats",
+  (tx) =>
+    new Map(
+      tx.peek(Cells.rangeOf(Cells.prefixes.heartbeat, undefined)).flatMap(({ key, value }) => {
+        const session = Cells.trySidOf(key, Cells.prefixes.heartbeat)
+        return session === undefined ? [] : [[session, Cells.heartbeatOf(value)] as const]
+      })
+    )
+)
+
+/** Returns the first `limit` things that a session must release when it ends. */
+export const holdingsOf = (
+  session: string,
+  limit: number
+): Effect.Effect<ReadonlyArray<Cells.CleanupAction>, StoreError, Store> =>
+  Operation.make(Store, "inspect.holdings", (tx) => {
+    const start = Cells.cleanupPrefix(session)
+    return tx.peek({ start, end: prefixEnd(start), limit }).flatMap(({ value }) => checkAction(value)?.action ?? [])
+  })
+
+export interface LockRequest {
+  /** Whether `tree` is a tree of locks. Otherwise it is `semaphore` or `lock with modes`, and `path` has its name. */
+  readonly isTree: boolean
+  readonly tree: string
+  readonly path: ReadonlyArray<Part>
+  readonly mode: string
+  readonly owner: string
+  readonly state: "holds" | "waits"
+  readonly stamp: number
+  /** When it was made, by the clock of its process. */
+  readonly since: number | undefined
+}
+
+/** Returns the requests of all trees of locks, then those for semaphores and locks with modes. Reads each of them. */
+export const lockRequests: Effect.Effect<ReadonlyArray<LockRequest>, StoreError, Store> = Operation.make(
+  Store,
+  "inspect.locks",
+  (tx) => [
+    ...lockOps
+      .names(tx)
+      .flatMap((tree) => lockOps.list(tx, treePrefix(tree)).map((request) => ({ ...request, isTree: true, tree }))),
+    ...modeOps.listAll(tx).map(({ granted, kind, mode, name, owner, since, stamp, weight }): LockRequest => ({
+      isTree: false,
+      tree: kind,
+      path: [name],
+      mode: weight === 1 ? mode : `${weight} × ${mode}`,
+      owner,
+      state: granted ? "holds" : "waits",
+      // The last part of a request's key is a stamp.
+      stamp: (decodePart(stamp, 0).part as Stamp).version,
+      since
+    }))
+  ]
+)

@@ -1,0 +1,94 @@
+/** Reads the newest messages of a topic, and how far its subscriptions are behind. It moves no reader. */
+import * as Effect from "effect/Effect"
+import * as Order from "effect/Order"
+import type * as Result from "effect/Result"
+import type { StoreError } from "../../backend/StoreError.ts"
+import * as Description from "../../collections/base/Description.ts"
+import { liveItems } from "../../collections/base/Items.ts"
+import { readPage } from "../../collections/map/pages.ts"
+import { inSmallSteps } from "../../transaction/scan.ts"
+import { cursorOf, publishedMillisOf, subscriptionPrefixOf } from "../../collections/topic/Cursor.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import { prefixEnd, successor } from "../../core/keys/Key.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import type { Store } from "../../transaction/Store.ts"
+
+export interface Messages {
+  readonly messages: ReadonlyArray<{
+    readonly publishedMillis: number | undefined
+    readonly value: Result.Result<unknown, StoreError>
+  }>
+  readonly next: string | undefined
+}
+
+/** Returns a page of messages, the newest first. `cursor` is `next` of the page before. Reads `limit` + 1 messages. */
+export const newest = (
+  topic: object,
+  limit: number,
+  cursor: string | undefined
+): Effect.Effect<Messages, StoreError, Store> => {
+  const { base } = Description.of(topic)!
+  const { items, name } = base
+  return inSmallSteps(limit, (most) =>
+    base.operation("newest", (tx) => {
+      const read = (range: Range) => liveItems(base, tx, range)
+      const range = { start: items, end: prefixEnd(items), limit: most(), reverse: true }
+      const { entries, next } = readPage({ label: `topic ${JSON.stringify(name)}`, prefix: items, read }, range, cursor)
+      const messages = entries.map(({ key, value }) => ({
+        publishedMillis: publishedMillisOf(key.slice(items.length)),
+        value: base.tryDecode(tx, value, key)
+      }))
+      return { messages, next }
+    })
+  )
+}
+
+export interface Lag {
+  readonly subscription: string
+  /** Messages that it has not read, as far as they were counted. */
+  readonly unread: number
+  /** Whether there may be more than were counted. */
+  readonly hasMore: boolean
+  /** When the oldest of them was published. */
+  readonly oldestMillis: number | undefined
+}
+
+/**
+ * Returns the lag of the `maxSubscriptions` that are farthest behind, by name. Reads one cell for each subscription, and up
+ * to `maxUnread` messages for each that it returns.
+ */
+export const lags = (
+  topic: object,
+  maxSubscriptions: number,
+  maxUnread: number
+): Effect.Effect<ReadonlyArray<Lag>, StoreError, Store> => {
+  const { base } = Description.of(topic)!
+  const { items } = base
+  const prefix = subscriptionPrefixOf(base.index)
+  const subscriptions = base.operation("lag", (tx) => {
+    const all = tx
+      .peek({ start: prefix, end: prefixEnd(prefix) })
+      .map(({ key, value }) => ({ key, cursor: cursorOf(value) }))
+    const farthest = new Set(all.toSorted((a, b) => Order.String(a.cursor, b.cursor)).slice(0, maxSubscriptions))
+    return all.filter((each) => farthest.has(each))
+  })
+  return Effect.flatMap(subscriptions, (found) =>
+    Effect.forEach(
+      found,
+      ({ cursor, key }) =>
+        inSmallSteps(maxUnread, (limit) =>
+          base.operation("lag", (tx): Lag => {
+            const start = successor(items + cursor)
+            const unread = liveItems(base, tx, { start, end: prefixEnd(items), limit: limit() })
+            return {
+              subscription: String(decodePart(key, prefix.length).part),
+              unread: unread.length,
+              hasMore: unread.length === limit(),
+              oldestMillis: unread[0] && publishedMillisOf(unread[0].key.slice(items.length))
+            }
+          })
+        ),
+      { concurrency: 16 }
+    )
+  )
+}

@@ -1,0 +1,225 @@
+/**
+ * Changes the collections of a store that is in use: rewrites old values, drops collections, and checks whether a
+ * process fits a store.
+ *
+ * A value reads back as it was written, or as a migration says, or the read fails with a typed error.
+ *
+ * A new optional field takes one deploy, and nothing from this module. An older version reads such a value without the
+ * field, and can overwrite or remove it. If it writes the value back unchanged, under any key of that collection, the
+ * field stays. An update that would lose the field fails with `Undecodable`: `modify` and its like, `compareAndSet`, and
+ * a `set` of a key that the same transaction has read. A `set` in another transaction is an overwrite.
+ *
+ * For any other change of a Schema:
+ * 1. Give the collection a `migration`, and deploy. Old values are converted when they are read.
+ * 2. When no old process runs any more, call `migrate`.
+ * 3. Delete the migration from the code.
+ */
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import { Store } from "../../transaction/Store.ts"
+import { Collection } from "../../collections/base/Collection.ts"
+import * as Description from "../../collections/base/Description.ts"
+import { dropInSteps, type DropProgress } from "./drop.ts"
+import { type MigrateProgress, Rewriter } from "./rewrite.ts"
+import { mismatchOf } from "../../schema/Comparison.ts"
+
+export type { DropProgress } from "./drop.ts"
+export type { MigrateProgress } from "./rewrite.ts"
+export { migration, type Migration, migrationBack } from "../../schema/Migration.ts"
+
+/** Any collection, or a tuple space in a store. */
+interface Named {
+  readonly name: string
+}
+
+const invalid = (message: string) => Effect.fail(storeError(new InvalidInput({ message })))
+
+const baseOf = (collection: Named): Effect.Effect<Collection<any>, StoreError> => {
+  // Data structures of other packages, such as tuple spaces, have no description.
+  const base = Description.of(collection)?.base ?? ("base" in collection ? collection.base : undefined)
+  return base instanceof Collection
+    ? Effect.succeed(base)
+    : invalid(`${JSON.stringify(collection.name)} is no collection in a store. Nothing was done`)
+}
+
+const outsideTransactions = (what: string): Effect.Effect<void, StoreError> =>
+  Effect.withFiber((fiber) =>
+    attemptOf(fiber) === undefined
+      ? Effect.void
+      : invalid(`Migrations.${what} runs transactions of its own. Nothing was done. Call it outside a transaction`)
+  )
+
+export interface MigrateOptions<E, R> {
+  /** Runs after each step, so up to hundreds of times in a second. */
+  readonly onProgress?: ((progress: MigrateProgress) => Effect.Effect<unknown, E, R>) | undefined
+  /** Most values in one transaction. Default 256. More finish sooner, and make other writers wait longer. */
+  readonly valuesPerStep?: number | undefined
+}
+
+/**
+ * Rewrites every old value of a collection under its current Schema. When it succeeds, you can delete the collection's
+ * migrations from the code. Returns how many values it has rewritten.
+ *
+ * It covers every kind of collection, also items being processed, dead letters and jobs. Keys, order, expiry times,
+ * and delivery counts stay as they are. A rewritten value gets a new version, and `changes` reports it as
+ * `Updated`. Values of a newer version of the application stay, unless you have a migration from its Schema.
+ *
+ * It first builds the new and changed indexes of a map, also if there is no migration, and logs that progress. At the
+ * end it drops the indexes that were built for the old Schema.
+ *
+ * Other processes go on meanwhile, and no write of theirs is lost. After each step it pauses three times as long as the
+ * step took, and it loses every conflict. You can interrupt it, kill it, or run it in several processes. The next call skips
+ * what is done.
+ *
+ * **Stop processes with the old Schema first.** Weft does not stop them from writing. If one writes after the end and
+ * the migration is gone, reading that value fails with `Undecodable`, and a process that starts then can't open the
+ * collection (`SchemaMismatch`). Put the migration back and call `migrate` again.
+ *
+ * Errors, after which you keep the migrations and call it again:
+ * - `SchemaMismatch`: a migration is missing or does not match, or an index needs a new `version`. No value was written.
+ * - `Undecodable`: some values can't be converted. The error names them. It tries the others, up to 100 failures.
+ * - `Unavailable`: old values keep appearing, or the store can't be reached.
+ * - `InvalidInput`: it was called inside a transaction.
+ *
+ * - Conflicts: writers of the values of a step. The step gives way to them.
+ * - Cost: reads the collection twice, and writes each old value once.
+ */
+export const migrate = <C extends Named, E = never, R = never>(
+  collection: C,
+  options?: MigrateOptions<E, R>
+): Effect.Effect<MigrateProgress, StoreError | E, Description.ServicesOf<C> | R> =>
+  Effect.gen(function* () {
+    const { onProgress = () => Effect.void, valuesPerStep = 256 } = options ?? {}
+    yield* outsideTransactions("migrate")
+    if (!Number.isInteger(valuesPerStep) || valuesPerStep < 1) {
+      return yield* invalid(`valuesPerStep must be a whole number from 1 on, not ${valuesPerStep}. Nothing was done`)
+    }
+    const base = yield* baseOf(collection)
+    const indexes = Description.of(collection)?.indexUpkeep
+    if (indexes !== undefined) yield* indexes.complete
+    const done = yield* new Rewriter<E, R>(base, valuesPerStep, onProgress).run
+    if (indexes !== undefined) yield* indexes.dropMigrated
+    return done
+  })
+
+export interface DropOptions<E, R, Id> {
+  /** Runs after each step. */
+  readonly onProgress?: ((progress: DropProgress) => Effect.Effect<unknown, E, R>) | undefined
+  /** The store of a collection that you give by its name. Default: `Store`. */
+  readonly store?: StoreKey<Id> | undefined
+}
+
+/**
+ * Removes a collection permanently: its values, indexes, counters and subscriptions. Afterwards `Catalog` does not list
+ * it, and its name is free for any kind and Schema. A name is enough, so you need not keep the collection's code.
+ * `existed` is `false` if there was nothing to drop.
+ *
+ * It removes 512 cells in each transaction. Until the end, opening the collection fails with `SchemaMismatch`. If it is
+ * interrupted or killed, call it again. A few bytes remain for each Schema, so that its number is never used again.
+ *
+ * **Stop other processes that use the collection first.** One that has it open can still write and remove entries, also
+ * those of a new collection with that name. Its values are never misread: if they don't fit the new collection, reading
+ * them fails with `Undecodable`. It fails with `SchemaMismatch` once it meets a value that does not fit its own Schema.
+ *
+ * Fails with `InvalidInput` inside a transaction.
+ *
+ * - Conflicts: writers of the cells that a step removes.
+ * - Cost: reads and deletes every cell of the collection.
+ */
+export const drop = <C extends Named | string, E = never, R = never, Id = Store>(
+  collection: C,
+  options?: DropOptions<E, R, Id>
+): Effect.Effect<
+  DropProgress & { readonly existed: boolean },
+  StoreError | E,
+  (C extends string ? Id : Description.ServicesOf<C>) | R
+> =>
+  Effect.gen(function* () {
+    yield* outsideTransactions("drop")
+    const { name, store } =
+      typeof collection === "string" ? { name: collection, store: options?.store ?? Store } : yield* baseOf(collection)
+    if (name === "" || !name.isWellFormed()) {
+      return yield* invalid(`${JSON.stringify(name)} can't be the name of a collection. Nothing was done`)
+    }
+    return yield* dropInSteps<E, R>(store, name, options?.onProgress ?? (() => Effect.void))
+  })
+
+/** A difference between an application and a store. */
+export interface Mismatch {
+  readonly collection: string
+  /**
+   * `error`: operations would fail with `SchemaMismatch`. `warning`: the collection works, but single values may be
+   * unreadable, as after a rollback, or a migration matches nothing, or an index is not built yet or has duplicates.
+   */
+  readonly severity: "error" | "warning"
+  /** What differs, and what to do. */
+  readonly message: string
+}
+
+const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
+  const { name, registration } = yield* baseOf(collection)
+  const { mismatches, unusedMigrations, warnings } = yield* registration.inspect()
+  // A map that can't be opened can't look at its indexes.
+  const indexUpkeep = mismatches.length === 0 ? Description.of(collection)?.indexUpkeep : undefined
+  const indexProblems = indexUpkeep === undefined ? [] : yield* indexUpkeep.problems
+  return [
+    ...mismatches.map(({ reason }): Mismatch => ({ collection: name, severity: "error", message: reason.message })),
+    ...[...warnings, ...unusedMigrations].map((message): Mismatch => ({
+      collection: name,
+      severity: "warning",
+      message
+    })),
+    ...indexProblems.map(({ kind, message }): Mismatch => ({
+      collection: name,
+      severity: kind === "changed" ? "error" : "warning",
+      message
+    }))
+  ]
+})
+
+/**
+ * Compares collections and their indexes with their store, and returns every mismatch. The list is empty if the
+ * application can read all that is stored. Use it in CI, against the store of production or a copy of it.
+ *
+ * It only reads, so the right to read these collections is enough.
+ *
+ * - Errors: `Unavailable`, `Overloaded` or `Denied` if the store does not answer or refuses. A mismatch is no error.
+ * - Conflicts: none for others, because it only reads.
+ * - Cost: one read for each collection, and a few for each index. If you have deleted a migration without `migrate`, it
+ *   also reads the collection up to its first old value.
+ */
+export const check = <const C extends ReadonlyArray<Named>>(
+  collections: C
+): Effect.Effect<ReadonlyArray<Mismatch>, StoreError, Description.ServicesOf<C[number]>> =>
+  Effect.map(
+    Effect.andThen(outsideTransactions("check"), Effect.forEach(collections, mismatchesOf, { concurrency: 8 })),
+    (found) => found.flat()
+  )
+
+/**
+ * A Layer that runs `check` when your application starts. It logs the warnings. If there are errors, it fails with one
+ * `SchemaMismatch` that lists them all, so a bad deploy ends before its first request.
+ *
+ * ```ts
+ * const Data = Migrations.layerCheck([users, orders]).pipe(Layer.provideMerge(Store.layer(backend)))
+ * ```
+ *
+ * - Cost: as `check`.
+ */
+export const layerCheck = <const C extends ReadonlyArray<Named>>(
+  collections: C
+): Layer.Layer<never, StoreError, Description.ServicesOf<C[number]>> =>
+  Layer.effectDiscard(
+    Effect.gen(function* () {
+      const found = yield* check(collections)
+      for (const { message, severity } of found) if (severity === "warning") yield* Effect.logWarning(message)
+      const errors = found.filter(({ severity }) => severity === "error")
+      if (errors.length === 0) return
+      const names = [...new Set(errors.map(({ collection }) => collection))]
+      const heading = `This process does not fit its store, in ${names.map((name) => JSON.stringify(name)).join(", ")}.`
+      return yield* mismatchOf(names[0]!, [heading, ...errors.map(({ message }) => message)].join("\n\n"))
+    })
+  )

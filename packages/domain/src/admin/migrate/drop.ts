@@ -1,0 +1,76 @@
+/**
+ * Removes all cells of a collection, in steps. The first step marks the collection, so that no process opens what is
+ * left of it. The last one marks its schemas as dropped. Their numbers stay taken, because a running process may still
+ * write under them, and the next collection of this name must not take such a value for one of its own.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { generationsKey } from "../../core/commits/Generations.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import { encode } from "../../core/keys/KeyCodec.ts"
+import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallSteps } from "../../transaction/scan.ts"
+import { noHistory, readStored, writeHistory } from "../../schema/SchemaRecords.ts"
+import { thenPause } from "./rewrite.ts"
+import { keysOf } from "../../schema/valueCells.ts"
+
+/** How far `drop` is. */
+export interface DropProgress {
+  readonly collection: string
+  /** Cells that this call has removed: values, index cells and counters. */
+  readonly removed: number
+}
+
+/** Most cells that one transaction removes. */
+const cellsPerStep = 512
+
+/** Marks the collection. Returns `false` if there is nothing to drop. */
+const begin = (tx: TxView, name: string): boolean => {
+  const { history, records } = readStored(tx, name)
+  if (history.isDropping) return true
+  if (records.length === history.dropped.length && tx.range({ ...keysOf(name), limit: 1 }).length === 0) return false
+  writeHistory(tx, name, { ...history, isDropping: true })
+  // Index cells go before their entries. A process that has the map open must not trust what is left of them.
+  tx.delete(generationsKey(encode([name, null])))
+  return true
+}
+
+/** Removes cells from `start` on. `next`: where to go on, or `undefined` if the drop has ended. */
+const step = (tx: TxView, name: string, start: Key, limit: number) => {
+  const { history, records } = readStored(tx, name)
+  // Another process has finished the drop. What is there now belongs to a new collection.
+  if (!history.isDropping) return { count: 0, next: undefined }
+  const all = keysOf(name)
+  const items = tx.range({ start, end: all.end, limit })
+  for (const { key } of items) tx.delete(key)
+  if (items.length === limit) return { count: limit, next: successor(items.at(-1)!.key) }
+  // A process that has the collection open may have written behind the position.
+  if (start !== all.start) return { count: items.length, next: all.start }
+  writeHistory(tx, name, { ...noHistory, dropped: records.map(({ number }) => number) })
+  return { count: items.length, next: undefined }
+}
+
+export const dropInSteps = <E, R>(
+  store: StoreKey<any>,
+  name: string,
+  onProgress: (progress: DropProgress) => Effect.Effect<unknown, E, R>
+): Effect.Effect<DropProgress & { readonly existed: boolean }, StoreError | E, any> =>
+  Effect.gen(function* () {
+    const { engine }: StoreShape = yield* store
+    const operation = <A>(run: (tx: TxView) => A) => Operation.make(store, `${name}.drop`, run)
+    const existed = yield* operation((tx) => begin(tx, name))
+    // The handles of this process open the collection again, which fails until the drop has ended.
+    if (existed) engine.forgetOpened()
+    let removed = 0
+    let start: Key | undefined = existed ? keysOf(name).start : undefined
+    const nextStep = inSmallSteps(cellsPerStep, (limit) => operation((tx) => step(tx, name, start!, limit())))
+    while (start !== undefined) {
+      const { count, next } = yield* thenPause(nextStep)
+      removed += count
+      start = next
+      yield* onProgress({ collection: name, removed })
+    }
+    return { collection: name, removed, existed }
+  })

@@ -1,0 +1,232 @@
+/**
+ * Rewrites the old values of a collection while other processes use it.
+ *
+ * It keeps no state in the store: a value's schema number says whether it is done. It looks for the first old value,
+ * and rewrites all from there to the end. Values can move behind that position, as an item does that returns to its
+ * queue. So it looks again, until the whole collection has no old value at one version. Then it retires the old schemas.
+ */
+import * as Clock from "effect/Clock"
+import * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import { make as storeError, type StoreError, Unavailable, Undecodable } from "../../backend/StoreError.ts"
+import type { Entry } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { format } from "../../core/keys/KeyDecode.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import * as RetryPolicy from "../../transaction/RetryPolicy.ts"
+import type { Opening } from "../../transaction/run/OperationSpec.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { transactWith } from "../../transaction/Tx.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import { scan } from "../../transaction/scan.ts"
+import { readStored, writeHistory } from "../../schema/SchemaRecords.ts"
+import { keysOf, numberOf, readPage } from "../../schema/valueCells.ts"
+
+/** How far `migrate` is. The numbers count this call only. */
+export interface MigrateProgress {
+  readonly collection: string
+  /** Values that were rewritten. */
+  readonly rewritten: number
+  /** Values that were read. Each pass over the collection counts them again. */
+  readonly scanned: number
+}
+
+/** Passes over the collection before `migrate` concludes that an old process still writes. */
+const maxPasses = 8
+
+/** Values that may fail before `migrate` stops. */
+const maxFailures = 100
+
+/** What one value can fail with. Any other error ends `migrate` at once. */
+const valueErrors: ReadonlyArray<string> = ["Undecodable", "InvalidInput", "LimitExceeded", "NotUnique"]
+
+/** One attempt, so a step never gets priority over the writers that it conflicts with. */
+const oneAttempt = { retry: RetryPolicy.times(0), escalate: false } as const
+
+/**
+ * The pause after a step, as a multiple of the time that the step took. A step takes longer on a busy store, because it
+ * waits for the other writers. So it delays only few of their commits.
+ */
+const pauseFactor = 3n
+
+/** Runs a step, then leaves the store to others. */
+export const thenPause = <A, E, R>(step: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.gen(function* () {
+    const start = yield* Clock.currentTimeNanos
+    const result = yield* step
+    const nanos = (yield* Clock.currentTimeNanos) - start
+    yield* nanos > 0n ? Effect.sleep(Duration.nanos(pauseFactor * nanos)) : Effect.yieldNow
+    return result
+  })
+
+/** One call of `migrate`. */
+export class Rewriter<E, R> {
+  readonly #base: Collection<any>
+  readonly #opening: Opening<any>
+  readonly #valuesPerStep: number
+  readonly #onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
+  /** Whether the values of a schema number are to be rewritten. */
+  readonly #isOld = new Map<number, boolean>([[0, false]])
+  readonly #failures = new Map<Key, StoreError>()
+  #rewritten = 0
+  #scanned = 0
+
+  constructor(
+    base: Collection<any>,
+    valuesPerStep: number,
+    onProgress: (progress: MigrateProgress) => Effect.Effect<unknown, E, R>
+  ) {
+    this.#base = base
+    this.#opening = base.registration.openingToMigrate()
+    this.#valuesPerStep = valuesPerStep
+    this.#onProgress = onProgress
+  }
+
+  get #progress(): MigrateProgress {
+    return { collection: this.#base.name, rewritten: this.#rewritten, scanned: this.#scanned }
+  }
+
+  #operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
+    // The indexes of a map have an opening of their own, which must come before any write.
+    const { opening, registration } = this.#base
+    return this.#base.operation("migrate", run, opening === registration ? this.#opening : opening)
+  }
+
+  get run(): Effect.Effect<MigrateProgress, StoreError | E, any> {
+    return Effect.gen({ self: this }, function* () {
+      yield* this.#opening.open
+      const retiring = yield* this.#operation((tx) => this.#begin(tx))
+      if (retiring === undefined) return this.#progress
+      for (let pass = 1; ; pass++) {
+        const first = yield* this.#findFirstOld
+        if (Option.isNone(first)) break
+        if (pass > maxPasses) return yield* stillWritten(this.#base.name, first.value)
+        yield* this.#rewriteFrom(first.value)
+        if (this.#failures.size > 0) return yield* this.#failed()
+      }
+      yield* this.#operation((tx) => {
+        const { history } = readStored(tx, this.#base.name)
+        const retired = [...new Set([...history.retired, ...retiring])]
+        if (retired.length > history.retired.length) writeHistory(tx, this.#base.name, { ...history, retired })
+      })
+      return this.#progress
+    })
+  }
+
+  /**
+   * Returns the schemas to retire, or `undefined` if there can be no old values. One that is retired now is not among
+   * them. If it is in use again at the end, an old process has started meanwhile.
+   */
+  #begin(tx: TxView): ReadonlyArray<number> | undefined {
+    const { history, records } = readStored(tx, this.#base.name)
+    const others = records.filter(
+      ({ number, text }) => text !== this.#base.registration.text && this.#isOldSchema(tx, number)
+    )
+    if (others.length === 0) return undefined
+    const numbers = others.map(({ number }) => number).filter((number) => !history.dropped.includes(number))
+    if (numbers.length > 0) this.#base.registerSchema(tx)
+    return numbers.filter((number) => !history.retired.includes(number))
+  }
+
+  /**
+   * Whether the values of a schema are old. Those of a newer version of the application are not, unless there is a
+   * migration back.
+   */
+  #isOldSchema(tx: TxView, number: number): boolean {
+    const reading = this.#base.readingOf(tx, number)
+    return reading?.how !== "newer" && !(reading?.how === "refuse" && reading.isNewer)
+  }
+
+  /** Returns the keys of the old values among some cells. */
+  #oldAmong(entries: ReadonlyArray<Entry>): Effect.Effect<ReadonlyArray<Key>, StoreError | E, any> {
+    return Effect.gen({ self: this }, function* () {
+      for (const number of new Set(entries.map(numberOf))) {
+        if (this.#isOld.has(number)) continue
+        const isOld = this.#operation((tx) => number !== this.#base.registerSchema(tx) && this.#isOldSchema(tx, number))
+        this.#isOld.set(number, yield* isOld)
+      }
+      this.#scanned += entries.filter((entry) => numberOf(entry) !== 0).length
+      yield* this.#onProgress(this.#progress)
+      return entries.filter((entry) => this.#isOld.get(numberOf(entry))).map(({ key }) => key)
+    })
+  }
+
+  /** Reads the collection as of one version, up to its first old value. */
+  get #findFirstOld(): Effect.Effect<Option.Option<Key>, StoreError | E, any> {
+    return Effect.flatMap(this.#base.store, ({ engine }: StoreShape) =>
+      scan(engine.backend, [keysOf(this.#base.name)]).pipe(
+        Stream.mapEffect(({ entries }) => Effect.tap(this.#oldAmong(entries), Effect.yieldNow)),
+        Stream.flattenIterable,
+        Stream.runHead
+      )
+    )
+  }
+
+  #rewriteFrom(first: Key): Effect.Effect<void, StoreError | E, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { end } = keysOf(this.#base.name)
+      for (let start: Key | undefined = first; start !== undefined;) {
+        const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(this.#base.store, { start, end })
+        const keys = yield* this.#oldAmong(page.entries)
+        for (let i = 0; i < keys.length; i += this.#valuesPerStep) {
+          yield* this.#rewrite(keys.slice(i, i + this.#valuesPerStep))
+          yield* this.#onProgress(this.#progress)
+        }
+        start = page.next
+      }
+    })
+  }
+
+  /** Rewrites some values in one transaction. After a conflict or an error, tries each half of them. */
+  #rewrite(keys: ReadonlyArray<Key>): Effect.Effect<void, StoreError, any> {
+    const step = transactWith(
+      this.#operation((tx) => this.#step(tx, keys)),
+      { ...oneAttempt, store: this.#base.store }
+    )
+    return Effect.matchEffect(thenPause(step), {
+      onSuccess: (count) => Effect.sync(() => void (this.#rewritten += count)),
+      onFailure: (error) => {
+        if (error._tag === "StoreError" && !valueErrors.includes(error.reason._tag)) return Effect.fail(error)
+        const half = Math.ceil(keys.length / 2)
+        if (keys.length > 1) return Effect.andThen(this.#rewrite(keys.slice(0, half)), this.#rewrite(keys.slice(half)))
+        // Whoever won has probably written the value anew. If not, the next pass finds it.
+        if (error._tag !== "StoreError") return Effect.void
+        this.#failures.set(keys[0]!, error)
+        return this.#failures.size < maxFailures ? Effect.void : Effect.fail(this.#failed())
+      }
+    })
+  }
+
+  /** Reads single keys, not their range, so it does not conflict with new entries between them. */
+  #step(tx: TxView, keys: ReadonlyArray<Key>): number {
+    tx.prefetch(keys, [])
+    const old = keys.flatMap((key) => {
+      const value = tx.get(key)
+      return value !== undefined && this.#isOld.get(schemaNumberOf(value.bytes)) === true ? [{ key, value }] : []
+    })
+    if (old.length > 0) this.#base.prepareRewrite(tx, old)()
+    return old.length
+  }
+
+  #failed(): StoreError {
+    const [key, { reason }] = [...this.#failures][0]!
+    const keys = [...this.#failures.keys()].slice(0, 10).map((each) => format(each))
+    const count = this.#failures.size < maxFailures ? String(this.#failures.size) : `${maxFailures} or more`
+    const message =
+      `The migration of ${JSON.stringify(this.#base.name)} is not finished: ${count} of its values could not be rewritten, first ${keys.join(", ")}. ` +
+      `They are unchanged. Correct the migration, or overwrite or remove them, and run it again. The first error was ${reason._tag}: ${reason.message}`
+    return storeError(new Undecodable({ message, key: format(key) }))
+  }
+}
+
+const stillWritten = (name: string, key: Key): StoreError =>
+  storeError(
+    new Unavailable({
+      message:
+        `The migration of ${JSON.stringify(name)} is not finished: after ${maxPasses} passes there are old values again, such as ${format(key)}. ` +
+        "No data is lost. A process with the old Schema probably still writes. Stop it, and run the migration again"
+    })
+  )

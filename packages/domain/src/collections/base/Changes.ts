@@ -1,0 +1,375 @@
+/**
+ * Streams the changes of a collection in commit order. Each has the old value, the new value and a version, from which
+ * a stream can resume. If the store has forgotten some commits, the stream emits a `Gap`. Then read the collection
+ * again and continue.
+ */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
+import * as Stream from "effect/Stream"
+import { type Collection, tryRead } from "./Collection.ts"
+import type { Change as StoreChange, CommitId, CommitRecord, KeyChange } from "../../core/commits/Commit.ts"
+import { expiryOf, isExpired } from "../../core/values/ValueMetadata.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { toCounter, type Value } from "../../core/values/Value.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import { startOf } from "../../transaction/engine/ChangeFeed.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
+import { type Page, scan } from "../../transaction/scan.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+
+/** A position in a change stream, from which it can resume. Every change has one. */
+export interface Position {
+  readonly version: Version
+  readonly index: number
+  /** With it, the stream notices a store that has given the same version to another commit, and emits a `Gap`. */
+  readonly origin?: CommitId | undefined
+}
+
+export interface Options {
+  /**
+   * Starts after this version, or after this change. Default: from now on. To resume later, keep the `version`, `index` and
+   * `origin` of the last change that you handled. The `version` alone would skip other changes of the same commit.
+   */
+  readonly from?: Version | Position | undefined
+}
+
+interface Base<out K> {
+  readonly key: K
+  /** Version of the commit. */
+  readonly version: Version
+  /** Its position among the changes of this commit, from 0. */
+  readonly index: number
+  /** Id of the commit. */
+  readonly origin: CommitId
+  /** Whether this process's store made the commit. */
+  readonly isLocal: boolean
+  /** Wall clock of the writer, in milliseconds since 1970. For information only. */
+  readonly atMillis: number
+}
+
+export interface Added<out K, out V> extends Base<K> {
+  readonly _tag: "Added"
+  readonly value: V
+}
+
+export interface Updated<out K, out V> extends Base<K> {
+  readonly _tag: "Updated"
+  readonly value: V
+  readonly oldValue: V
+}
+
+export interface Deleted<out K, out V> extends Base<K> {
+  readonly _tag: "Deleted"
+  readonly oldValue: V
+}
+
+/** The item was removed because its time to live has passed. */
+export interface Evicted<out K, out V> extends Base<K> {
+  readonly _tag: "Evicted"
+  readonly oldValue: V
+}
+
+/**
+ * The changes between the two versions are unknown. Read the collection again at `to` or later. The reason is one of:
+ * - `trimmed`: the store no longer keeps them.
+ * - `overrun`: the stream was too slow, so the store no longer keeps them.
+ * - `epoch`: the store may have lost commits, or the position is of another store.
+ */
+export interface Gap {
+  readonly _tag: "Gap"
+  readonly from: Version
+  readonly to: Version
+  readonly reason: "trimmed" | "epoch" | "overrun"
+}
+
+/** An entry that this process cannot read. Perhaps a newer version of the application wrote it. */
+export interface UnreadableEntry<out K> {
+  /** `undefined` if the process cannot read the key either. The error contains it as text. */
+  readonly key: K | undefined
+  readonly error: StoreError
+}
+
+/** This process cannot read the key, the old value or the new value. The stream continues. */
+export interface Unreadable<out K> extends Omit<Base<K>, "key">, UnreadableEntry<K> {
+  readonly _tag: "Unreadable"
+  /** Whether there is a value now. */
+  readonly isPresent: boolean
+}
+
+export type Change<K, V> = Added<K, V> | Updated<K, V> | Deleted<K, V> | Evicted<K, V> | Unreadable<K> | Gap
+
+/** The whole content at one version. The changes after it follow. */
+export interface Snapshot<out K, out V> {
+  readonly _tag: "Snapshot"
+  readonly version: Version
+  /** In key order. */
+  readonly entries: ReadonlyArray<readonly [K, V]>
+  /** Entries that are there too, but that this process cannot read. Usually empty. */
+  readonly unreadable: ReadonlyArray<UnreadableEntry<K>>
+}
+
+/** What `follow` emits. */
+export type Followed<K, V> = Snapshot<K, V> | Exclude<Change<K, V>, Gap>
+
+type Net<C> = C extends unknown ? Omit<C, "index" | "origin" | "isLocal" | "atMillis"> : never
+
+/** How an entry at `version` differs from what the stream has told before. It may sum up several commits. */
+export type Difference<K, V> = Net<Added<K, V> | Updated<K, V> | Deleted<K, V> | Unreadable<K>>
+
+/** The keys whose changes are streamed, and how to decode them. */
+interface Source<K, V> {
+  readonly start: Key
+  readonly end: Key
+  readonly keyOf: (key: Key) => K
+  readonly valueOf: (tx: TxView, value: Value, key: Key) => V
+}
+
+/** The source for values that were read at `version`. A slow reader decodes them long after that. */
+const sourceAt = <K, V>(base: Collection<any>, source: Source<K, V>, version: Version): Source<K, V> => ({
+  ...source,
+  valueOf: (tx, value, key) => {
+    base.registration.checkSchemaOf(tx, value, key, version)
+    return source.valueOf(tx, value, key)
+  }
+})
+
+/** The change of one key. An expired old value counts as absent. */
+const changeOf = <K, V>(
+  source: Source<K, V>,
+  tx: TxView,
+  record: CommitRecord,
+  isLocal: boolean,
+  { after, before, key }: KeyChange,
+  index: number
+): ReadonlyArray<Change<K, V>> => {
+  const position = {
+    version: record.version,
+    index,
+    origin: record.id,
+    isLocal,
+    atMillis: record.atMillis
+  }
+  const readKey = tryRead(() => source.keyOf(key))
+  const read = Result.flatMap(readKey, (readKey) =>
+    tryRead(() => readChange(source, tx, record, { after, before, key }, { key: readKey, ...position }))
+  )
+  if (Result.isSuccess(read)) return read.success
+  const isPresent = after !== undefined
+  return [{ _tag: "Unreadable", key: Result.getOrUndefined(readKey), ...position, isPresent, error: read.failure }]
+}
+
+const readChange = <K, V>(
+  source: Source<K, V>,
+  tx: TxView,
+  record: CommitRecord,
+  { after, before, key }: KeyChange,
+  base: Base<K>
+): ReadonlyArray<Change<K, V>> => {
+  const hadExpired = before !== undefined && isExpired(before.value, record.atMillis)
+  const value = after === undefined ? undefined : source.valueOf(tx, after.value, key)
+  if (before === undefined || (hadExpired && after !== undefined)) {
+    return after === undefined ? [] : [{ _tag: "Added", ...base, value: value as V }]
+  }
+  const oldValue = source.valueOf(tx, before.value, key)
+  if (after !== undefined) return [{ _tag: "Updated", ...base, value: value as V, oldValue }]
+  return [{ _tag: hadExpired ? "Evicted" : "Deleted", ...base, oldValue }]
+}
+
+/** Whether a commit is the one that a position was taken from, as far as the position can tell. */
+const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...record }: CommitRecord): boolean =>
+  record.version === version &&
+  index < changes.length &&
+  (origin === undefined || (origin.session === id.session && origin.sequence === id.sequence))
+
+/**
+ * Streams what `changesOf` makes of each commit within `ranges`: at most one element for each changed key. It numbers them
+ * from 0, and leaves out those up to `handledIndex`.
+ */
+export const commits = <C>(
+  base: Collection<any>,
+  ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>,
+  options: Options | undefined,
+  changesOf: (
+    record: CommitRecord,
+    handledIndex: number,
+    isLocal: boolean
+  ) => Effect.Effect<ReadonlyArray<C>, StoreError, any>
+): Stream.Stream<C | Gap, StoreError, any> => {
+  const started = Effect.gen(function* () {
+    const { engine }: StoreShape = yield* base.store
+    const given = options?.from
+    // Until the stream has come to its commit.
+    let position = typeof given === "object" ? given : undefined
+    // The rest of its commit follows.
+    const from = yield* startOf(engine, position === undefined ? (given as Version | undefined) : position.version - 1)
+    // From now on this process also removes expired items, in case no other process does.
+    const { expiring } = base
+    const clock = yield* Clock.Clock
+    if (expiring !== undefined)
+      engine.evictor.scheduleEviction(expiring, clock.currentTimeMillisUnsafe(), clock, "foreignWrite")
+    const after = (record: CommitRecord, handledIndex: number) =>
+      changesOf(record, handledIndex, record.id.session === engine.clientId)
+    const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<C | Gap>, StoreError, any> => {
+      const saved = position
+      if (change._tag === "Gap" || change.version > from) position = undefined
+      if (change._tag === "Gap") return Effect.succeed([change])
+      // A negative index is before the commit, so there need not be one.
+      if (saved === undefined || saved.index < 0 || change.version <= from) {
+        return change._tag === "Commit" ? after(change, -1) : Effect.succeed([])
+      }
+      if (change._tag === "Commit" && isCommitOf(saved, change)) return after(change, saved.index)
+      return Effect.succeed([{ _tag: "Gap", from: saved.version, to: change.version, reason: "epoch" }])
+    }
+    return engine.backend
+      .changes({ from, ranges, values: true, progress: false })
+      .pipe(Stream.mapEffect(convert), Stream.flattenIterable)
+  })
+  return Stream.unwrap(started)
+}
+
+const stream = <K, V>(
+  base: Collection<any>,
+  source: Source<K, V>,
+  options: Options | undefined
+): Stream.Stream<Change<K, V>, StoreError, any> => {
+  const { end, start } = source
+  return commits(base, [{ start, end }], options, (record, handledIndex, isLocal) => {
+    const { expiring } = base
+    const committed = sourceAt(base, source, record.version)
+    return base.operation("changes", (tx) =>
+      record.changes
+        .filter(({ key }) => key >= start && key < end)
+        .flatMap((change, index) => {
+          const expiry = change.after === undefined ? undefined : expiryOf(change.after.value)
+          if (expiry !== undefined && expiring !== undefined) tx.scheduleEviction(expiring, expiry, "foreignWrite")
+          return index <= handledIndex ? [] : changeOf(committed, tx, record, isLocal, change, index)
+        })
+    )
+  })
+}
+
+const entriesOf = <K, V>(base: Collection<V>, key: KeyOf<K>): Source<K, V> => {
+  const { items } = base
+  return {
+    start: items,
+    end: prefixEnd(items),
+    keyOf: (at) => key.decode(at, items.length),
+    valueOf: (tx, value, at) => base.decode(tx, value, at)
+  }
+}
+
+/** Changes of the items of a map or set. */
+export const entries = <K, V>(
+  base: Collection<V>,
+  key: KeyOf<K>,
+  options: Options | undefined
+): Stream.Stream<Change<K, V>, StoreError, any> => stream(base, entriesOf(base, key), options)
+
+/** Streams the items of a map or set, in pages that are all of one version. */
+export const pages = <K, V>(
+  base: Collection<V>,
+  key: KeyOf<K>,
+  bounds?: Bounds<K>
+): Stream.Stream<Omit<Snapshot<K, V>, "_tag">, StoreError, any> => {
+  const decoded = ({ entries, version }: Page) =>
+    base.operation("stream", (tx) => {
+      const { keyOf, valueOf } = sourceAt(base, entriesOf(base, key), version)
+      const live = entries.filter(({ cell }) => !base.isExpired(tx, cell.value))
+      const values = base.convertAll(live, ({ cell, key }) => tryRead(() => valueOf(tx, cell.value, key)))
+      const readable: Array<readonly [K, V]> = []
+      const unreadable: Array<UnreadableEntry<K>> = []
+      for (const [i, value] of values.entries()) {
+        const key = tryRead(() => keyOf(live[i]!.key))
+        const entry = Result.flatMap(key, (key) => Result.map(value, (value) => [key, value] as const))
+        if (Result.isSuccess(entry)) readable.push(entry.success)
+        else unreadable.push({ key: Result.getOrUndefined(key), error: entry.failure })
+      }
+      return { version, entries: readable, unreadable }
+    })
+  // An operation, because a bound can be invalid.
+  const within = base.operation("stream", () => rangeOf(base.items, key, bounds))
+  return Stream.unwrap(
+    Effect.gen(function* () {
+      const { engine }: StoreShape = yield* base.store
+      const { end, start } = yield* within
+      return Stream.mapEffect(scan(engine.backend, [{ start, end }]), decoded)
+    })
+  )
+}
+
+/** Streams the items of a map or set within bounds, then their changes. Begins again if the store has forgotten some. */
+export const follow = <K, V>(
+  base: Collection<V>,
+  key: KeyOf<K>,
+  bounds: Bounds<K> | undefined
+): Stream.Stream<Followed<K, V>, StoreError, any> => {
+  const isKnown = (change: Change<K, V>): change is Exclude<Change<K, V>, Gap> => change._tag !== "Gap"
+  const snapshotAndChanges = Effect.gen(function* () {
+    const read = yield* Stream.runCollect(pages(base, key, bounds))
+    const snapshot: Snapshot<K, V> = {
+      _tag: "Snapshot",
+      version: read[0]!.version,
+      entries: read.flatMap(({ entries }) => entries),
+      unreadable: read.flatMap(({ unreadable }) => unreadable)
+    }
+    // `pages` has checked the bounds.
+    const { end, start } = rangeOf(base.items, key, bounds)
+    const changes = stream(base, { ...entriesOf(base, key), start, end }, { from: snapshot.version })
+    return Stream.concat(Stream.succeed(snapshot), Stream.takeWhile(changes, isKnown))
+  })
+  return Stream.forever(Stream.unwrap(snapshotAndChanges))
+}
+
+/** Changes of the items of a collection whose keys have no Schema. */
+export const items = <K, V>(
+  base: Collection<any>,
+  keyOf: (key: Key) => K,
+  valueOf: (tx: TxView, value: Value, key: Key) => V,
+  options: Options | undefined
+): Stream.Stream<Change<K, V>, StoreError, any> => within(base, base.items, keyOf, valueOf, options)
+
+/** Changes of the items whose keys begin with `prefix`. */
+export const within = <K, V>(
+  base: Collection<V>,
+  prefix: Key,
+  keyOf: (key: Key) => K,
+  valueOf: (tx: TxView, value: Value, key: Key) => V,
+  options: Options | undefined
+): Stream.Stream<Change<K, V>, StoreError, any> =>
+  stream(base, { start: prefix, end: prefixEnd(prefix), keyOf, valueOf }, options)
+
+/** Changes of a single cell. */
+export const cell = <A>(
+  base: Collection<A>,
+  options: Options | undefined
+): Stream.Stream<Change<void, A>, StoreError, any> =>
+  stream(
+    base,
+    {
+      start: base.items,
+      end: successor(base.items),
+      keyOf: () => undefined,
+      valueOf: (tx, value, key) => base.decode(tx, value, key)
+    },
+    options
+  )
+
+/** Changes of a counter's cell. */
+export const counter = (
+  base: Collection<any>,
+  options: Options | undefined
+): Stream.Stream<Change<void, number>, StoreError, any> =>
+  stream(
+    base,
+    {
+      start: base.items,
+      end: successor(base.items),
+      keyOf: () => undefined,
+      valueOf: (_, value) => toCounter(value) ?? 0
+    },
+    options
+  )

@@ -1,0 +1,66 @@
+/**
+ * Records which kind, Schemas and store a collection was made with, and returns them for any collection. Exports, RPC
+ * groups, command lines and web pages are generated from them.
+ */
+import type * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import type { Collection } from "./Collection.ts"
+import type { IndexUpkeep } from "../map/indexUpkeep.ts"
+import type { QueueCells } from "../queue/QueueCells.ts"
+
+/** Kind, Schemas and store of a collection. */
+export interface Description {
+  readonly kind:
+    | "DBytes"
+    | "DCounter"
+    | "DDoc"
+    | "DJobs"
+    | "DList"
+    | "DMap"
+    | "DPriorityQueue"
+    | "DQueue"
+    | "DRef"
+    | "DSet"
+    | "DStruct"
+    | "DTopic"
+  /** Where it is stored, and how its values are encoded. */
+  readonly base: Collection<any>
+  readonly store: StoreKey<any> | undefined
+  /** `DMap`: Schema of the keys. `DSet`: Schema of the elements. */
+  readonly key?: Schema.Constraint | undefined
+  /** Schema of the values. */
+  readonly value?: Schema.Constraint | undefined
+  /** `DStruct`: Schemas of the fields. */
+  readonly fields?: Readonly<Record<string, Schema.Constraint>> | undefined
+  /** `DMap.indexed`: Schemas of the index keys. */
+  readonly indexes?: Readonly<Record<string, Schema.Constraint>> | undefined
+  /** `DMap`: checks, completes and drops its indexes. */
+  readonly indexUpkeep?: IndexUpkeep | undefined
+  /** `DQueue` and `DPriorityQueue`: where the items are. */
+  readonly queueCells?: QueueCells | undefined
+  /** `DJobs`: Schema of the results that are kept. */
+  readonly result?: Schema.Constraint | undefined
+  /** `DJobs`: Schema of the errors that keep their type. */
+  readonly error?: Schema.Constraint | undefined
+}
+
+/** The services that the operations of a collection need. */
+export type ServicesOf<C> = C extends unknown
+  ? Effect.Services<Extract<C[keyof C & TypicalOperation], Effect.Effect<any, any, any>>>
+  : never
+
+/** Each kind has one of these as an effect. */
+type TypicalOperation = "size" | "get" | "counts" | "subscriptions" | "interests"
+
+const descriptions = new WeakMap<object, Description>()
+
+/** Records the description of a handle. Returns the handle. */
+export const withDescription = <A extends object>(handle: A, description: Description): A => {
+  descriptions.set(handle, description)
+  return handle
+}
+
+/** Returns the description of a collection, or `undefined` for anything else. */
+export const of = (handle: unknown): Description | undefined =>
+  typeof handle === "object" && handle !== null ? descriptions.get(handle) : undefined

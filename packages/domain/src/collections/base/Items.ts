@@ -1,0 +1,199 @@
+/**
+ * Lists, counts and clears the items of maps and sets, and removes expired ones. `Collection.write` describes their
+ * cells.
+ */
+import * as Effect from "effect/Effect"
+import type { Collection } from "./Collection.ts"
+import { isExpiredNow } from "./Collection.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { expiryOf } from "../../core/values/ValueMetadata.ts"
+import { attemptOf } from "../../transaction/run/runTransaction.ts"
+import type { ExpiringCollection } from "../../transaction/engine/Evictor.ts"
+import { wholeNumber } from "../../transaction/run/numbers.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { inSmallSteps, isTooLarge, nextPageLength } from "../../transaction/scan.ts"
+
+/** Removes an item, if there is one. Returns whether there was one that had not expired. */
+export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boolean => {
+  const stored = tx.get(cellKey)
+  if (stored === undefined) return false
+  base.remove(tx, cellKey, stored)
+  return !isExpiredNow(tx, stored)
+}
+
+/** `Collection.prepareRewrite` of a map. Removes expired entries, because others may have their unique keys by now. */
+export const prepareRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
+  const upgraded = base.convertAll(items, ({ key, value }) =>
+    isExpiredNow(tx, value) ? undefined : base.upgrade(tx, value, key)
+  )
+  return () =>
+    items.forEach(({ key, value }, i) => {
+      const next = upgraded[i]
+      if (next === undefined) return base.remove(tx, key, value)
+      // A compatible value only gets another schema number, so its index keys stay.
+      if (base.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined)
+        base.beforeChange?.(tx, key, value, next, "migrate")
+      tx.set(key, next)
+    })
+}
+
+/** The items of a range that have not expired, up to its limit. */
+export const liveItems = (base: Collection<any>, tx: TxView, range: Range): ReadonlyArray<Item> => {
+  const { limit, reverse } = range
+  if (limit === undefined) {
+    const items = tx.range(range)
+    return items.some(({ value }) => base.isExpired(tx, value))
+      ? items.filter(({ value }) => !base.isExpired(tx, value))
+      : items
+  }
+  const out: Array<Item> = []
+  let { end, start } = range
+  let count = limit
+  while (start < end && out.length < limit) {
+    const items = tx.range({ start, end, limit: count, reverse })
+    for (const item of items) if (out.length < limit && !base.isExpired(tx, item.value)) out.push(item)
+    if (items.length < count || out.length === limit) break
+    const last = items[items.length - 1]!.key
+    if (reverse === true) end = last
+    else start = successor(last)
+    count = nextPageLength(tx, items)
+  }
+  return out
+}
+
+/** The number of items that have not expired. */
+export const size = (base: Collection<any>, tx: TxView): number => {
+  const all = tx.counter(base.sizeKey)
+  if (all === 0) return 0
+  // Costs one empty range if no item has an expiry time.
+  const next = nextExpiry(base, tx, base.index)
+  if (next === undefined) return all
+  if (next > tx.nowMillis()) {
+    tx.wakeAt(next)
+    return all
+  }
+  const later = nextExpiry(base, tx, expiredEnd(base, tx))
+  if (later !== undefined) tx.wakeAt(later)
+  tx.scheduleEviction(base.expiring!, next, "foreignWrite")
+  return all - expiredItems(base, tx, undefined).filter(({ stored }) => stored !== undefined).length
+}
+
+/** The first expiry time in the expiry index after `from`. */
+const nextExpiry = (base: Collection<any>, tx: TxView, from: Key): number | undefined => {
+  const item = tx.range({ start: from, end: prefixEnd(base.index), limit: 1 })[0]
+  return item === undefined ? undefined : (decodePart(item.key, base.index.length).part as number)
+}
+
+const expiredEnd = (base: Collection<any>, tx: TxView): Key => base.index + encodePart(tx.nowMillis()) + "\xff"
+
+/** The index cells whose time has passed. `stored` is the item, unless it was set again (`Collection.overwrite`). */
+const expiredItems = (base: Collection<any>, tx: TxView, limit: number | undefined) => {
+  const keys = tx.range({ start: base.index, end: expiredEnd(base, tx), limit }).map(({ key }) => key)
+  const cellKeys = keys.map((key) => base.items + key.slice(base.index.length + 9))
+  tx.prefetch(cellKeys, [])
+  return cellKeys.map((cellKey, i) => {
+    const found = tx.get(cellKey)
+    const isExpired = found !== undefined && base.expiryKey(expiryOf(found) ?? -1, cellKey) === keys[i]
+    return { key: keys[i]!, cellKey, stored: isExpired ? found : undefined }
+  })
+}
+
+/** Most items that one step of `clear` removes. A file store writes this many in a few milliseconds. */
+export const clearItems = 1024
+
+/** How `clearInSteps` removes the content of a collection. */
+interface ClearOptions {
+  /** Returns the number of its items. */
+  readonly size: (tx: TxView) => number
+  /** Removes everything in one step, without reading. */
+  readonly clearAll: (tx: TxView) => void
+  /** The ranges of its items. */
+  readonly ranges: ReadonlyArray<Range>
+  readonly remove: (tx: TxView, item: Item) => void
+}
+
+/**
+ * Clears a collection. A small one, or one inside a transaction, is cleared in one step. Otherwise many short
+ * transactions clear it in key order, so that other writers never wait for long.
+ */
+export const clearInSteps = (
+  base: Collection<any>,
+  { clearAll, ranges, remove, size }: ClearOptions
+): Effect.Effect<void, StoreError, any> => {
+  const clearInOneStep = base.operation("clear", (tx) => clearAll(tx))
+  const isLarge = base.operation("clear", (tx) => size(tx) > clearItems)
+  const clearRange = ({ end, start }: Range, limit: number): Effect.Effect<void, StoreError, any> =>
+    Effect.matchEffect(
+      base.operation("clear", (tx) => {
+        const items = tx.range({ start, end, limit })
+        for (const item of items) remove(tx, item)
+        return items.length < limit ? undefined : successor(items[items.length - 1]!.key)
+      }),
+      {
+        onFailure: (error) =>
+          isTooLarge(error) && limit > 1 ? clearRange({ start, end }, limit / 4) : Effect.fail(error),
+        onSuccess: (next) =>
+          next === undefined ? Effect.void : Effect.andThen(Effect.yieldNow, clearRange({ start: next, end }, limit))
+      }
+    )
+  const clearSteps = Effect.forEach(ranges, (range) => clearRange(range, clearItems), { discard: true })
+  return Effect.withFiber((fiber) =>
+    attemptOf(fiber) === undefined
+      ? Effect.flatMap(isLarge, (isLarge) =>
+          isLarge ? clearSteps : Effect.catchIf(clearInOneStep, isTooLarge, () => clearSteps)
+        )
+      : clearInOneStep
+  )
+}
+
+/** `clear` of maps and sets. `clearIndexes` removes all index cells of a map. */
+export const clear = (
+  base: Collection<any>,
+  clearIndexes?: (tx: TxView) => void
+): Effect.Effect<void, StoreError, any> =>
+  clearInSteps(base, {
+    size: (tx) => tx.counter(base.sizeKey),
+    ranges: [{ start: base.items, end: prefixEnd(base.items) }],
+    remove: (tx, { key, value }) => base.remove(tx, key, value),
+    clearAll: (tx) => {
+      tx.deleteRange(base.items, prefixEnd(base.items))
+      tx.deleteRange(base.index, prefixEnd(base.index))
+      tx.deleteRange(base.sizeKey, successor(base.sizeKey))
+      clearIndexes?.(tx)
+    }
+  })
+
+/** Most items that one commit of the evictor removes. */
+const maxEvictedItems = 1_000
+
+/** How expired items are removed from a map or set. */
+export const expiringOf = (base: Collection<any>): ExpiringCollection => ({
+  key: base.items,
+  store: base.store,
+  evict: inSmallSteps(maxEvictedItems, (limit) =>
+    base.operation("evict", (tx) => {
+      evictExpired(base, tx, limit())
+      return nextExpiry(base, tx, base.index)
+    })
+  )
+})
+
+/** Removes expired items. Checks the expiry time of each, so an item that was set again stays. */
+export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): number => {
+  let count = 0
+  const max = wholeNumber("The limit of evictExpired", limit)
+  for (const { cellKey, key, stored } of expiredItems(base, tx, max)) {
+    if (stored === undefined) {
+      tx.delete(key)
+      continue
+    }
+    base.remove(tx, cellKey, stored)
+    count++
+  }
+  return count
+}

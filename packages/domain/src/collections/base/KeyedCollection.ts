@@ -1,0 +1,69 @@
+/** The base class of `DMap` and `DSet`, with the methods that both have. Their items are ordered by key. */
+import type { Key } from "../../core/keys/Key.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import * as Changes from "./Changes.ts"
+import type { Collection } from "./Collection.ts"
+import * as Items from "./Items.ts"
+import type { KeyOf } from "../../schema/Key.ts"
+import { type Bounds, type Range, rangeOf } from "../../schema/KeyRange.ts"
+
+export class KeyedCollection<K, V> {
+  readonly name: string
+  protected readonly base: Collection<V>
+  protected readonly key: KeyOf<K>
+
+  constructor(base: Collection<V>, key: KeyOf<K>) {
+    this.name = base.name
+    this.base = base
+    this.key = key
+  }
+
+  /** Encodes a key of the collection as a key of the store. */
+  protected cellKey(key: K): Key {
+    return this.key.encode(this.base.items, key)
+  }
+
+  /** Decodes the key of an item. */
+  protected keyOf(item: Item): K {
+    return this.key.decode(item.key, this.base.items.length)
+  }
+
+  protected range(tx: TxView, range: Range<K> | undefined): ReadonlyArray<Item> {
+    return Items.liveItems(this.base, tx, rangeOf(this.base.items, this.key, range))
+  }
+
+  readonly has = (key: K) => {
+    return this.base.operation("has", (tx) => this.base.getLive(tx, this.cellKey(key)) !== undefined)
+  }
+
+  readonly removeMany = (keys: Iterable<K>) => {
+    const given = Array.from(keys)
+    return this.base.operation("removeMany", (tx) => {
+      const list = given.map((key) => this.cellKey(key))
+      tx.prefetch(list, [])
+      let count = 0
+      for (const itemKey of list) if (Items.removeAt(this.base, tx, itemKey)) count++
+      return count
+    })
+  }
+
+  get size() {
+    return this.base.operation("size", (tx) => Items.size(this.base, tx))
+  }
+
+  get isEmpty() {
+    return this.base.operation("isEmpty", (tx) => this.range(tx, { limit: 1 }).length === 0)
+  }
+
+  readonly evictExpired = (limit?: number) => {
+    return this.base.operation("evictExpired", (tx) => Items.evictExpired(this.base, tx, limit))
+  }
+
+  readonly changes = (options?: Changes.Options) => {
+    return Changes.entries(this.base, this.key, options)
+  }
+
+  readonly follow = (range?: Bounds<K>) => {
+    return Changes.follow(this.base, this.key, range)
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * Migrates an object whose parts have cells of their own: a `DDoc` or a `DStruct`.
+ *
+ * A migration converts the whole object, and may move data between parts. So reads convert all cells in memory, and the
+ * first write replaces them in its transaction. A marker cell then has the number of the new schema. An older version
+ * reads the marker and fails. Otherwise it would take a part that has moved for one that is absent.
+ */
+import type * as Schema from "effect/Schema"
+import { fromBytes, type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { Value } from "../../core/values/Value.ts"
+import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import type { Collection } from "./Collection.ts"
+import type { PreparedMigration } from "../../schema/Migration.ts"
+
+/** How an object is divided into cells. */
+export interface Division {
+  /** Makes a function that decodes an object of an old Schema from its cells. */
+  readonly joinerOf: (from: Schema.Constraint) => (cells: ReadonlyArray<Item>) => unknown
+  /** Encodes the parts of an object of the current Schema. */
+  readonly split: (tx: TxView, whole: any) => ReadonlyArray<readonly [Key, Value]>
+}
+
+export class Parts {
+  /** `(name, null, "stored")`. */
+  readonly marker: Key
+  readonly #base: Collection<any>
+  readonly #division: Division
+  readonly #joiners = new Map<PreparedMigration, (cells: ReadonlyArray<Item>) => unknown>()
+
+  constructor(base: Collection<any>, division: Division) {
+    this.marker = base.meta + encodePart("stored")
+    this.#base = base
+    this.#division = division
+    base.prepareRewrite = (tx, items) => {
+      const convert = this.#prepareConversion(tx)
+      if (convert !== undefined) return convert
+      const next = items.map(({ key, value }) =>
+        key === this.marker ? this.#markerValue(tx) : base.upgrade(tx, value, key)
+      )
+      return () => items.forEach(({ key }, i) => tx.set(key, next[i]!))
+    }
+  }
+
+  get hasMigrations(): boolean {
+    return this.#base.registration.migrations.length > 0
+  }
+
+  #markerValue(tx: TxView): Value {
+    return new Value(encodeString("", this.#base.registerSchema(tx)))
+  }
+
+  /** Records that no cell needs a migration of this process. Then later operations need not read all cells. */
+  mark(tx: TxView): void {
+    const marker = tx.get(this.marker)
+    const next = this.#markerValue(tx)
+    if (marker === undefined || schemaNumberOf(marker.bytes) !== schemaNumberOf(next.bytes)) tx.set(this.marker, next)
+  }
+
+  /**
+   * Returns the whole object as its migration makes it, or `undefined` if its cells need no migration. Throws
+   * `StoreError` (`Undecodable`) if the migration fails, or if another process has migrated the object.
+   */
+  migrated(tx: TxView): any {
+    const base = this.#base
+    const marker = tx.get(this.marker)
+    const number = marker === undefined ? 0 : schemaNumberOf(marker.bytes)
+    const reading = number === 0 ? undefined : base.readingOf(tx, number)
+    if (reading?.how === "refuse") throw reading.error(base.items)
+    if (!this.hasMigrations || number === base.registration.schemasIn(tx.store).number) return undefined
+    const cells = tx.range({ start: base.items, end: prefixEnd(base.items) })
+    const numbers = cells.length > 0 ? cells.map(({ value }) => schemaNumberOf(value.bytes)) : [number]
+    const [first, ...others] = [...new Set(numbers)].map((each) => {
+      const found = each === 0 ? undefined : base.readingOf(tx, each)
+      return found?.how === "migrate" ? found.migrations : []
+    })
+    // If old and new cells are mixed, the old ones fail one by one.
+    const migration = first!.find((each) => others.every((matching) => matching.includes(each)))
+    if (migration === undefined) return undefined
+    const content = cells.map(({ key, value }) => [key, fromBytes(value.bytes)])
+    const join = this.#joiners.get(migration) ?? this.#division.joinerOf(migration.from)
+    this.#joiners.set(migration, join)
+    return base.remember(JSON.stringify(content), () => base.convert(migration, join(cells), base.items))
+  }
+
+  /** Replaces the cells of an object that needs a migration. Call it before a part is written. */
+  convert(tx: TxView): void {
+    const write = this.#prepareConversion(tx)
+    if (write !== undefined) return write()
+    if (this.hasMigrations) this.mark(tx)
+  }
+
+  #prepareConversion(tx: TxView): (() => void) | undefined {
+    const whole = this.migrated(tx)
+    if (whole === undefined) return undefined
+    const cells = this.#division.split(tx, whole)
+    const { items } = this.#base
+    return () => {
+      tx.deleteRange(items, prefixEnd(items))
+      for (const [key, value] of cells) tx.set(key, value)
+      this.mark(tx)
+    }
+  }
+}

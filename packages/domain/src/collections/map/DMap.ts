@@ -1,0 +1,396 @@
+/**
+ * `DMap`: a map in a store, ordered by key.
+ *
+ * Conflicts: an operation on a key conflicts only with writers of that key. A read of a range conflicts with writers in
+ * that range, up to the last key that it returned. `size` conflicts with added and removed keys, but not with updates.
+ * Only a `set` of the same process may count as an added key. Writers never conflict because of the size.
+ *
+ * Cost: an operation on a key reads and writes one cell of the store. Adding or removing a key also updates the size.
+ * `set` and `setMany` read nothing, unless the map has an index or the entry a time to live.
+ * An item with a time to live also has a cell in an index. A range costs as much as it returns.
+ *
+ * Time to live: the writer's wall clock sets the expiry time, and the reader's clock decides whether it has passed.
+ * From then on no operation returns the item, and transactions that wait for this wake up. A process that has the map
+ * open soon deletes the item, and `changes` reports it as `Evicted`.
+ */
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { type Collection as CollectionOf, codecOf, Collection, type SetOptions, tryRead } from "../base/Collection.ts"
+import * as Changes from "../base/Changes.ts"
+import * as Description from "../base/Description.ts"
+import { makePair } from "../../core/commits/shortLived.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import type { Value } from "../../core/values/Value.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import type { Item, TxView } from "../../transaction/run/TxView.ts"
+import * as Items from "../base/Items.ts"
+import { KeyedCollection } from "../base/KeyedCollection.ts"
+import { type Check, KeyOf } from "../../schema/Key.ts"
+import { type Bounds, type Range, rangeOf } from "../../schema/KeyRange.ts"
+import type { Migration } from "../../schema/SchemaRegistry.ts"
+import { indexHandle } from "./indexReads.ts"
+import { IndexUpkeep } from "./indexUpkeep.ts"
+import { MapIndexes } from "./MapIndexes.ts"
+import type { DMap, IndexOptions, MapIndex, PageOptions, StoredIndex, Versioned } from "./MapTypes.ts"
+import { readPage } from "./pages.ts"
+import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import type { Range as CellRange } from "../../core/commits/Commit.ts"
+import type { Store } from "../../transaction/Store.ts"
+
+export type { DMap, IndexOptions, MapIndex, Page, PageOptions, StoredIndex, Versioned } from "./MapTypes.ts"
+export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
+
+export type { SetOptions } from "../base/Collection.ts"
+export type { Range } from "../../schema/KeyRange.ts"
+
+export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Constraint, Id> {
+  readonly key: KS & Check<KS>
+  readonly value: VS
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * How long an entry lives after it was set. Default: forever. A change applies to entries that are set from then on.
+   * The others keep their expiry time, or stay without one, also when they are modified.
+   */
+  readonly timeToLive?: Duration.Input | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, VS["Type"]>> | undefined
+}
+
+/** Makes a map called `name`. Nothing is read or written until its first operation. */
+export const make = <KS extends Schema.Constraint, VS extends Schema.Constraint, Id = Store>(
+  name: string,
+  options: MakeOptions<KS, VS, Id>
+): DMap<KS["Type"], VS["Type"], Id | VS["DecodingServices"] | VS["EncodingServices"]> => {
+  return build<KS["Type"], VS["Type"]>(name, options, undefined).map
+}
+
+type CheckIndexed<S extends Schema.Constraint> = [S["DecodingServices"] | S["EncodingServices"]] extends [never]
+  ? unknown
+  : "A map whose values need services to encode or decode can't have indexes"
+
+export interface IndexedOptions<
+  KS extends Schema.Constraint,
+  VS extends Schema.Constraint,
+  Id,
+  IS extends Readonly<Record<string, Schema.Constraint>>
+> extends MakeOptions<KS, VS, Id> {
+  readonly value: VS & CheckIndexed<VS>
+  readonly indexes: { readonly [N in keyof IS]: IndexOptions<IS[N], KS["Type"], VS["Type"]> }
+}
+
+/**
+ * Makes a map with indexes, which `by` contains: `users.by.email.get("ada@example.org")`. They are always up to date,
+ * in any transaction. An operation that changes an entry also changes one cell per index key.
+ *
+ * **Changes.** The store records how each index was built. It is built anew if you change its `key`, `unique` or
+ * `version`, or add a migration to the map. A compatible change of the values, such as a new optional field, keeps it.
+ * So does deleting a migration.
+ *
+ * **Builds.** The first read of a new index builds it, in steps of 500 entries, and logs its progress. If the index is
+ * unique, so does the first `set`. These calls wait, and all others go on. To build ahead of them, run `Migrations.migrate`.
+ *
+ * **Rolling deploys.** The earlier index stays beside the new one, so old and new processes both read and write, and
+ * you can roll back. A process that can't update an index notes which entries it changes, and the next reader catches
+ * up. When no old process is left, call `dropUnusedIndexes`. After a migration, `Migrations.migrate` does that for the
+ * indexes of the old Schema.
+ *
+ * The Schema of the values may transform them, but not wait for anything. Otherwise `set` fails with `InvalidInput`.
+ */
+export const indexed = <
+  KS extends Schema.Constraint,
+  VS extends Schema.Constraint,
+  const IS extends Readonly<Record<string, Schema.Constraint>>,
+  Id = Store
+>(
+  name: string,
+  options: IndexedOptions<KS, VS, Id, IS>
+): DMap<KS["Type"], VS["Type"], Id> & {
+  readonly by: { readonly [N in keyof IS]: MapIndex<IS[N]["Type"], KS["Type"], VS["Type"], Id> }
+} => {
+  const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, options.indexes)
+  const by = Object.fromEntries(Object.keys(options.indexes).map((name) => [name, indexHandle(indexes, name)]))
+  // The handles have the names and types of the options.
+  return Object.assign(map, { by: by as Record<keyof IS, MapIndex<any, any, any, any>> })
+}
+
+const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, StoreError> => {
+  const upkeep = Description.of(map)?.indexUpkeep
+  if (upkeep !== undefined) return Effect.succeed(upkeep)
+  const message = `${JSON.stringify(map.name)} is not a map of this process. Nothing was done. Call this where the map is made`
+  return Effect.fail(storeError(new InvalidInput({ message })))
+}
+
+/**
+ * Lists the indexes that the store has for a map, also those that only other processes declare. It only reads, and joins
+ * no transaction. Fails with `InvalidInput` for a map that you use over RPC.
+ *
+ * - Conflicts: none.
+ * - Cost: reads the list of indexes and the state of each.
+ */
+export const storedIndexes = <K, V, R>(map: DMap<K, V, R>): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, R> =>
+  Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.list)
+
+/**
+ * Removes the stored indexes that `map` does not use, or only the one with this `id`, and returns them. Until then, each
+ * of them keeps its cells and costs every write one more cell.
+ *
+ * It removes 1,024 cells per transaction, and joins none. If it is interrupted, call it again. A process that still
+ * declares such an index builds it again, so you lose only time. Fails with `InvalidInput` for a map that you use over RPC.
+ *
+ * - Conflicts: a step that changes the list of indexes makes running writes of the map run again.
+ * - Cost: deletes every cell of these indexes.
+ */
+export const dropUnusedIndexes = <K, V, R>(
+  map: DMap<K, V, R>,
+  options?: { readonly id?: number | undefined }
+): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, R> =>
+  Effect.flatMap(upkeepOf(map), (upkeep) => upkeep.dropUnused(options?.id))
+
+/** Makes a map, and its indexes if any are declared. */
+const build = <K, V>(
+  name: string,
+  options: MakeOptions<any, any, any>,
+  declared: Readonly<Record<string, IndexOptions<any, K, V>>> | undefined
+) => {
+  const key = new KeyOf<K>(options.key, `map ${JSON.stringify(name)}`)
+  // A write updates the indexes from the old and the new value at once, so their codec can't wait.
+  const codec = codecOf(options.value, declared !== undefined)
+  const base = new Collection<V>({ ...options, name, kind: "DMap", key, value: codec })
+  base.expiring = Items.expiringOf(base)
+  base.prepareRewrite = (tx, items) => Items.prepareRewrite(base, tx, items)
+  const indexes = new MapIndexes(base, key, declared)
+  const { store, value } = options
+  const map = new Impl<K, V>(base, key, indexes)
+  const indexKeys =
+    declared &&
+    Object.fromEntries(Object.entries(declared).map(([name, index]) => [name, index.key as Schema.Constraint]))
+  return {
+    map: Description.withDescription(map, {
+      kind: "DMap",
+      base,
+      store,
+      key: options.key,
+      value,
+      indexes: indexKeys,
+      indexUpkeep: new IndexUpkeep(indexes)
+    }),
+    indexes
+  }
+}
+
+type Base<V> = CollectionOf<V>
+
+class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
+  readonly #indexes: MapIndexes<K, V>
+
+  constructor(base: Base<V>, key: KeyOf<K>, indexes: MapIndexes<K, V>) {
+    super(base, key)
+    this.#indexes = indexes
+  }
+
+  #decodeOption(tx: TxView, value: Value | undefined, cellKey: Key): Option.Option<V> {
+    return value === undefined ? Option.none() : Option.some(this.base.decode(tx, value, cellKey))
+  }
+
+  readonly get = (key: K) => {
+    return this.base.operation("get", (tx) => this.base.read(tx, this.cellKey(key)))
+  }
+
+  readonly getMany = (keys: Iterable<K>) => {
+    const given = Array.from(keys)
+    return this.base.operation("getMany", (tx) => {
+      const cellKeys = given.map((key) => this.cellKey(key))
+      tx.prefetch(cellKeys, [])
+      return this.base.convertAll(cellKeys, (cellKey) => this.base.read(tx, cellKey))
+    })
+  }
+
+  readonly getVersioned = (key: K) => {
+    return this.base.operation("getVersioned", (tx): Option.Option<Versioned<V>> => {
+      const cellKey = this.cellKey(key)
+      const version = tx.versionOf(cellKey)
+      return Option.map(this.base.read(tx, cellKey), (value) => ({ value, version }))
+    })
+  }
+
+  readonly set = (key: K, value: V, options?: SetOptions) => {
+    return this.base.operation("set", (tx) => {
+      const cellKey = this.cellKey(key)
+      this.#setAll(tx, [[cellKey, this.base.encode(tx, value, cellKey)]], options)
+    })
+  }
+
+  readonly setMany = (entries: Iterable<readonly [K, V]>, options?: SetOptions) => {
+    const given = Array.from(entries)
+    return this.base.operation("setMany", (tx) => {
+      const writes = this.base.convertAll(given, ([key, value]) => {
+        const cellKey = this.cellKey(key)
+        return makePair(cellKey, this.base.encode(tx, value, cellKey))
+      })
+      this.#setAll(tx, writes, options)
+    })
+  }
+
+  /** Reads the old values only if cells of an index follow from them. */
+  #setAll(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>, options: SetOptions | undefined): void {
+    const { base } = this
+    const expiry = base.expiry(tx, options?.timeToLive)
+    if (expiry === undefined && this.#indexes.areNone(tx)) {
+      for (const [cellKey, value] of writes) base.overwrite(tx, cellKey, value)
+      return
+    }
+    this.#indexes.prefetch(tx, writes)
+    for (const [cellKey, value] of writes) base.write(tx, cellKey, tx.get(cellKey), value, expiry)
+  }
+
+  readonly getAndSet = (key: K, value: V, options?: SetOptions) => {
+    return this.base.operation("getAndSet", (tx) => {
+      const cellKey = this.cellKey(key)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
+      const next = this.base.encode(tx, value, cellKey)
+      const before = this.base.readable(tx, stored, cellKey)
+      this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
+      return before
+    })
+  }
+
+  readonly getOrSet = (key: K, value: () => V, options?: SetOptions) => {
+    return this.base.operation("getOrSet", (tx) => {
+      const cellKey = this.cellKey(key)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
+      const current = this.base.unlessExpired(tx, stored)
+      if (current !== undefined) return this.base.decode(tx, current, cellKey)
+      const given = this.base.callOnce(value, undefined)
+      const next = this.base.encode(tx, given, cellKey)
+      this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
+      return given
+    })
+  }
+
+  readonly compareAndSet = (key: K, expected: Version | "empty", value: V, options?: SetOptions) => {
+    return this.base.operation("compareAndSet", (tx) => {
+      const cellKey = this.cellKey(key)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
+      const current = this.base.unlessExpired(tx, stored)
+      const isExpected =
+        expected === "empty" ? current === undefined : current !== undefined && tx.versionOf(cellKey) === expected
+      if (!isExpected) return false
+      if (current !== undefined) this.base.beginUpdate(tx, current, cellKey)
+      const next = this.base.encode(tx, value, cellKey)
+      this.base.write(tx, cellKey, stored, next, this.base.expiry(tx, options?.timeToLive))
+      return true
+    })
+  }
+
+  readonly remove = (key: K) => {
+    return this.base.operation("remove", (tx) => {
+      const cellKey = this.cellKey(key)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
+      const before = this.base.readable(tx, stored, cellKey)
+      if (stored !== undefined) this.base.remove(tx, cellKey, stored)
+      return before
+    })
+  }
+
+  readonly modify = (key: K, f: (value: V) => V, options?: SetOptions) => {
+    return this.base.operation("modify", (tx): Option.Option<V> => {
+      const cellKey = this.cellKey(key)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
+      const current = this.base.unlessExpired(tx, stored)
+      if (current === undefined) return Option.none()
+      const before = this.base.decode(tx, current, cellKey)
+      const next = this.base.encode(tx, this.base.callOnce(f, before), cellKey)
+      const expiry = this.base.expiryAfterUpdate(tx, current, options?.timeToLive)
+      this.base.write(tx, cellKey, stored, next, expiry)
+      return Option.some(before)
+    })
+  }
+
+  readonly modifyAt = (key: K, f: (value: Option.Option<V>) => Option.Option<V>, options?: SetOptions) => {
+    return this.base.operation("modifyAt", (tx) => {
+      const cellKey = this.cellKey(key)
+      const stored = this.#indexes.readToWrite(tx, cellKey)
+      const current = this.base.unlessExpired(tx, stored)
+      const before = this.#decodeOption(tx, current, cellKey)
+      const after = this.base.callOnce(f, before)
+      if (Option.isNone(after)) {
+        if (stored !== undefined) this.base.remove(tx, cellKey, stored)
+        return
+      }
+      const next = this.base.encode(tx, after.value, cellKey)
+      const expiry = this.base.expiryAfterUpdate(tx, current, options?.timeToLive)
+      this.base.write(tx, cellKey, stored, next, expiry)
+    })
+  }
+
+  #valuesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<V> {
+    return this.base.convertAll(items, (item) => this.base.decode(tx, item.value, item.key))
+  }
+
+  #entriesOf(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<readonly [K, V]> {
+    const values = this.#valuesOf(tx, items)
+    return items.map((item, i) => [this.keyOf(item), values[i]!] as const)
+  }
+
+  readonly entries = (range?: Range<K>) => {
+    return this.base.operation("entries", (tx) => this.#entriesOf(tx, this.range(tx, range)))
+  }
+
+  readonly page = (options: PageOptions<K>) => {
+    const { base } = this
+    return base.operation("page", (tx) => {
+      const read = (range: CellRange) => Items.liveItems(base, tx, range)
+      const source = { label: `map ${JSON.stringify(base.name)}`, prefix: base.items, read }
+      const page = readPage(source, rangeOf(base.items, this.key, options), options.cursor)
+      return { ...page, entries: this.#entriesOf(tx, page.entries) }
+    })
+  }
+
+  readonly results = (range?: Range<K>) => {
+    return this.base.operation("results", (tx) => {
+      const items = this.range(tx, range)
+      const read = this.base.convertAll(items, ({ key, value }) => tryRead(() => this.base.decode(tx, value, key)))
+      return items.map((item, i) => [this.keyOf(item), read[i]!] as const)
+    })
+  }
+
+  readonly keys = (range?: Range<K>) => {
+    return this.base.operation("keys", (tx) => this.range(tx, range).map((item) => this.keyOf(item)))
+  }
+
+  readonly values = (range?: Range<K>) => {
+    return this.base.operation("values", (tx) => this.#valuesOf(tx, this.range(tx, range)))
+  }
+
+  #first(tx: TxView, range: Range<K> | undefined, take: boolean): Option.Option<readonly [K, V]> {
+    const item = this.range(tx, { ...range, limit: 1 })[0]
+    if (item === undefined) return Option.none()
+    const value = this.base.decode(tx, item.value, item.key)
+    if (take) this.base.remove(tx, item.key, item.value)
+    return Option.some([this.keyOf(item), value] as const)
+  }
+
+  readonly first = (range?: Range<K>) => {
+    return this.base.operation("first", (tx) => this.#first(tx, range, false))
+  }
+
+  readonly takeFirst = (range?: Range<K>) => {
+    return this.base.operation("takeFirst", (tx) => this.#first(tx, range, true))
+  }
+
+  get clear() {
+    return Items.clear(this.base, (tx) => this.#indexes.clear(tx))
+  }
+
+  readonly stream = (range?: Bounds<K>) => {
+    return Changes.pages(this.base, this.key, range).pipe(
+      Stream.mapEffect(({ entries, unreadable: [first] }) =>
+        first === undefined ? Effect.succeed(entries) : Effect.fail(first.error)
+      ),
+      Stream.flattenIterable
+    )
+  }
+}

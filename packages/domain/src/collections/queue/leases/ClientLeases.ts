@@ -1,0 +1,138 @@
+/**
+ * Takes items of a queue or of a job queue for a client of a server, under the client's session. The client runs the
+ * handler, and tells any server of the store how it has ended. So a server keeps nothing of a lease in its memory.
+ *
+ * The client names each lease by the id of a request (`ClientRequests.ts`). The session has a cell for it, at
+ * `("lease", collection, stamp)`, that refers to the item. It is a cleanup action that does nothing.
+ */
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { cleanupPrefix, cleanupValue } from "../../../core/sessions/SessionCells.ts"
+import * as ClientRequests from "../../../sessions/ClientRequests.ts"
+import * as ClientSessions from "../../../sessions/ClientSessions.ts"
+import * as Sessions from "../../../sessions/Sessions.ts"
+import type { TxView } from "../../../transaction/run/TxView.ts"
+import { transactWith } from "../../../transaction/Tx.ts"
+import type { ItemProvider, LeasedHandlers, LeasedItem } from "./LeasedHandlers.ts"
+
+/** What leases of clients need of their collection. */
+export interface Leasable<H extends LeasedItem, B> {
+  readonly provider: ItemProvider<H>
+  readonly handlers: LeasedHandlers<H>
+  /** Returns the key by which `heldAt` finds an item again. */
+  readonly referenceOf: (held: H) => Key
+  /** `undefined` if the item does not belong to the lease any more. */
+  readonly heldAt: (tx: TxView, reference: Key, session: Sessions.Session) => H | undefined
+  /** Acknowledges an item or requeues it. Returns `false` if it does not belong to the lease any more. */
+  readonly end: (held: H, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
+}
+
+/** A lease that its client has not ended. */
+interface Found<H> {
+  readonly slot: Key
+  readonly held: H | undefined
+}
+
+export class ClientLeases<H extends LeasedItem, B> {
+  readonly #of: Leasable<H, B>
+  readonly #prefix: Key
+
+  constructor(of: Leasable<H, B>) {
+    this.#of = of
+    this.#prefix = encodePart("lease") + encodePart(of.provider.base.name)
+  }
+
+  #find(tx: TxView, session: Sessions.Session, stamp: Key | undefined): Found<H> | undefined {
+    if (stamp === undefined) return undefined
+    const slot = this.#prefix + stamp
+    const cell = Sessions.cleanupAt(tx, session, slot)
+    return cell?.kind === "remove" ? { slot, held: this.#of.heldAt(tx, cell.nonce!, session) } : undefined
+  }
+
+  #transact<A, E>(
+    body: (session: Sessions.Session) => Effect.Effect<A, E, any>
+  ): Effect.Effect<A, E | StoreError, any> {
+    const { name, store } = this.#of.provider.base
+    return Effect.flatMap(ClientSessions.current(store), (session) =>
+      transactWith(body(session), { store, label: name })
+    )
+  }
+
+  /**
+   * Waits for an item, and takes it. A copy of the request gets the same item. Returns `None` if the request, its item or
+   * the session has ended.
+   */
+  take(id: ClientRequests.RequestId): Effect.Effect<Option.Option<H>, StoreError, any> {
+    const { handlers, provider, referenceOf } = this.#of
+    const taken = Effect.flatMap(ClientSessions.current(provider.base.store), (session) =>
+      provider.base.operation("lease", (tx) => {
+        tx.prefetch([session.existsKey, ...(provider.keys ?? [])], [ClientRequests.rangeOf(session, id)])
+        if (!Sessions.exists(tx, session)) return { ended: session }
+        const earlier = ClientRequests.find(tx, session, id)
+        if (earlier !== undefined) return earlier === "late" ? undefined : this.#find(tx, session, earlier.stamp)?.held
+        const [item] = provider.take(tx, 1, session)
+        if ("unreadable" in item! || "isPrepared" in item!) return item
+        const index = tx.nextIndex()
+        ClientRequests.record(tx, session, id, index)
+        const cell = cleanupValue({ kind: "remove", keys: [], nonce: referenceOf(item!) })
+        tx.append(cleanupPrefix(session.id) + this.#prefix, index, "", cell)
+        return item
+      })
+    )
+    return Effect.flatMap(taken, (item) =>
+      item === undefined || "session" in item
+        ? Effect.succeed(Option.fromUndefinedOr(item))
+        : Effect.andThen(handlers.handleMissing(item), this.take(id))
+    )
+  }
+
+  /**
+   * Ends a lease as its handler has ended. Without an `exit`, the client never got the item, and a request that has not
+   * come yet will do nothing. Returns `false` if the item did not belong to the lease any more. Idempotent.
+   */
+  end(id: ClientRequests.RequestId, exit: Exit.Exit<B, unknown> | undefined): Effect.Effect<boolean, StoreError, any> {
+    const { end, provider } = this.#of
+    return this.#transact((session) => {
+      const ending = provider.base.operation("lease.end", (tx) => {
+        if (!Sessions.exists(tx, session)) return false
+        const found = this.#find(tx, session, ClientRequests.end(tx, session, id))
+        if (found !== undefined) Sessions.dropCleanup(tx, session, found.slot)
+        return found === undefined || (found.held ?? false)
+      })
+      return Effect.flatMap(ending, (held) => {
+        if (typeof held === "boolean") return Effect.succeed(held)
+        if (exit !== undefined) return end(held, exit)
+        return provider.base.operation("lease.cancel", (tx) => (provider.cancel(tx, held), true))
+      })
+    })
+  }
+
+  /**
+   * Runs a step with the item of a lease, in one transaction. If the step gives the item up, the lease has ended. Returns
+   * `false` if the item does not belong to the lease any more.
+   */
+  use<E>(
+    id: ClientRequests.RequestId,
+    step: (held: H) => Effect.Effect<unknown, E, any>
+  ): Effect.Effect<boolean, E | StoreError, any> {
+    const { base } = this.#of.provider
+    return this.#transact((session) => {
+      const find = (tx: TxView) => {
+        const request = Sessions.exists(tx, session) ? ClientRequests.find(tx, session, id) : undefined
+        return typeof request === "object" ? this.#find(tx, session, request.stamp) : undefined
+      }
+      const forgetIfEnded = base.operation("lease.use", (tx) => {
+        const { held, slot } = find(tx)!
+        if (held === undefined) Sessions.dropCleanup(tx, session, slot)
+        return true
+      })
+      return Effect.flatMap(base.operation("lease.use", find), (found) =>
+        found?.held === undefined ? Effect.succeed(false) : Effect.andThen(step(found.held), forgetIfEnded)
+      )
+    })
+  }
+}

@@ -1,0 +1,277 @@
+/**
+ * Takes items of a queue, runs a handler with each, and acknowledges them or requeues them. `DQueue.process` and the
+ * workers of `DJobs` use it.
+ *
+ * Each item is taken under the lease of this process's session. If the process dies, another process requeues
+ * the item. If the lease is lost while a handler runs, the handler is interrupted.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { releaseInBackground } from "../../../transaction/run/eventually.ts"
+import * as Sessions from "../../../sessions/Sessions.ts"
+import type { StoreShape } from "../../../transaction/engine/StoreKey.ts"
+import { GroupTakes, type Source } from "../../../transaction/run/GroupTake.ts"
+import type { Item, TxView } from "../../../transaction/run/TxView.ts"
+import { withoutYield } from "../../../transaction/run/withoutYield.ts"
+import { isInTransaction } from "../../../transaction/run/runTransaction.ts"
+import type { Collection } from "../../base/Collection.ts"
+import type { QueueClaims } from "../QueueClaims.ts"
+import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
+
+/** An item that was taken and must be acknowledged. */
+export interface LeasedItem {
+  readonly session: Sessions.Session
+  /** Its name in messages, such as `item 12.0`. */
+  readonly label: string
+  /** Wall time at which it was taken, in milliseconds since 1970. */
+  readonly sinceMillis: number
+}
+
+/** An item that this process cannot read and has requeued. */
+export interface Unreadable {
+  readonly unreadable: string
+  readonly why: string
+}
+
+/** Nothing was taken, but the take has made changes that must commit before it may wait. */
+export interface Prepared {
+  readonly isPrepared: true
+}
+
+/** How a collection takes items and returns them. Each function is a step of a transaction. */
+export interface ItemProvider<H extends LeasedItem> {
+  readonly base: Collection<any>
+  /** What the collection is called in messages, such as `Queue "mails"`. */
+  readonly label: string
+  /** Cells that every take reads. They are fetched together with the session. */
+  readonly keys?: ReadonlyArray<Key>
+  /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
+  readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
+  /** Lets the store decide takes that compete with other processes. `collect` is `take` for items that are claimed. */
+  readonly claiming?: {
+    readonly claims: QueueClaims
+    readonly collect: (
+      tx: TxView,
+      claimed: ReadonlyArray<Item>,
+      session: Sessions.Session
+    ) => ReadonlyArray<H | Unreadable>
+  }
+  /**
+   * Returns an item to its position, because its taker left before it got the item. Does nothing if it was not taken.
+   */
+  readonly cancel: (tx: TxView, held: H) => void
+}
+
+/** Acknowledges an item, or requeues it. Returns `false` if the lease was lost. */
+type EndDelivery<H, B, E> = (held: H, exit: Exit.Exit<B, E>) => Effect.Effect<boolean, StoreError, any>
+
+/** Nothing was taken, because this session has ended. */
+interface SessionEnded {
+  readonly ended: Sessions.Session
+}
+
+type TakeAnswer<H> = H | Unreadable | Prepared | SessionEnded
+
+const isHeld = <H extends LeasedItem>(taken: TakeAnswer<H>): taken is H => "session" in taken
+
+/** Takes items under the session of this process, one for each caller. */
+const sourceOf = <H extends LeasedItem>({
+  base,
+  cancel,
+  claiming,
+  keys,
+  take
+}: ItemProvider<H>): Source<TakeAnswer<H>> => {
+  const requeue = (all: ReadonlyArray<TakeAnswer<H>>) =>
+    base.operation("process.cancel", (tx) => {
+      for (const held of all) if (isHeld(held)) cancel(tx, held)
+    })
+  return {
+    take: (wanted, reportCount) =>
+      Effect.flatMap(Sessions.current(base.store), (session) => {
+        // Those of the last run. Earlier runs have committed nothing.
+        let taken: ReadonlyArray<TakeAnswer<H>> = []
+        const underSession = (tx: TxView, run: () => ReadonlyArray<TakeAnswer<H>>): ReadonlyArray<TakeAnswer<H>> => {
+          taken = []
+          if (keys !== undefined) tx.prefetch([session.existsKey, ...keys], [])
+          return Sessions.exists(tx, session) ? (taken = run()) : [{ ended: session }]
+        }
+        const guard = (taking: Effect.Effect<ReadonlyArray<TakeAnswer<H>>, StoreError, any>) =>
+          Effect.onExitPrimitive(withoutYield(taking), (exit) =>
+            Exit.isSuccess(exit) || !taken.some(isHeld)
+              ? undefined
+              : releaseInBackground(base.store, requeue(taken), exit)
+          )
+        const label = "process.take"
+        const byRead = (tx: TxView, count: number) => underSession(tx, () => take(tx, count, session))
+        if (claiming === undefined) {
+          const takeItems = base.operation(label, (tx) => {
+            const answers = byRead(tx, wanted())
+            reportCount(taken.length)
+            return answers
+          })
+          return guard(takeItems)
+        }
+        const collect = (tx: TxView, claimed: ReadonlyArray<Item>) => {
+          return underSession(tx, () => claiming.collect(tx, claimed, session))
+        }
+        return guard(claiming.claims.take({ label, wanted, found: reportCount, byRead, collect, guard, requeue }))
+      }),
+    requeue
+  }
+}
+
+/**
+ * Inside a transaction, an acknowledged take would be undone if that transaction fails. So it dies there with a clear
+ * message.
+ */
+const dieInsideTransaction = Effect.die(
+  new Error(
+    "`process`, `worker` and `takeAcknowledged` can't run inside a transaction, because they are transactions of their own. Use `take` of a queue there. If the transaction fails, the item stays in the queue"
+  )
+)
+
+/** Least time between two warnings about items that this process cannot read, in milliseconds. */
+const unreadableIntervalMillis = 10_000
+
+/** Runs handlers with the items of one queue. */
+export class LeasedHandlers<H extends LeasedItem> {
+  readonly #provider: ItemProvider<H>
+  readonly #groupTakes: GroupTakes<TakeAnswer<H>>
+
+  /** When it last warned about an item that this process cannot read. */
+  #warnedMillis = Number.NEGATIVE_INFINITY
+
+  constructor(provider: ItemProvider<H>) {
+    this.#provider = provider
+    this.#groupTakes = new GroupTakes(provider.base, sourceOf(provider))
+  }
+
+  /** Takes one item under the session of this process. Waits for one. */
+  readonly take: Effect.Effect<H, StoreError, any> = Effect.withFiber(({ context }) => {
+    if (isInTransaction(context)) return dieInsideTransaction
+    return Effect.flatMap(this.#groupTakes.takeOne, (taken) =>
+      isHeld(taken) ? Effect.succeed(taken) : Effect.andThen(this.handleMissing(taken), this.take)
+    )
+  })
+
+  /** Called if a take found no item for this process. */
+  handleMissing(taken: Unreadable | Prepared | SessionEnded): Effect.Effect<void, StoreError, any> {
+    const { base, label } = this.#provider
+    if ("isPrepared" in taken) return Effect.void
+    // The next take opens a new session, unless another one has done so already.
+    if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
+    return Effect.flatMap(Clock.currentTimeMillis, (now) => {
+      if (now - this.#warnedMillis < unreadableIntervalMillis) return Effect.void
+      this.#warnedMillis = now
+      return Effect.logWarning(
+        `${label}: this process cannot read ${taken.unreadable}, and perhaps others, and leaves them for a process that can. ${taken.why}`
+      )
+    })
+  }
+
+  /**
+   * Takes an item and runs `handler`. Ends like the handler. `end` acknowledges the item or requeues it, and returns
+   * `false` if the item does not belong to the handler any more. If the lease was lost, the item is delivered again, and
+   * this takes the next one.
+   */
+  handle<B, E, R>(
+    handler: (held: H) => Effect.Effect<B, E, R>,
+    end: EndDelivery<H, B, E>
+  ): Effect.Effect<B, E | StoreError, any> {
+    return Effect.uninterruptibleMask((restore) => {
+      const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(restore(this.take), (held) =>
+        Effect.flatMap(Effect.exit(restore(runWhileLeased(held, handler))), (exit) =>
+          Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
+            Effect.flatMap(this.end(held, ended, end), (isOver) => (isOver ? exit : next))
+          )
+        )
+      )
+      return next
+    })
+  }
+
+  /**
+   * Takes an item and runs `handler`, for a worker that repeats this. The end of the run is not awaited, so that it
+   * shares a commit with the next take. If you interrupt this, the handler continues. `running` has the fibers of all
+   * handlers.
+   */
+  handleNext<B, E, R>(
+    handler: (held: H) => Effect.Effect<B, E, R>,
+    end: EndDelivery<H, B, E>,
+    running: Set<Fiber.Fiber<unknown, unknown>>
+  ): Effect.Effect<void, StoreError, any> {
+    return Effect.uninterruptibleMask((restore) =>
+      Effect.gen({ self: this }, function* () {
+        const held = yield* restore(this.take)
+        const exit = yield* Effect.flatMap(Effect.exit(runWhileLeased(held, handler, running)), (exit) =>
+          failIfInterruptedByItself(held, exit, restore)
+        )
+        // The worker waits for this when it ends.
+        const ending = Effect.ignore(this.end(held, exit, end))
+        yield* Effect.forkChild(ending, { startImmediately: true, uninterruptible: true })
+      })
+    )
+  }
+
+  /**
+   * Ends a run. Returns `false` if the lease was lost and the handler did not fail. If the store does not answer, this
+   * continues in the background, so that no item stays behind.
+   */
+  end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
+    if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))
+      return Effect.as(this.#warnOfLostItem(held), false)
+    let isOurs = true
+    const ending = Effect.map(end(held, exit), (belongsToUs) => void (isOurs = belongsToUs))
+    return Effect.flatMap(releaseInBackground(this.#provider.base.store, ending), () =>
+      isOurs
+        ? Effect.succeed(true)
+        : Effect.map(this.#warnOfLostItem(held), (isRemoved) => isRemoved || Exit.isFailure(exit))
+    )
+  }
+
+  /**
+   * Warns that an item no longer belonged to its handler when that ended. Returns whether it was removed. Otherwise it is
+   * delivered again.
+   */
+  #warnOfLostItem({ label, session, sinceMillis }: H): Effect.Effect<boolean, StoreError, any> {
+    return Effect.gen({ self: this }, function* () {
+      const { base } = this.#provider
+      const { engine }: StoreShape = yield* base.store
+      if (engine.isClosing) {
+        yield* Effect.logWarning(
+          `${this.#provider.label}: the store was closed while the handler of ${label} ran. The handler was interrupted, and ${label} will be delivered again. End all workers before the Layer of the store closes`
+        )
+        return false
+      }
+      // A lost session may still be in the store, until another process removes it.
+      if (!session.isLost() && (yield* base.operation("process.session", (tx) => Sessions.exists(tx, session)))) {
+        yield* Effect.logWarning(
+          `${this.#provider.label}: ${label} was removed while its handler ran. What the handler did is not acknowledged`
+        )
+        return true
+      }
+      if (session.isOutdated()) {
+        yield* Effect.logWarning(
+          `${this.#provider.label}: the store began a new epoch while the handler of ${label} ran, as after a restore or a loss of commits. What the handler did is not acknowledged, and ${label} will be delivered again if the store still has it`
+        )
+        return false
+      }
+      const millis = (yield* Clock.currentTimeMillis) - sinceMillis
+      const blockedMillis = Math.round(yield* session.longestBlock)
+      yield* Effect.logWarning(
+        `${this.#provider.label}: the handler of ${label} ran for ${millis} ms and lost its lease of ${session.leaseMillis} ms. ` +
+          `What it did is not acknowledged, and ${label} will be delivered again. ` +
+          (blockedMillis > session.leaseMillis / 4
+            ? `The event loop of this process was blocked for ${blockedMillis} ms. Split long computations, move them to a worker thread, or set a longer Sessions.Lease`
+            : "The store did not acknowledge a heartbeat in time. If this happens often, set a longer Sessions.Lease")
+      )
+      return false
+    })
+  }
+}

@@ -1,0 +1,45 @@
+/** Runs the handler of a leased item. Clients of a server use this too, so it imports nothing of the engine. */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import type { Session } from "../../../sessions/sessionContext.ts"
+
+interface UnderSession {
+  readonly session: Pick<Session, "isLost" | "whenLost">
+}
+
+/** How a run ends whose handler has interrupted itself. */
+export const interruptedByItself = Exit.die(new Error("the handler was interrupted, but not by its caller or worker"))
+
+/**
+ * Returns how a run has ended. If nobody outside has interrupted the handler, the interruption is a failure. Otherwise
+ * the item would return at once, and the next run would probably end in the same way. `restore` is that of the calling
+ * fiber, which is interrupted together with its handler.
+ */
+export const failIfInterruptedByItself = <B, E>(
+  { session }: UnderSession,
+  exit: Exit.Exit<B, E>,
+  restore: (self: Effect.Effect<void>) => Effect.Effect<void>
+): Effect.Effect<Exit.Exit<B, E>> =>
+  Exit.isSuccess(exit) || !Cause.hasInterruptsOnly(exit.cause) || session.isLost()
+    ? Effect.succeed(exit)
+    : Effect.map(Effect.exit(restore(Effect.void)), (caller) => (Exit.isFailure(caller) ? exit : interruptedByItself))
+
+/** Runs a handler in a fiber of its own, which is interrupted if the session ends. */
+export const runWhileLeased = <H extends UnderSession, A, E, R>(
+  held: H,
+  handler: (held: H) => Effect.Effect<A, E, R>,
+  running?: Set<Fiber.Fiber<unknown, unknown>>
+): Effect.Effect<A, E, R> =>
+  Effect.raceAllFirst([
+    Effect.withFiber((fiber) => {
+      running?.add(fiber)
+      const unsubscribe = held.session.whenLost(() => fiber.interruptUnsafe())
+      fiber.addObserver(() => {
+        unsubscribe()
+        running?.delete(fiber)
+      })
+      return handler(held)
+    })
+  ])

@@ -1,0 +1,546 @@
+/**
+ * `DTopic`: messages in a store for any number of readers. Each reader gets every message, in the order of the commits.
+ * A message stays until its time to live has passed, whether or not it was read.
+ *
+ * Conflicts: `publish` reads nothing, so publishers don't conflict. Readers don't disturb them. Two transactions that
+ * read the same subscription conflict. Cost: one cell per message, one per subscription.
+ */
+import type * as Duration from "effect/Duration"
+import * as Effect from "effect/Effect"
+import * as Random from "effect/Random"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { epochOf } from "../../core/commits/Version.ts"
+import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
+import { encodePart, placeholderStamp } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { fromCounter, toCounter } from "../../core/values/Value.ts"
+import { withExpiry } from "../../core/values/ValueMetadata.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { wholeNumber } from "../../transaction/run/numbers.ts"
+import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
+import type { Attempt } from "../../transaction/run/Attempt.ts"
+import type { Store } from "../../transaction/Store.ts"
+import type { Transaction } from "../../transaction/Transaction.ts"
+import { codecOf, Collection } from "../base/Collection.ts"
+import { withDescription } from "../base/Description.ts"
+import { liveItems } from "../base/Items.ts"
+import { inSmallSteps, nextPageLength } from "../../transaction/scan.ts"
+import { encodeStamp, KeyOf } from "../../schema/Key.ts"
+import type { Migration } from "../../schema/SchemaRegistry.ts"
+import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf, tagOf } from "./Cursor.ts"
+import { maxPageMessages, Retention } from "./Retention.ts"
+
+export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
+
+/** A message and its position in the topic. */
+export interface Message<out A> {
+  readonly value: A
+  /** Its position. Pass it as `from` to continue after this message. Its Schema is `Key.StampSchema`. */
+  readonly position: Stamp
+  /**
+   * Whether this reader may have missed messages before this one. They expired before it came to them, or the store began
+   * a new epoch. Then the store may have lost messages, also some that were read, and a subscription may repeat some.
+   */
+  readonly hasMissed: boolean
+}
+
+/**
+ * Where to begin: with the oldest message that is kept, after a position, or with the newest `last` messages (at most
+ * 10,000).
+ */
+export type From = "start" | Stamp | { readonly last: number }
+
+/**
+ * A reader whose position is in the store.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: those of `DTopic`, and `InvalidInput` if the subscription was removed.
+ */
+export interface Subscription<out A, out R = Store> {
+  readonly name: string
+  /**
+   * Returns the next message and moves on, in the transaction around it. Waits for a message. If you record the result
+   * in the same transaction, each message counts exactly once.
+   *
+   * - Conflicts: other readers of this subscription, and removals of old messages.
+   * - Cost: 3 reads, 1 range, 1 write.
+   */
+  readonly take: Effect.Effect<Message<A>, StoreError, R | Transaction>
+  /**
+   * Runs a handler with the next message, then moves on. For work outside the store. If the handler fails or the
+   * process dies, the message comes again, so the handler must be idempotent. Use one process per subscription at a
+   * time: two would both handle the same message.
+   *
+   * - Errors: also those of the handler.
+   * - Conflicts: as `take`. The handler does not run again for a conflict.
+   * - Cost: 2 transactions.
+   */
+  readonly process: <B, E, R2>(
+    handler: (message: Message<A>) => Effect.Effect<B, E, R2>
+  ) => Effect.Effect<B, E | StoreError, R | R2>
+  /**
+   * Moves to another position.
+   *
+   * - Conflicts: other readers of this subscription. With `last`, also publishers.
+   * - Cost: as `subscribe` for a new subscription.
+   */
+  readonly seek: (to: From) => Effect.Effect<void, StoreError, R>
+  /**
+   * Deletes the subscription. Its operations fail from then on.
+   *
+   * - Conflicts: none.
+   * - Cost: 2 writes, and no read.
+   */
+  readonly remove: Effect.Effect<void, StoreError, R>
+}
+
+/**
+ * A topic in a store. Each method is a transaction, or joins the one that it runs in.
+ *
+ * No reader skips a message that its process cannot read, perhaps because a newer one published it. The reader fails
+ * with `Undecodable` there, and continues once it is upgraded.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all.
+ */
+export interface DTopic<in out A, out R = Store> {
+  readonly name: string
+  /**
+   * Adds a message. Readers see it once the transaction has committed.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 append per message, and no read.
+   */
+  readonly publish: (value: A) => Effect.Effect<void, StoreError, R>
+  /**
+   * Adds messages, in order.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 append per message, and no read.
+   */
+  readonly publishAll: (values: Iterable<A>) => Effect.Effect<void, StoreError, R>
+  /**
+   * Streams messages: those published from now on, or from a position on. Fails with `InvalidInput` if the position is of
+   * another store, or an import has replaced its message.
+   *
+   * - Conflicts: none, each page is a transaction of its own.
+   * - Cost: 1 read and up to 2 ranges per page of at most 256 messages.
+   */
+  readonly messages: (options?: { readonly from?: From | undefined }) => Stream.Stream<Message<A>, StoreError, R>
+  /**
+   * Returns the subscription called `name`. If there is none, creates it, beginning with messages published from now
+   * on, or at `from`. It keeps its position across restarts.
+   *
+   * - Conflicts: writers of this subscription. If it is new and begins now or at `last`, also publishers.
+   * - Cost: 1 read. A new one costs 2 writes, and the search for its position, which reads the `last` messages.
+   */
+  readonly subscribe: (
+    name: string,
+    options?: { readonly from?: From | undefined }
+  ) => Effect.Effect<Subscription<A, R>, StoreError, R>
+  /**
+   * Returns the names of all subscriptions.
+   *
+   * - Conflicts: writers of any subscription, also its takes.
+   * - Cost: 1 range.
+   */
+  readonly subscriptions: Effect.Effect<ReadonlyArray<string>, StoreError, R>
+  /**
+   * Returns up to `limit` (256) of the oldest messages.
+   *
+   * - Conflicts: writers up to the last message returned. With fewer than `limit`, also publishers.
+   * - Cost: 1 range.
+   */
+  readonly values: (limit?: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  /**
+   * Removes old messages, whether or not they were read: all up to a position, included, or all but the newest `last`.
+   * You need it only for messages that were published to stay for ever. Outside a transaction it removes them in steps.
+   *
+   * - Conflicts: other removals of these messages. With `last`, also publishers.
+   * - Cost: reads and deletes each message, 256 in a step.
+   */
+  readonly trim: (to: Exclude<From, "start">) => Effect.Effect<void, StoreError, R>
+}
+
+export interface MakeOptions<S extends Schema.Constraint, Id> {
+  readonly value: S
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * How long a message stays after it was published. Default: 7 days. A change applies to messages that are published
+   * from then on. The others keep their expiry time. So one that was published with `Duration.infinity` stays until
+   * `trim`. Later messages still expire and are removed.
+   */
+  readonly timeToLive?: Duration.Input | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+}
+
+/** Makes a topic called `name`. Nothing is read or written until its first operation. */
+export const make = <S extends Schema.Constraint, Id = Store>(
+  name: string,
+  options: MakeOptions<S, Id>
+): DTopic<S["Type"], Id | S["DecodingServices"] | S["EncodingServices"]> => {
+  const { store, timeToLive = "7 days", value } = options
+  const base = new Collection<S["Type"]>({ ...options, timeToLive, name, kind: "DTopic", value: codecOf(value) })
+  return withDescription(new Impl<S["Type"]>(base), { kind: "DTopic", base, store, value })
+}
+
+/** Most messages that a reader can go back by number. */
+const maxLastMessages = 10_000
+
+const isPosition = (from: From | undefined): from is Stamp => typeof from === "object" && !("last" in from)
+
+class Impl<A> implements DTopic<A, any> {
+  readonly name: string
+  readonly #base: Collection<A>
+  readonly #names: KeyOf<string>
+  /** `(name, false, "subscription", name)`: the cursor. */
+  readonly #subscriptionPrefix: Key
+  /** The end of the committed messages. Those published in the running transaction come after it. */
+  readonly #committedEnd: Key
+  readonly #retention: Retention
+
+  constructor(base: Collection<A>) {
+    this.name = base.name
+    this.#base = base
+    this.#names = new KeyOf(Schema.String, `the subscriptions of topic ${JSON.stringify(base.name)}`)
+    this.#subscriptionPrefix = subscriptionPrefixOf(base.index)
+    this.#committedEnd = base.items + placeholderStamp(0)
+    this.#retention = new Retention(base)
+    // Handles with different times to live sweep past different messages.
+    base.expiring = {
+      key: base.items + encodePart(base.timeToLiveMillis),
+      store: base.store,
+      evict: this.#retention.evict
+    }
+  }
+
+  #cursorOf(key: Key): Cursor {
+    return key.slice(this.#base.items.length)
+  }
+
+  /** The cursor before the newest `count` messages. */
+  #beforeLast(tx: TxView, count: number): Cursor {
+    let end = this.#committedEnd
+    // Begins with few, because they may be too large for one response of the store.
+    for (let left = count + 1, limit = 16; ;) {
+      const found = tx.range({ start: this.#base.items, end, limit: Math.min(left, limit), reverse: true })
+      if (found.length < Math.min(left, limit)) return this.#retention.removedUpTo(tx)
+      end = found.at(-1)!.key
+      left -= found.length
+      if (left === 0) return this.#cursorOf(end)
+      limit = nextPageLength(tx, found)
+    }
+  }
+
+  readonly publish = (value: A) => this.publishAll([value])
+
+  readonly publishAll = (values: Iterable<A>) => {
+    const given = Array.from(values)
+    return Effect.flatMap(Random.next, (random) => this.#publish(given, random))
+  }
+
+  #publish(given: ReadonlyArray<A>, random: number) {
+    return this.#base.operation("publish", (tx) => {
+      const { expiring, items } = this.#base
+      const encoded = this.#base.convertAll(given, (value) => this.#base.encode(tx, value, items))
+      const expiry = this.#base.expiry(tx, undefined)
+      const tag = encodePart(tagOf(tx.nowMillis(), random))
+      for (const value of encoded) {
+        tx.append(items, tx.nextIndex(), tag, expiry === undefined ? value : withExpiry(value, expiry))
+      }
+      if (expiry !== undefined && given.length > 0) tx.scheduleEviction(expiring!, expiry, "ownWrite")
+    })
+  }
+
+  /**
+   * Returns up to `max` committed messages after a cursor. Waits for the first one. Ends before a message that this
+   * process cannot read. If that is the first one, fails.
+   */
+  #readAfter(tx: TxView, cursor: Cursor, max: number): ReadonlyArray<Message<A>> {
+    const { items } = this.#base
+    let start = cursor === "" ? items : successor(items + cursor)
+    let hasMissed = this.#retention.removedUpTo(tx) > cursor
+    for (let limit = max; ;) {
+      const found = tx.range({ start, end: this.#committedEnd, limit })
+      if (found.length === 0) throw retry
+      const live: Array<Item & Pick<Message<A>, "hasMissed">> = []
+      for (const { key, value } of found) {
+        const isExpired = this.#base.isExpired(tx, value)
+        if (!isExpired) live.push({ key, value, hasMissed })
+        hasMissed = isExpired
+      }
+      if (live.length > 0) {
+        const next = live.slice(0, max)
+        const read = this.#base.convertAll(next, ({ key, value }) => this.#base.tryDecode(tx, value, key))
+        const messages: Array<Message<A>> = []
+        for (const [i, item] of next.entries()) {
+          const result = read[i]!
+          if (Result.isSuccess(result)) {
+            const position = positionOf(this.#cursorOf(item.key))
+            messages.push({ value: result.success, position, hasMissed: item.hasMissed })
+          } else if (i === 0) throw result.failure
+          else break
+        }
+        return messages
+      }
+      start = successor(found.at(-1)!.key)
+      limit = nextPageLength(tx, found)
+    }
+  }
+
+  #cursorAt(position: Stamp): Cursor {
+    const stamp = encodeStamp(position, `topic ${JSON.stringify(this.name)}`)
+    return position.tag === undefined ? stamp : stamp + encodePart(wholeNumber("The tag", position.tag))
+  }
+
+  /** A position without a tag stands for any message with its stamp. */
+  #withTag(tx: TxView, position: Stamp): Cursor {
+    const stamp = this.#cursorAt(position)
+    if (position.tag !== undefined) return stamp
+    const start = this.#base.items + stamp
+    const [message] = tx.range({ start, end: prefixEnd(start), limit: 1 })
+    const cursor = message === undefined ? this.#retention.removedUpTo(tx) : this.#cursorOf(message.key)
+    return cursor.startsWith(stamp) ? cursor : stamp
+  }
+
+  /** Converts the start position. `undefined`: after all messages of now. */
+  #startCursor(tx: TxView, from: From | undefined): Cursor {
+    if (from === undefined) return this.#beforeLast(tx, 0)
+    if (from === "start") return this.#afterExpired(tx, this.#retention.removedUpTo(tx))
+    if ("last" in from) {
+      return this.#afterExpired(tx, this.#beforeLast(tx, wholeNumber("last", from.last, 0, maxLastMessages)))
+    }
+    const cursor = this.#withTag(tx, from)
+    return this.#isLost(tx, cursor) ? this.#beforeNewer(tx, cursor) : cursor
+  }
+
+  /**
+   * Returns whether the message of a cursor was lost with an earlier epoch. Throws `StoreError` (`InvalidInput`) for another
+   * cursor that the topic never had.
+   */
+  #isLost(tx: TxView, cursor: Cursor): boolean {
+    const { items } = this.#base
+    if (cursor <= this.#retention.removedUpTo(tx)) return false
+    const [next] = tx.range({ start: items + cursor, end: this.#committedEnd, limit: 1 })
+    // A sweep removes expired messages, but leaves the last of them.
+    if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value))) return false
+    if (epochOfCursor(cursor) < epochIn(tx)) return true
+    throw unknownPosition(this.name)
+  }
+
+  /**
+   * Returns where to go on after a lost cursor. A store that has lost its epoch, too, stamps new messages in an earlier one,
+   * until a process that knows better calls it. They come before the cursor, and only their tags show that they are newer.
+   * Tags say nothing within the cursor's epoch: they have the times of their publishers, not those of the commits.
+   */
+  #beforeNewer(tx: TxView, lost: Cursor): Cursor {
+    const { items } = this.#base
+    const { tag = Infinity } = positionOf(lost)
+    const isNewer = (key: Key) => {
+      const position = positionOf(this.#cursorOf(key))
+      return epochOf(position.version) < epochOfCursor(lost) && (position.tag ?? 0) > tag
+    }
+    let end = items + lost
+    for (let left = maxLastMessages, limit = 1; left > 0;) {
+      const found = tx.range({ start: items, end, limit, reverse: true })
+      const kept = found.find(({ key }) => !isNewer(key))
+      if (kept !== undefined) return this.#cursorOf(kept.key)
+      if (found.length < limit) return this.#retention.removedUpTo(tx)
+      end = found.at(-1)!.key
+      left -= found.length
+      limit = nextPageLength(tx, found)
+    }
+    return this.#cursorOf(end)
+  }
+
+  /** Skips expired messages that are not removed yet. A reader that begins behind them has not missed them. */
+  #afterExpired(tx: TxView, cursor: Cursor): Cursor {
+    const { items } = this.#base
+    const start = cursor === "" ? items : successor(items + cursor)
+    const end = this.#committedEnd
+    const [first] = liveItems(this.#base, tx, { start, end, limit: 1 })
+    const [last] = tx.range({ start, end: first?.key ?? end, limit: 1, reverse: true })
+    return last === undefined ? cursor : this.#cursorOf(last.key)
+  }
+
+  readonly messages = ({ from }: { readonly from?: From | undefined } = {}) =>
+    Stream.unwrap(Effect.map(this.messagesFrom(from), ({ messages }) => messages))
+
+  /** Also returns where the messages begin. For RPC, where a stream goes on from there after a lost connection. */
+  readonly messagesFrom = (from: From | undefined) => {
+    const begin = this.#base.operation("messages", (tx) => {
+      if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: epochIn(tx) }
+      const cursor = this.#withTag(tx, from)
+      this.#isLost(tx, cursor)
+      return { cursor, epoch: epochOfCursor(cursor) }
+    })
+    return Effect.map(begin, (first) => {
+      let { cursor, epoch } = first
+      const page = inSmallSteps(maxPageMessages, (limit) =>
+        this.#base.operation("messages", (tx) => {
+          const isLost = this.#isLost(tx, cursor)
+          return { isLost, messages: this.#readAfter(tx, isLost ? this.#beforeNewer(tx, cursor) : cursor, limit()) }
+        })
+      )
+      const messages = Stream.fromEffectRepeat(
+        Effect.map(page, ({ isLost, messages }) => {
+          cursor = this.#cursorAt(messages.at(-1)!.position)
+          return messages.map((message, i) => {
+            const before = epoch
+            epoch = Math.max(epoch, epochOf(message.position.version))
+            return epoch > before || (isLost && i === 0) ? { ...message, hasMissed: true } : message
+          })
+        })
+      ).pipe(Stream.flattenIterable)
+      const start: From = cursor === "" ? "start" : positionOf(cursor)
+      return { start, messages }
+    })
+  }
+
+  readonly subscribe = (name: string, { from }: { readonly from?: From | undefined } = {}) => {
+    const create = this.#base.operation("subscribe", (tx) => {
+      const key = this.#subscriptionKey(name)
+      if (tx.get(key) !== undefined) return
+      const cursor = this.#startCursor(tx, from)
+      this.#base.registerSchema(tx)
+      tx.set(key, cursorValue(cursor))
+      tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : epochIn(tx)))
+    })
+    return Effect.as(create, this.subscription(name))
+  }
+
+  #subscriptionKey(subscription: string): Key {
+    return this.#names.encode(this.#subscriptionPrefix, subscription)
+  }
+
+  /**
+   * `(name, null, "epoch", subscription)`: the epoch in which it has read last, or that of the position that it was
+   * given. An imported one has none at first.
+   */
+  #epochKey(subscription: string): Key {
+    const name = this.#subscriptionKey(subscription).slice(this.#subscriptionPrefix.length)
+    return this.#base.meta + encodePart("epoch") + name
+  }
+
+  /** A subscription that exists already. For RPC, where only its name is known. */
+  readonly subscription = (name: string): Subscription<A, any> => {
+    const cursorIn = (tx: TxView): Cursor => {
+      tx.prefetch([this.#subscriptionKey(name), this.#epochKey(name)], [])
+      const cursor = tx.get(this.#subscriptionKey(name))
+      if (cursor === undefined) throw subscriptionRemoved(this.name, name)
+      return cursorOf(cursor)
+    }
+    const readOne = (tx: TxView, cursor: Cursor): Message<A> => {
+      const message = this.#readAfter(tx, cursor, 1)[0]!
+      const epoch = lastEpoch(tx)
+      return epoch !== undefined && epoch < epochIn(tx) ? { ...message, hasMissed: true } : message
+    }
+    const lastEpoch = (tx: TxView) => {
+      const value = tx.get(this.#epochKey(name))
+      return value && toCounter(value)
+    }
+    /** `epoch`: that in which the message was read. */
+    const moveAfter = (tx: TxView, { position }: Message<A>, epoch = epochIn(tx)) => {
+      if (lastEpoch(tx) !== epoch) tx.set(this.#epochKey(name), fromCounter(epoch))
+      tx.set(this.#subscriptionKey(name), cursorValue(this.#cursorAt(position)))
+    }
+    return {
+      name,
+      take: this.#base.operation("take", (tx) => {
+        const message = readOne(tx, cursorIn(tx))
+        moveAfter(tx, message)
+        return message
+      }),
+      process: (handler) =>
+        Effect.flatMap(
+          this.#base.operation("process", (tx) => {
+            const cursor = cursorIn(tx)
+            return { cursor, message: readOne(tx, cursor), epoch: epochIn(tx) }
+          }),
+          ({ cursor, epoch, message }) =>
+            Effect.tap(
+              Effect.suspend(() => handler(message)),
+              this.#base.operation("process.acknowledge", (tx) => {
+                // Somebody may have moved the subscription or removed it in the meantime.
+                const now = tx.get(this.#subscriptionKey(name))
+                if (now !== undefined && cursorOf(now) === cursor) moveAfter(tx, message, epoch)
+              })
+            )
+        ),
+      seek: (to) =>
+        this.#base.operation("seek", (tx) => {
+          cursorIn(tx)
+          tx.set(this.#subscriptionKey(name), cursorValue(this.#startCursor(tx, to)))
+          if (isPosition(to)) tx.set(this.#epochKey(name), fromCounter(epochOf(to.version)))
+        }),
+      remove: this.#base.operation("unsubscribe", (tx) => {
+        tx.delete(this.#subscriptionKey(name))
+        tx.delete(this.#epochKey(name))
+      })
+    }
+  }
+
+  get subscriptions() {
+    return this.#base.operation("subscriptions", (tx) =>
+      tx
+        .range({ start: this.#subscriptionPrefix, end: prefixEnd(this.#subscriptionPrefix) })
+        .map(({ key }) => decodePart(key, this.#subscriptionPrefix.length).part as string)
+    )
+  }
+
+  readonly values = (limit = maxPageMessages) => {
+    return this.#base.operation("values", (tx) => {
+      const { items } = this.#base
+      const range = { start: items, end: prefixEnd(items), limit: wholeNumber("The limit", limit) }
+      const live = liveItems(this.#base, tx, range)
+      return this.#base.convertAll(live, ({ key, value }) => this.#base.decode(tx, value, key))
+    })
+  }
+
+  readonly trim = (to: Exclude<From, "start">) => {
+    const { expiring, items } = this.#base
+    return Effect.flatMap(
+      this.#base.operation("trim", (tx) => successor(items + this.#startCursor(tx, to))),
+      (end) => {
+        const step = inSmallSteps(maxPageMessages, (limit) =>
+          this.#base.operation("trim", (tx) => {
+            const found = tx.range({ start: items, end, limit: limit() })
+            this.#retention.removeFirst(tx, found)
+            // Expired messages behind them can go now.
+            if (found.length < limit()) tx.scheduleEviction(expiring!, tx.nowMillis(), "ownWrite")
+            return found.length < limit()
+          })
+        )
+        return Effect.asVoid(Effect.repeat(step, { until: (isDone) => isDone }))
+      }
+    )
+  }
+}
+
+/** The epoch of what the transaction has read. Its view is always an `Attempt`. */
+const epochIn = (tx: TxView): number => (tx as Attempt).engine.epoch
+
+const epochOfCursor = (cursor: Cursor): number => epochOf(positionOf(cursor).version)
+
+const unknownPosition = (topic: string): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `Topic ${JSON.stringify(topic)} has no message at this reader's position. The position is of another store or of another copy of this one, or the topic was replaced. Nothing was read. Read again from "start", or from now on`
+    })
+  )
+
+const subscriptionRemoved = (topic: string, name: string): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `The subscription ${JSON.stringify(name)} of topic ${JSON.stringify(topic)} was removed. Nothing was done. Subscribe again`
+    })
+  )

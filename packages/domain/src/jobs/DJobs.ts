@@ -1,0 +1,147 @@
+/**
+ * `DJobs`: a job queue in a store. Workers in any number of processes run its jobs, and retry those that fail.
+ *
+ * ```ts
+ * const mails = DJobs.make("mails", { value: Mail })
+ *
+ * // Anywhere, also in the transaction that the mail is about.
+ * yield* mails.add({ to: "ada@example.org", text: "Welcome" })
+ * yield* mails.add(reminder, { delay: "3 days", id: `remind ${user.id}` })
+ * yield* mails.repeat("digest", Cron.parseUnsafe("0 7 * * *", "Europe/Berlin"), digest)
+ *
+ * // In as many processes as you like.
+ * yield* mails.worker((mail) => send(mail), { concurrency: 10 })
+ * ```
+ *
+ * Jobs start in the order of their priority, then of the time since which they can start. The clocks of your processes
+ * decide, so keep them synchronized.
+ *
+ * A job runs at least once. To store its result exactly once, call `run.complete` in the transaction that stores it.
+ *
+ * Conflicts: `add` reads nothing, or the job with its id. Workers don't conflict, because the store chooses their
+ * jobs. With `maxActive` or `rateLimit`, and in `process`, a take reads the first jobs and conflicts with other takes.
+ */
+import type * as Duration from "effect/Duration"
+import type * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import { millisOf } from "../transaction/run/durations.ts"
+import { wholeOption } from "../transaction/run/numbers.ts"
+import type { Store } from "../transaction/Store.ts"
+import { codecOf, Collection } from "../collections/base/Collection.ts"
+import { withDescription } from "../collections/base/Description.ts"
+import { JobStates } from "./stored/JobStates.ts"
+import { prepareJobRewrite } from "./stored/rewriteJobs.ts"
+import { JobLimits } from "./stored/JobLimits.ts"
+import { JobsImpl } from "./JobsImpl.ts"
+import type { DJobs } from "./types/JobTypes.ts"
+import { Backoffs, defaultRetry } from "./worker/Backoffs.ts"
+import { timeoutMillisOf } from "./stored/newJob.ts"
+import { resultCodec } from "./stored/reportCodec.ts"
+import { KeyOf } from "../schema/Key.ts"
+import type { Migration } from "../schema/SchemaRegistry.ts"
+
+export type { Added, AddOptions, JobOptions, NewJob, OnChildFailure, OnDuplicate } from "./types/AddTypes.ts"
+export { NoJobResult } from "./types/NoJobResult.ts"
+export type { JobSchedule, Overlap, RepeatOptions } from "./types/ScheduleTypes.ts"
+export {
+  type Child,
+  type DJobs,
+  type FinishedState,
+  type Failure,
+  type Job,
+  type JobEvent,
+  JobLost,
+  type JobRef,
+  JobTimedOut,
+  type Run,
+  type State,
+  type WorkerOptions
+} from "./types/JobTypes.ts"
+export type { Controls, Limits } from "./types/ControlTypes.ts"
+export { reportMetrics } from "./operations/reportMetrics.ts"
+export { migration, type Migration } from "../schema/SchemaRegistry.ts"
+
+export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown> {
+  readonly value: S
+  /** Keeps the results of handlers in completed jobs. A result is stored as JSON. */
+  readonly result?: Schema.Codec<B, unknown> | undefined
+  /** Errors of handlers that fit it keep their type and their fields in `failures`. They are stored as JSON. */
+  readonly error?: Schema.Codec<F, unknown> | undefined
+  readonly store?: StoreKey<Id> | undefined
+  /**
+   * The backoff after failed attempts. When the schedule ends, the job is dead. Its input is the error. A process
+   * keeps its state and runs one step for each failure. If the job has failed elsewhere before, it first runs the steps that it
+   * has missed (up to 10,000), with the last error and without their logs.
+   * Default: it doubles from one second to one hour. After 35 of them, which take a day, the job is dead.
+   */
+  readonly retry?: Schedule.Schedule<unknown> | undefined
+  /** Most jobs that are active at the same time, over all processes. Default: unlimited. */
+  readonly maxActive?: number | undefined
+  /** Starts at most `max` jobs within any time of this length, over all processes. Default: unlimited. */
+  readonly rateLimit?: { readonly max: number; readonly per: Duration.Input } | undefined
+  /** How long completed jobs are kept. Default: forever with `maxCompleted`, else one day with `result`, else 0. */
+  readonly keepCompleted?: Duration.Input | undefined
+  /** How long dead jobs are kept. Default: forever. */
+  readonly keepDead?: Duration.Input | undefined
+  /** How long cancelled jobs are kept. Default: one day. */
+  readonly keepCancelled?: Duration.Input | undefined
+  /**
+   * How many completed, dead and cancelled jobs are kept. A worker removes the oldest ones beyond that within a quarter of
+   * its lease, and `process` within a minute. Default: unlimited.
+   */
+  readonly maxCompleted?: number | undefined
+  readonly maxDead?: number | undefined
+  readonly maxCancelled?: number | undefined
+  /** How long a handler may run. Then it is interrupted, and the attempt fails with `JobTimedOut`. Default: unlimited. */
+  readonly timeout?: Duration.Input | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
+}
+
+const keepCountOptions = [
+  ["completed", "maxCompleted"],
+  ["dead", "maxDead"],
+  ["cancelled", "maxCancelled"]
+] as const
+
+/**
+ * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all processes that run
+ * workers the same options: they are not stored. A change applies to all jobs, also to those that are there, once the
+ * workers have it. `setLimits` changes the limits for all processes at once.
+ */
+export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = unknown>(
+  name: string,
+  options: MakeOptions<S, B, Id, F>
+): DJobs<S["Type"], B, Id | S["DecodingServices"] | S["EncodingServices"], F> => {
+  const { keepCompleted, keepDead, maxActive, migrations, rateLimit, result, retry = defaultRetry, store } = options
+  const label = `job queue ${JSON.stringify(name)}`
+  const ids = new KeyOf<string>(Schema.String, label)
+  const value = codecOf(options.value)
+  const base = new Collection<S["Type"]>({ name, kind: "DJobs", key: ids, value, store, migrations })
+  base.prepareRewrite = (tx, items) => prepareJobRewrite(base, tx, items)
+  const cells = new JobStates(name)
+  if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
+  if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)
+  const rate = rateLimit && { max: rateLimit.max, perMillis: millisOf(`The rateLimit of ${label}`, rateLimit.per) }
+  const limits = new JobLimits(name, cells.lists.active, { maxActive: maxActive ?? Number.POSITIVE_INFINITY, rate })
+  const keepCounts = keepCountOptions.flatMap(([state, option]) => {
+    const max = options[option]
+    if (max !== undefined) wholeOption(`${option} of ${label}`, max, 0)
+    return max === undefined ? [] : [[state, max] as const]
+  })
+  const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
+  const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
+    backoffs: new Backoffs(retry),
+    error: options.error && resultCodec(options.error, label),
+    keepMillis: {
+      completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
+      dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
+      cancelled: millisOf(`keepCancelled of ${label}`, options.keepCancelled ?? "1 day")
+    },
+    keepCounts,
+    timeoutMillis:
+      options.timeout === undefined ? undefined : timeoutMillisOf(`The timeout of ${label}`, options.timeout),
+    result: result && resultCodec(result, label)
+  })
+  return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result, error: options.error })
+}

@@ -1,0 +1,608 @@
+/** Implements `DJobs`, a job queue in a store: adding, running, listing and removing jobs. */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import * as Struct from "effect/Struct"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { Cell, Entry } from "../core/commits/Commit.ts"
+import { type Key, successor } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import type { RequestId } from "../sessions/ClientRequests.ts"
+import * as Sessions from "../sessions/Sessions.ts"
+import { millisOf } from "../transaction/run/durations.ts"
+import { outsideLocks } from "../transaction/run/eventually.ts"
+import { wholeNumber } from "../transaction/run/numbers.ts"
+import type { Item, TxView } from "../transaction/run/TxView.ts"
+import type * as Changes from "../collections/base/Changes.ts"
+import type { Collection } from "../collections/base/Collection.ts"
+import type { KeyOf } from "../schema/Key.ts"
+import {
+  type ItemProvider,
+  LeasedHandlers,
+  type Prepared,
+  type Unreadable
+} from "../collections/queue/leases/LeasedHandlers.ts"
+import { interruptedByItself } from "../collections/queue/leases/leasedRuns.ts"
+import { ClientLeases } from "../collections/queue/leases/ClientLeases.ts"
+import type { ActiveJob, Succeeded } from "./worker/ActiveJob.ts"
+import { type Cancellations, CancelWatch } from "./worker/CancelWatch.ts"
+import { queueControls } from "./stored/controls.ts"
+import type { QueueControls } from "./types/ControlTypes.ts"
+import { withTimeLimit } from "./worker/timeLimit.ts"
+import { Dispatcher } from "./worker/Dispatcher.ts"
+import { attemptsOf, isCopy, isDecided, isDone, listPositionOf, type StoredJob } from "./stored/JobCells.ts"
+import * as Flows from "./stored/flows.ts"
+import { states } from "./types/JobSchemas.ts"
+import type { Completion, JobStates } from "./stored/JobStates.ts"
+import type { JobLimits } from "./stored/JobLimits.ts"
+import {
+  type Child,
+  type DJobs,
+  type FinishedState,
+  type Job,
+  JobLost,
+  type JobRef,
+  type Run,
+  type State
+} from "./types/JobTypes.ts"
+import type { JobRecord } from "./stored/JobValue.ts"
+import { decodeProgress, encodeProgress, type ResultCodec } from "./stored/reportCodec.ts"
+import { finiteMillis, invalidInput, startMillis } from "./stored/newJob.ts"
+import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
+import type { AddOptions, NewJob } from "./types/AddTypes.ts"
+import { removeAll, retryAll } from "./operations/allFinished.ts"
+import { awaitResult } from "./operations/awaitResult.ts"
+import type { KeepCounts } from "./worker/keepCounts.ts"
+import { findJob, type JobQueue } from "./operations/JobQueue.ts"
+import { listSchedules, setSchedule } from "./operations/repeat.ts"
+import type { Backoffs } from "./worker/Backoffs.ts"
+import { failureOf, reasonOf } from "./stored/failureOf.ts"
+import { countsOf, oldestAge } from "./operations/backlog.ts"
+import { events } from "./operations/events.ts"
+import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
+import { isTemporary, runWorker, type SharingOptions } from "./worker/runWorker.ts"
+import { Maintenance } from "./worker/Maintenance.ts"
+
+/** Default length of a list. */
+const defaultPageJobs = 100
+
+/** Longest list. It must fit into one request. */
+const maxPageJobs = 10_000
+
+const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
+
+const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
+  id,
+  attempts: attemptsOf(record),
+  waitedMillis: record.started! - record.ready,
+  trace: record.trace
+})
+
+export interface Settings<B> {
+  readonly backoffs: Backoffs
+  /** The same as `result`, for typed errors. */
+  readonly error: ResultCodec<any> | undefined
+  /** How long jobs are kept that are done. */
+  readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
+  /** How many of them are kept, if that is limited. */
+  readonly keepCounts: KeepCounts
+  readonly timeoutMillis: number | undefined
+  /** Converts results to JSON and back. `undefined`: results are not kept. */
+  readonly result: ResultCodec<B> | undefined
+}
+
+/** What a server does for the workers of its clients (`ClientLeases.ts`). */
+export interface JobsForClients<A, B> {
+  readonly take: (
+    id: RequestId
+  ) => Effect.Effect<
+    Option.Option<Pick<ActiveJob<A>, "id" | "value" | "started" | "timeoutMillis"> & ObservedRun>,
+    StoreError,
+    any
+  >
+  readonly end: ClientLeases<ActiveJob<A>, B>["end"]
+  /** Runs a method of the run. Returns `false` if the job does not belong to it any more. */
+  readonly use: (
+    id: RequestId,
+    step: (run: Run<B, any>) => Effect.Effect<void, JobLost | StoreError, any>
+  ) => Effect.Effect<boolean, StoreError, any>
+  /** Waits until the cancellations of the client's runs have another version than `seen`. */
+  readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
+  /** Does what is due, as a part of each worker does. */
+  readonly schedule: Effect.Effect<never, StoreError, any>
+}
+
+export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
+  readonly name: string
+  readonly #base: Collection<A>
+  readonly #queue: JobQueue<A>
+  readonly #cells: JobStates
+  readonly #limits: JobLimits
+  readonly #settings: Settings<B>
+  readonly #handlers: LeasedHandlers<ActiveJob<A>>
+  /** What it is called in messages. */
+  readonly #label: string
+  readonly #maintenance: Maintenance
+  readonly #controls: QueueControls<any>
+  readonly #observer: RunObserver
+  readonly #cancels: CancelWatch<Sessions.Session>
+  readonly forClients: JobsForClients<A, B>
+
+  constructor(base: Collection<A>, ids: KeyOf<string>, cells: JobStates, limits: JobLimits, settings: Settings<B>) {
+    this.name = base.name
+    this.#base = base
+    this.#queue = { base, ids, cells }
+    this.#cells = cells
+    this.#limits = limits
+    this.#settings = settings
+    this.#observer = new RunObserver(base.name)
+    this.#label = `Job queue ${JSON.stringify(base.name)}`
+    const provider: ItemProvider<ActiveJob<A>> = {
+      base,
+      label: this.#label,
+      keys: [limits.controls],
+      take: (tx, count, session) => this.#take(tx, count, session),
+      cancel: (tx, job) => void this.#ifStillOurs(tx, job, (stored) => cells.endInterrupted(tx, stored))
+    }
+    this.#handlers = new LeasedHandlers(provider)
+    this.#maintenance = new Maintenance(base, cells, settings.keepMillis, settings.keepCounts)
+    const cancellations = ({ id }: Sessions.Session, seen: number) =>
+      outsideLocks(base.operation("cancellations", (tx) => cells.cancelledRuns.next(tx, id, seen)))
+    this.#controls = queueControls(base, (tx, max) => limits.forgetStarts(tx, max))
+    this.#cancels = new CancelWatch(this.#label, cancellations)
+    const leases = new ClientLeases<ActiveJob<A>, B>({
+      provider,
+      handlers: this.#handlers,
+      referenceOf: ({ key }) => key,
+      heldAt: (tx, key, session) => {
+        const stored = cells.activeJob(tx, key)
+        return stored && this.#activeJob(tx, stored, Result.getOrThrow(this.#decode(tx, stored)), session, undefined)
+      },
+      end: (job, exit) => (Exit.isSuccess(exit) ? this.#complete(job, exit.value) : this.#fail(job, exit.cause))
+    })
+    this.forClients = {
+      take: (id) =>
+        Effect.map(
+          Effect.andThen(this.#maintenance.runAtTimes, leases.take(id)),
+          Option.map((job) => ({
+            ...Struct.pick(job, ["id", "value", "started", "timeoutMillis"]),
+            ...observedOf(job)
+          }))
+        ),
+      end: (id, exit) => leases.end(id, exit),
+      use: (id, step) =>
+        Effect.catchTag(
+          leases.use(id, (job) => step(this.#runOf(job))),
+          "JobLost",
+          () => Effect.succeed(false)
+        ),
+      cancellations: (seen) => Effect.flatMap(Sessions.current(base.store), (session) => cancellations(session, seen)),
+      schedule: Effect.suspend(() => {
+        const { begin, loops, stop } = this.#maintenance.scheduler()
+        return Effect.ensuring(Effect.andThen(begin, Effect.forever(Effect.all(loops))), stop)
+      })
+    }
+  }
+
+  // Adding -----------------------------------------------------------------------------------------------------------
+
+  readonly add = (value: A, options?: AddOptions) =>
+    this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options).id)
+
+  readonly submit = (value: A, options?: AddOptions) =>
+    this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options))
+
+  readonly addAll = (given: Iterable<NewJob<A>>) => {
+    const jobs = Array.from(given)
+    return this.#base.operation("addAll", (tx) => addJobs(this.#queue, tx, jobs))
+  }
+
+  readonly awaitResult = (id: string) => awaitResult(this.#queue, this.#settings.result, id)
+
+  readonly repeat: DJobs<A, B, any>["repeat"] = (id, times, value, options) =>
+    this.#base.operation("repeat", (tx) => setSchedule(this.#queue, tx, id, times, value, options))
+
+  readonly schedules: DJobs<A, B, any>["schedules"] = ({ after, limit = defaultPageJobs } = {}) =>
+    this.#base.operation("schedules", (tx) =>
+      listSchedules(this.#queue, tx, after, wholeNumber("The limit", limit, 1, maxPageJobs))
+    )
+
+  readonly ref = (id: string): JobRef => ({ queue: this.name, id })
+
+  readonly childrenOf = (parent: JobRef) => {
+    return this.#base.operation("childrenOf", (tx): ReadonlyArray<Child<B>> => {
+      checkRef(this.#queue, parent)
+      return Flows.list(tx, parent)
+        .filter(({ queue }) => queue === this.name)
+        .map((child) => ({
+          id: child.id,
+          state: child.state,
+          // A shape is JSON.
+          result: this.#settings.result?.decode(child.id, child as Pick<JobRecord, "result">) ?? Option.none(),
+          failure: child.failure
+        }))
+    })
+  }
+
+  #decode(tx: TxView, { id, value }: StoredJob): Result.Result<A, StoreError> {
+    return this.#base.tryDecode(tx, value!, this.#cells.jobs + encodePart(id))
+  }
+
+  // Running ----------------------------------------------------------------------------------------------------------
+
+  #take(tx: TxView, count: number, session: Sessions.Session): ReadonlyArray<ActiveJob<A> | Unreadable | Prepared> {
+    const cells = this.#cells
+    const { count: due } = cells.makeDueJobsReady(tx)
+    const allowed = this.#limits.countStartable(tx, count)
+    const jobs = allowed === 0 ? [] : cells.listJobs(tx, "waiting", { limit: allowed })
+    if (jobs.length === 0) {
+      // Waiting would undo these changes, and more jobs may be due behind them.
+      if (due > 0) return [{ isPrepared: true }]
+      const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
+      if (next !== undefined) tx.wakeAt(next)
+      tx.waitInQueue(cells)
+    }
+    const activeList = cells.lists.active
+    if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
+      Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.name })
+    }
+    // All are decoded before anything is written, because a codec may stop this operation.
+    const values = this.#base.convertAll(jobs, (job) => this.#decode(tx, job))
+    this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
+    return jobs.map((job, i) => {
+      const read = values[i]!
+      if (read._tag === "Failure") return this.#leaveUnreadable(tx, job, read.failure)
+      const record: JobRecord = { ...job.record, state: "active", session: session.id, started: startMillis(tx) }
+      cells.move(tx, job, record)
+      return this.#activeJob(tx, { ...job, record }, read.success, session, undefined)
+    })
+  }
+
+  /** Decodes the jobs that the store has made active. Those that were removed since are left out. */
+  #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
+    const cells = this.#cells
+    const found: Array<{ readonly key: Key; readonly cell: Cell | undefined; readonly job: StoredJob }> = []
+    for (const entry of entries) {
+      const cell = "cell" in entry ? entry.cell : undefined
+      const job =
+        cell !== undefined && isCopy(cell.value)
+          ? cells.jobOfEntry(tx, "active", { key: entry.key, value: cell.value })
+          : cells.activeJob(tx, entry.key)
+      if (job !== undefined) found.push({ key: entry.key, cell, job })
+    }
+    const values = this.#base.convertAll(found, ({ job }) => this.#decode(tx, job))
+    const opened = found.map(({ cell, job, key }, i) => {
+      const read = values[i]!
+      if (read._tag === "Success") return this.#activeJob(tx, job, read.success, session, cell, key)
+      const stored = cells.activeJob(tx, key)
+      return stored && this.#leaveUnreadable(tx, stored, read.failure)
+    })
+    return opened.filter((each) => each !== undefined)
+  }
+
+  #leaveUnreadable(tx: TxView, job: StoredJob, error: StoreError): Unreadable {
+    this.#cells.delayUnreadable(tx, job)
+    return { unreadable: labelOf(job.id), why: error.message }
+  }
+
+  #activeJob(
+    tx: TxView,
+    { id, record }: StoredJob,
+    value: A,
+    session: Sessions.Session,
+    entry: Cell | undefined,
+    key = this.#cells.listKey(id, record)
+  ): ActiveJob<A> {
+    return {
+      id,
+      label: labelOf(id),
+      session,
+      sinceMillis: tx.nowMillis(),
+      started: record.started!,
+      timeoutMillis: record.timeout ?? this.#settings.timeoutMillis,
+      value,
+      record,
+      key,
+      entry,
+      isCompleted: false,
+      isPostponed: false
+    }
+  }
+
+  /** Ends a run if the job still belongs to it. Returns whether it does. */
+  #ifStillOurs(tx: TxView, { key }: ActiveJob<A>, end: (stored: StoredJob) => void): boolean {
+    const stored = this.#cells.activeJob(tx, key)
+    if (stored !== undefined) end(stored)
+    return stored !== undefined
+  }
+
+  /** `isRunning`: the handler has not ended. Then a job that is cancelled or put off must stay active. */
+  #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
+    return this.#base.operation("complete", (tx) => {
+      job.entry = undefined
+      if (isRunning && isDecided(this.#cells.activeJob(tx, job.key)?.record ?? job.record)) return false
+      return this.#completeIn(tx, [{ job, result }]).length === 0
+    })
+  }
+
+  /** Returns those that don't belong to their run any more. */
+  #completeIn(tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>): ReadonlyArray<Succeeded<A, B>> {
+    const completions: Array<Completion> = []
+    const lost = succeeded.filter(({ job, result }) => {
+      const encoded = this.#settings.result?.encode(result)
+      const stored = this.#cells.activeJobOf(tx, job)
+      // A new epoch may lack the commits of the handler, so the job must run again. The read may show that epoch.
+      if (stored === undefined || job.session.isOutdated()) return true
+      completions.push({ job: stored, result: encoded })
+      return false
+    })
+    this.#cells.complete(tx, completions, this.#settings.keepMillis.completed > 0)
+    return lost
+  }
+
+  /** Requeues a job after its handler has failed. */
+  #fail(job: ActiveJob<A>, cause: Cause.Cause<unknown>): Effect.Effect<boolean, StoreError, any> {
+    const cells = this.#cells
+    if (Cause.hasInterruptsOnly(cause)) {
+      return this.#base.operation("interrupted", (tx) =>
+        this.#ifStillOurs(tx, job, (stored) => cells.endInterrupted(tx, stored))
+      )
+    }
+    return Effect.gen({ self: this }, function* () {
+      const now = yield* Clock.currentTimeMillis
+      const { failures = 0, firstFailed = now } = job.record
+      const isLast = failures + 1 >= (job.record.maxAttempts ?? Number.POSITIVE_INFINITY)
+      const failed = { id: job.id, run: job.key, error: Cause.squash(cause), failures: failures + 1, firstFailed, now }
+      const backoff = isLast ? undefined : yield* this.#settings.backoffs.after(failed)
+      const reason = reasonOf(cause, this.#settings.error, yield* Sessions.Owner, now)
+      let isFailure = false
+      const isOurs = yield* this.#base.operation("failed", (tx) =>
+        this.#ifStillOurs(tx, job, (stored) => {
+          isFailure = !isDecided(stored.record)
+          cells.endFailed(tx, stored, reason, backoff)
+        })
+      )
+      // A cancel interrupts a handler in the same way, and is no failure.
+      const isByItself = Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause
+      if (isFailure && (isByItself || job.isPostponed)) yield* this.#observer.failed(observedOf(job), cause)
+      if (isOurs && isFailure && backoff === undefined) {
+        yield* Effect.logWarning(
+          `${this.#label}: ${job.label} is dead after attempt ${attemptsOf(job.record)}. \`retry\` starts it again. ${reason.message}`
+        )
+      }
+      return isOurs
+    })
+  }
+
+  readonly process = <C extends B, E, R2>(handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) => {
+    const run = this.#handlers.handle(
+      (job) => this.#cancels.runOrFail(job, () => this.#handle(job, handler)),
+      this.#endRun
+    )
+    return Effect.andThen(this.#maintenance.runAtTimes, run)
+  }
+
+  #handle<C, E, R2>(job: ActiveJob<A>, handler: (value: A, run: Run<B, any>) => Effect.Effect<C, E, R2>) {
+    return this.#observer.observe(
+      observedOf(job),
+      () => withTimeLimit(handler(job.value, this.#runOf(job)), job.id, job.timeoutMillis),
+      () => job.isPostponed
+    )
+  }
+
+  readonly worker = <E, R2>(
+    handler: (value: A, run: Run<B, any>) => Effect.Effect<B, E, R2>,
+    options?: SharingOptions
+  ) => {
+    return runWorker({
+      label: this.#label,
+      isClosing: Effect.map(this.#base.store, ({ engine }) => engine.isClosing),
+      options,
+      scheduler: () => this.#maintenance.scheduler(),
+      start: (concurrency, running, context) => {
+        const handlers = this.#handlers
+        const slots = options?.slots
+        const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
+        const handle = slots === undefined ? run : (job: ActiveJob<A>) => slots.run(Effect.suspend(() => run(job)))
+        // A limit must be read before a take, so these workers take as `process` does.
+        if (this.#limits.hasOptions && slots === undefined) {
+          const loops = Array.from({ length: concurrency }, () => handlers.handleNext(handle, this.#endRun, running))
+          return { loops, stop: Effect.void }
+        }
+        const { next, stop } = new Dispatcher<A, B>(
+          {
+            base: this.#base,
+            cells: this.#cells,
+            limits: this.#limits,
+            handlers,
+            slots,
+            handler: handle,
+            open: (tx, entries, session) => this.#open(tx, entries, session),
+            complete: (tx, succeeded) => this.#completeIn(tx, succeeded),
+            end: this.#endRun
+          },
+          concurrency,
+          running,
+          context
+        )
+        return { loops: [next], stop }
+      }
+    })
+  }
+
+  /** Ends a run. Returns `false` if the job was lost. */
+  readonly #endRun = (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): Effect.Effect<boolean, StoreError, any> => {
+    const ended = Exit.isSuccess(exit) ? this.#completeOrFail(job, exit.value) : this.#fail(job, exit.cause)
+    return Effect.map(ended, (isOurs) => isOurs || job.isCompleted)
+  }
+
+  #runOf(job: ActiveJob<A>): Run<B, any> {
+    const failIfLost = (self: Effect.Effect<boolean, StoreError, any>) =>
+      Effect.flatMap(self, (isOurs) => (isOurs ? Effect.void : Effect.fail(this.#jobLost(job))))
+    const change = (label: string, fields: (tx: TxView) => Partial<JobRecord>) =>
+      failIfLost(
+        this.#base.operation(label, (tx) => {
+          const stored = this.#cells.activeJob(tx, job.key)
+          if (stored === undefined || stored.record.cancel !== undefined) return false
+          job.entry = undefined
+          this.#cells.move(tx, stored, { ...stored.record, ...fields(tx) })
+          return true
+        })
+      )
+    return {
+      queue: this.name,
+      id: job.id,
+      attempts: attemptsOf(job.record),
+      complete: (...[result]: ReadonlyArray<unknown>) =>
+        failIfLost(Effect.map(this.#complete(job, result as B, true), (isOurs) => (job.isCompleted = isOurs))),
+      progress: (progress) => change("progress", () => ({ progress: encodeProgress(progress) })),
+      postpone: (delay) =>
+        Effect.map(
+          change("postpone", (tx) => ({ postponed: finiteMillis(tx.nowMillis() + millisOf("A delay", delay)) })),
+          () => void (job.isPostponed = true)
+        )
+    }
+  }
+
+  #jobLost({ id, label }: ActiveJob<A>): JobLost {
+    const message = `${this.#label}: ${label} does not belong to this handler any more. It was completed, put off, cancelled or removed, or its process lost its lease. Nothing was done`
+    return new JobLost({ id, message })
+  }
+
+  /** Completes a job. If its result can't be stored, the job has failed. */
+  #completeOrFail(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
+    return Effect.catch(this.#complete(job, result), (error) =>
+      isTemporary(error)
+        ? Effect.fail(error)
+        : Effect.andThen(this.#observer.failed(observedOf(job), Cause.fail(error)), this.#fail(job, Cause.fail(error)))
+    )
+  }
+
+  // Reading ----------------------------------------------------------------------------------------------------------
+
+  #toJob(tx: TxView, stored: StoredJob): Job<A, B> {
+    const { id, record } = stored
+    const { added, failure, finished, priority, progress, ready, session, started } = record
+    return {
+      id,
+      // Lists never contain `used`.
+      state: record.state as State,
+      value: Result.getSuccess(this.#decode(tx, stored)),
+      result: this.#settings.result?.decode(id, record) ?? Option.none(),
+      priority,
+      attempts: attemptsOf(record),
+      failure,
+      progress: progress === undefined ? undefined : decodeProgress(id, progress),
+      addedMillis: added,
+      readyMillis: ready,
+      startedMillis: started,
+      finishedMillis: finished,
+      repeats: record.schedule !== undefined,
+      maxAttempts: record.maxAttempts,
+      isCancelling: record.cancel !== undefined,
+      timeoutMillis: record.timeout,
+      session,
+      group: record.group && { ...record.group, position: record.position },
+      children: record.children ?? 0,
+      parents: (record.parents ?? []).map(({ id, queue }) => ({ queue, id }))
+    }
+  }
+
+  readonly get = (id: string) => {
+    return this.#base.operation("get", (tx): Option.Option<Job<A, B>> => {
+      const stored = findJob(this.#queue, tx, id)
+      return stored === undefined || stored.record.state === "used"
+        ? Option.none()
+        : Option.some(this.#toJob(tx, stored))
+    })
+  }
+
+  readonly list = (
+    state: State,
+    {
+      after,
+      limit = defaultPageJobs
+    }: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined } = {}
+  ) => {
+    return this.#base.operation("list", (tx): ReadonlyArray<Job<A, B>> => {
+      const cells = this.#cells
+      wholeNumber("The limit", limit, 1, maxPageJobs)
+      if (!states.includes(state)) throw invalidInput(`Jobs have no state ${JSON.stringify(state)}`)
+      const start =
+        after === undefined ? cells.lists[state] : successor(cells.listKey(after.id, listPositionOf(after, state)))
+      const jobs = cells.listJobs(tx, state, { start, limit })
+      return this.#base.convertAll(jobs, (job) => this.#toJob(tx, job))
+    })
+  }
+
+  get counts() {
+    return this.#base.operation("counts", (tx) => countsOf(tx, this.#cells))
+  }
+
+  readonly failures = (id: string) => {
+    return this.#base.operation("failures", (tx) => {
+      this.#queue.ids.encode(this.#cells.jobs, id)
+      return this.#cells.failures.list(tx, id).map((stored) => failureOf(id, stored, this.#settings.error))
+    })
+  }
+
+  readonly events = (options?: Changes.Options) => events(this.#base, this.#cells, options)
+
+  get oldestAgeMillis() {
+    return this.#base.operation("oldestAgeMillis", (tx) => oldestAge(tx, this.#cells))
+  }
+
+  // Changing ---------------------------------------------------------------------------------------------------------
+
+  get pause() {
+    return this.#controls.pause
+  }
+
+  get resume() {
+    return this.#controls.resume
+  }
+
+  get controls() {
+    return this.#controls.controls
+  }
+
+  readonly hold: QueueControls<any>["hold"] = (duration) => this.#controls.hold(duration)
+
+  readonly setLimits: QueueControls<any>["setLimits"] = (limits) => this.#controls.setLimits(limits)
+
+  readonly cancel = (id: string) => {
+    return this.#base.operation("cancel", (tx) => {
+      const job = findJob(this.#queue, tx, id)
+      if (job === undefined || isDone(job.record)) return false
+      if (job.record.schedule !== undefined)
+        throw invalidInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
+      this.#cells.cancel(tx, job)
+      return true
+    })
+  }
+
+  readonly remove = (id: string) => {
+    return this.#base.operation("remove", (tx) => {
+      const job = findJob(this.#queue, tx, id)
+      if (job === undefined) return false
+      this.#cells.remove(tx, job)
+      return job.record.state !== "used"
+    })
+  }
+
+  readonly retry = (id: string) => {
+    return this.#base.operation("retry", (tx) => {
+      const job = findJob(this.#queue, tx, id)
+      if (job === undefined || !["delayed", "completed", "dead", "cancelled"].includes(job.record.state)) return false
+      this.#cells.restart(tx, job)
+      return true
+    })
+  }
+
+  readonly retryAll = (state: FinishedState) => retryAll(this.#queue, state)
+
+  readonly removeAll = (state: FinishedState) => removeAll(this.#queue, state)
+}

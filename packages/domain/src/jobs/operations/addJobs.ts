@@ -1,0 +1,119 @@
+/** Adds jobs to a `DJobs` queue, and decides what happens if a job with the same id exists. */
+import type { Value } from "../../core/values/Value.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import * as Flows from "../stored/flows.ts"
+import * as Groups from "../stored/groups.ts"
+import { isDone, JobCells, type StoredJob } from "../stored/JobCells.ts"
+import { findJob, type JobQueue } from "./JobQueue.ts"
+import * as JobSchemas from "../types/JobSchemas.ts"
+import type { JobStates } from "../stored/JobStates.ts"
+import type { JobRef } from "../types/JobTypes.ts"
+import { groupOf, invalidInput, newJob, oneOf } from "../stored/newJob.ts"
+import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
+
+type Given = StoredJob & { readonly value: Value }
+
+/** Throws `StoreError` (`InvalidInput`) unless both parts can be in a key. */
+export const checkRef = <A>({ cells, ids }: JobQueue<A>, { id, queue }: JobRef): void => {
+  ids.encode(cells.jobs, queue)
+  ids.encode(cells.jobs, id)
+}
+
+const childrenOf = <A>(queue: JobQueue<A>, { children, onChildFailure }: AddOptions): Flows.Children | undefined => {
+  const onFailure = oneOf("onChildFailure", JobSchemas.OnChildFailure.literals, onChildFailure ?? "wait")
+  if (children === undefined || children.length === 0) return undefined
+  for (const child of children) checkRef(queue, child)
+  return { jobs: children, onFailure }
+}
+
+const onDuplicateOf = ({ at, delay, id, onDuplicate }: AddOptions): OnDuplicate => {
+  if (onDuplicate === undefined) return "keep"
+  oneOf("onDuplicate", JobSchemas.OnDuplicate.literals, onDuplicate)
+  if (onDuplicate !== "keep" && id === undefined) throw invalidInput(`A job needs an id to ${onDuplicate} another one`)
+  if (onDuplicate === "debounce" && (at ?? delay) === undefined)
+    throw invalidInput("A job needs `delay` or `at` to debounce another one")
+  return onDuplicate
+}
+
+/** Adds a job with the id of one that is not done. */
+const addDuplicate = (
+  tx: TxView,
+  cells: JobStates,
+  before: StoredJob,
+  job: Given,
+  onDuplicate: OnDuplicate,
+  children: Flows.Children | undefined
+): Added["outcome"] => {
+  const { cancel, hasNext, state } = before.record
+  if ((cells.nextOf(tx, before)?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
+  // The handler may have read older data. And a value that is newer than the next job must not run before it.
+  const follows = state === "active" || cancel !== undefined || (hasNext === true && onDuplicate === "keep")
+  if (!follows && onDuplicate === "keep") return "kept"
+  // Others may wait for the job that is there, so this could make a cycle.
+  if (children !== undefined) {
+    const what = follows
+      ? "has started, and a job with children cannot follow"
+      : "is not done, and a job with children cannot replace"
+    throw invalidInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
+  }
+  if (follows) cells.putNext(tx, before, job)
+  else cells.update(tx, before, job, onDuplicate === "debounce")
+  return follows ? "next" : onDuplicate === "debounce" ? "debounced" : "replaced"
+}
+
+const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: AddOptions): Added => {
+  const { cells } = queue
+  const { id, record } = newJob(tx, options)
+  const onDuplicate = onDuplicateOf(options)
+  const children = childrenOf(queue, options)
+  // Nobody else has a new id, so it need not be read.
+  const before = options.id === undefined ? undefined : findJob(queue, tx, id)
+  if (before?.record.schedule !== undefined)
+    throw invalidInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`)
+  const isPending = before !== undefined && !isDone(before.record)
+  if (isPending && children !== undefined) Flows.refuseCycle(tx, { queue: cells.name, id }, children.jobs)
+  const isTaken = before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis()
+  if (isPending) {
+    // All who have added this id wait for the job that runs last.
+    const last = cells.nextOf(tx, before) ?? before
+    const keepResult = Math.max(record.keepResult ?? 0, last.record.keepResult ?? 0) || undefined
+    const job = { id, value, record: { ...record, keepResult } }
+    const outcome = isTaken ? "kept" : addDuplicate(tx, cells, before, job, onDuplicate, children)
+    if (outcome === "kept" && keepResult !== undefined && keepResult !== last.record.keepResult) {
+      const longer = { id, value: last.value!, record: { ...last.record, keepResult } }
+      if (last === before) cells.replace(tx, before, longer)
+      else cells.putNext(tx, before, longer)
+    }
+    return { id, outcome }
+  }
+  if (isTaken) return { id, outcome: "kept" }
+  cells.put(tx, before, { id, value, record }, children)
+  return { id, outcome: "added" }
+}
+
+export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options: AddOptions = {}): Added =>
+  addEncoded(queue, tx, queue.base.encode(tx, value, queue.cells.jobs), options)
+
+/** Fetches the jobs with these ids, their groups and their children together. */
+const prefetch = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
+  const { cells } = queue
+  const cellsOf = Flows.cellsByQueue()
+  const refs = jobs.flatMap(({ children = [], id }) =>
+    id === undefined ? children : [{ queue: cells.name, id }, ...children]
+  )
+  for (const ref of refs) checkRef(queue, ref)
+  const groups = new Set(jobs.flatMap(({ group }) => (group === undefined ? [] : [groupOf(group).key])))
+  JobCells.prefetchJobs(
+    tx,
+    refs.map((ref) => [cellsOf(ref.queue), ref.id]),
+    [...groups].flatMap((key) => Groups.readsOfJoin(cells, key))
+  )
+}
+
+export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<NewJob<A>>): ReadonlyArray<Added> => {
+  const { base, cells } = queue
+  prefetch(queue, tx, jobs)
+  // All are encoded before anything is written, because a codec may stop this operation.
+  const values = base.convertAll(jobs, ({ value }) => base.encode(tx, value, cells.jobs))
+  return jobs.map((job, i) => addEncoded(queue, tx, values[i]!, job))
+}

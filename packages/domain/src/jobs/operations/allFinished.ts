@@ -1,0 +1,65 @@
+/** Retries or removes all jobs of a `DJobs` queue that have ended in one way, in as many transactions as that takes. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { type Key, successor } from "../../core/keys/Key.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { inSmallerBatches } from "../worker/inSmallerBatches.ts"
+import { keysAfter, type StoredJob } from "../stored/JobCells.ts"
+import type { JobQueue } from "./JobQueue.ts"
+import * as JobSchemas from "../types/JobSchemas.ts"
+import type { FinishedState } from "../types/JobTypes.ts"
+import { oneOf, startMillis } from "../stored/newJob.ts"
+
+/** What is left to do. The end is fixed, so jobs that end again and again don't keep the call going. */
+interface Rest {
+  readonly start: Key
+  readonly untilMillis: number
+}
+
+const forAll = Effect.fnUntraced(function* <A>(
+  { base, cells }: JobQueue<A>,
+  label: string,
+  state: FinishedState,
+  change: (tx: TxView, jobs: ReadonlyArray<StoredJob>) => void
+): Effect.fn.Return<number, StoreError, any> {
+  const all = (tx: TxView): Rest => {
+    const list = keysAfter(cells.lists[oneOf("The state", JobSchemas.FinishedState.literals, state)])
+    // The clock of a worker may be ahead.
+    const [last] = tx.peek({ ...list, reverse: true, limit: 1 })
+    return { start: list.start, untilMillis: Math.max(tx.nowMillis(), last ? cells.timeAt(state, last.key) : 0) }
+  }
+  const step = (rest: Rest | undefined) => (max: number) =>
+    base.operation(label, (tx) => {
+      const { start, untilMillis } = rest ?? all(tx)
+      const { isMore, jobs } = cells.listUntil(tx, state, untilMillis, max, start)
+      change(tx, jobs)
+      const last = isMore ? jobs.at(-1) : undefined
+      return {
+        count: jobs.length,
+        rest: last && { start: successor(cells.listKey(last.id, last.record)), untilMillis }
+      }
+    })
+  let total = 0
+  let rest: Rest | undefined
+  do {
+    const done = yield* inSmallerBatches(step(rest))
+    total += done.count
+    rest = done.rest
+  } while (rest !== undefined)
+  return total
+})
+
+export const retryAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
+  forAll(queue, "retryAll", state, (tx, jobs) => {
+    const { cells } = queue
+    cells.prefetchStarts(tx, jobs)
+    for (const job of jobs) cells.restart(tx, job, startMillis(tx))
+  })
+
+export const removeAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
+  forAll(queue, "removeAll", state, (tx, jobs) => {
+    // These jobs have left their groups.
+    const children = jobs.flatMap(({ record }) => (record.parents === undefined ? [] : [record]))
+    queue.cells.prefetchEnds(tx, children)
+    for (const job of jobs) queue.cells.remove(tx, job)
+  })

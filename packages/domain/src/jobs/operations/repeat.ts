@@ -1,0 +1,110 @@
+/** Sets and lists the schedules of a `DJobs` queue. A schedule is a delayed job, which `JobStates` turns into others. */
+import * as Cron from "effect/Cron"
+import type * as Duration from "effect/Duration"
+import * as Result from "effect/Result"
+import { successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { millisOf } from "../../transaction/run/durations.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { isDone, JobCells, keysAfter } from "../stored/JobCells.ts"
+import { findJob, type JobQueue } from "./JobQueue.ts"
+import { Overlap } from "../types/JobSchemas.ts"
+import { dateMillis, invalidInput, newJob, oneOf } from "../stored/newJob.ts"
+import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
+import { cronOf, storedCron } from "../stored/StoredCron.ts"
+import {
+  scheduledId,
+  type StoredSchedule,
+  timeAfter,
+  timeAfterReplacing,
+  unlessEnded
+} from "../stored/StoredSchedule.ts"
+
+/** Five or six fields, which no duration has. */
+const cronPattern = /^\s*\S+(\s+\S+){4,5}\s*$/
+
+const intervalOf = (given: Duration.Input): number => {
+  // It can come from callers without types.
+  if (typeof given === "string" && cronPattern.test(given)) {
+    const text = JSON.stringify(given)
+    throw invalidInput(`A schedule takes a Cron or an interval, not the string ${text}. Use Cron.parseUnsafe(${text})`)
+  }
+  const millis = millisOf("The interval of a schedule", given)
+  if (Number.isSafeInteger(millis) && millis > 0) return millis
+  throw invalidInput(`The interval of a schedule must be a whole number of milliseconds above 0, not ${millis}`)
+}
+
+const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): StoredSchedule => {
+  const start = options.start === undefined ? undefined : dateMillis("A schedule cannot start", options.start)
+  const end = options.end === undefined ? undefined : dateMillis("A schedule cannot end", options.end)
+  if (start !== undefined && end !== undefined && end < start)
+    throw invalidInput("A schedule cannot end before it starts")
+  const overlap = oneOf("overlap", Overlap.literals, options.overlap ?? "skip")
+  return { times: Cron.isCron(times) ? storedCron(times) : intervalOf(times), start, end, overlap }
+}
+
+export const setSchedule = <A>(
+  queue: JobQueue<A>,
+  tx: TxView,
+  id: string,
+  times: Cron.Cron | Duration.Input,
+  value: A,
+  options: RepeatOptions = {}
+): void => {
+  const { base, cells } = queue
+  const { group, maxAttempts, priority, timeout } = options
+  const { record } = newJob(tx, { id, group, maxAttempts, priority, timeout })
+  const schedule = scheduleOf(times, options)
+  const now = tx.nowMillis()
+  const next = timeAfter(schedule, now)
+  if (next === undefined) throw invalidInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
+  const before = findJob(queue, tx, id)
+  const old = before?.record.schedule
+  if (before !== undefined && old === undefined && !isDone(before.record)) {
+    throw invalidInput(
+      `The id ${JSON.stringify(id)} belongs to a job that is not done. Give the schedule another id, or remove the job`
+    )
+  }
+  const encoded = base.encode(tx, value, cells.jobs)
+  const time = old === undefined ? next : timeAfterReplacing(old, before!.record.ready, schedule, next, now)
+  const ready = unlessEnded(schedule, time)
+  // Programs set their schedules at each start, so one that has ended is no error.
+  if (ready === undefined) return old && cells.delete(tx, before!)
+  const stored = { ...schedule, last: old?.last, skipped: old?.skipped }
+  cells.put(tx, before, { id, value: encoded, record: { ...record, state: "delayed", ready, schedule: stored } })
+}
+
+export const listSchedules = <A>(
+  { base, cells, ids }: JobQueue<A>,
+  tx: TxView,
+  after: string | undefined,
+  limit: number
+): ReadonlyArray<JobSchedule<A>> => {
+  if (after !== undefined) ids.encode(cells.jobs, after)
+  const { end, start } = keysAfter(cells.schedules)
+  const found = tx
+    .range({ start: after === undefined ? start : successor(start + encodePart(after)), end, limit })
+    // The last part of the key is the id.
+    .map(({ key }) => decodePart(key, start.length).part as string)
+  JobCells.prefetchJobs(
+    tx,
+    found.map((id) => [cells, id])
+  )
+  return base.convertAll(found, (id) => {
+    const { record, value } = cells.getJob(tx, id)!
+    const { end, last, overlap, skipped = 0, start, times } = record.schedule!
+    return {
+      id,
+      value: Result.getSuccess(base.tryDecode(tx, value!, cells.jobs + encodePart(id))),
+      times: typeof times === "number" ? times : cronOf(times),
+      startMillis: start,
+      endMillis: end,
+      overlap,
+      priority: record.priority,
+      nextMillis: record.ready,
+      lastJob: last === undefined ? undefined : scheduledId(id, last),
+      skipped
+    }
+  })
+}

@@ -1,0 +1,87 @@
+/**
+ * Keeps the failed attempts of each job, one in each cell: `(name, null, "failure", id, index)`. The record of a job only
+ * counts them (`logged`). So its entries stay small, and whoever deletes the job knows these keys without a read.
+ */
+import * as Schema from "effect/Schema"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encode } from "../../core/keys/KeyCodec.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { limitsOf } from "../../transaction/run/refusals.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { shorten } from "../../collections/queue/leases/describeCause.ts"
+
+/** Most failures that a job keeps: its first one, and the latest. */
+const maxKeptFailures = 50
+
+/** Times are in milliseconds since 1970. */
+export const StoredFailure = Schema.Struct({
+  attempt: Schema.Int,
+  isCrash: Schema.Boolean,
+  started: Schema.Finite,
+  finished: Schema.Finite,
+  session: Schema.String,
+  worker: Schema.optionalKey(Schema.String),
+  message: Schema.String,
+  cause: Schema.String,
+  /** The typed error, stored like a result (`reportCodec.ts`). */
+  error: Schema.optionalKey(Schema.Struct({ result: Schema.Json, resultShape: Schema.JsonObject }))
+})
+
+export type StoredFailure = typeof StoredFailure.Type
+
+/** Whether a job that has logged so many failures has the one with this index, which begins at 1. */
+const isKept = (index: number, logged: number): boolean =>
+  index <= logged && (index === 1 || index > logged - maxKeptFailures + 1)
+
+/** Shorter texts say nothing. */
+const minTextCharacters = 32
+
+/** Shortens a failure until it has at most `maxBytes`. Otherwise its run could never end. */
+const fitted = (failure: StoredFailure, maxBytes: number): Value => {
+  const value = jsonValue(failure)
+  const { cause, error: _, message, ...rest } = failure
+  const half = Math.max(cause.length, message.length) >> 1
+  if (value.size <= maxBytes) return value
+  const shorter = {
+    cause: shorten(cause, Math.max(half, minTextCharacters)),
+    message: shorten(message, Math.max(half, minTextCharacters))
+  }
+  return half < minTextCharacters ? jsonValue({ ...rest, ...shorter }) : fitted({ ...failure, ...shorter }, maxBytes)
+}
+
+export class FailureLog {
+  readonly prefix: Key
+
+  constructor(name: string) {
+    this.prefix = encode([name, null, "failure"])
+  }
+
+  keyOf(id: string, index: number): Key {
+    return this.prefix + encode([id, index])
+  }
+
+  set(tx: TxView, id: string, index: number, failure: StoredFailure): void {
+    const { requestBytes, valueBytes } = limitsOf(tx)
+    tx.set(this.keyOf(id, index), fitted(failure, Math.min(valueBytes, requestBytes / 4)))
+  }
+
+  /** Returns about how many bytes of a request it takes to delete the failures of a job. */
+  bytesToDelete(id: string, logged = 0): number {
+    return logged === 0 ? 0 : Math.min(logged, maxKeptFailures) * 2 * this.keyOf(id, logged).length
+  }
+
+  /** Deletes the failures that a job does not keep any more, after its count has changed. */
+  trim(tx: TxView, id: string, before: number | undefined, after: number | undefined): void {
+    if (before === undefined || before === after) return
+    for (let index = 1; index <= before; index = Math.max(index + 1, before - maxKeptFailures + 2))
+      if (!isKept(index, after ?? 0)) tx.delete(this.keyOf(id, index))
+  }
+
+  /** Returns the failures of a job, the first one first. */
+  list(tx: TxView, id: string): ReadonlyArray<StoredFailure> {
+    const range = { start: this.keyOf(id, 0), end: prefixEnd(this.keyOf(id, Number.MAX_SAFE_INTEGER)) }
+    // Only `set` writes these cells.
+    return tx.range(range).map(({ value }) => jsonOf(value) as StoredFailure)
+  }
+}

@@ -1,0 +1,118 @@
+/**
+ * Enforces the limits of a `DJobs` queue over all processes: whether it is paused, how many jobs may be active
+ * (`maxActive`), and how many may start within a period (`rateLimit`).
+ *
+ * The times of the last starts are stored by their numbers, as many as may start within the period. The next job can
+ * start when the oldest of them is long enough ago.
+ */
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { fromCounter, toCounter } from "../../core/values/Value.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import { controlsKey, controlsOf } from "./controls.ts"
+
+export interface Limits {
+  readonly maxActive: number
+  /** At most `max` starts within any `perMillis`. */
+  readonly rate: { readonly max: number; readonly perMillis: number } | undefined
+}
+
+/** Clocks differ by less, in milliseconds. A start that is later than this was recorded by a clock that went wrong. */
+const maxSkewMillis = 60_000
+
+const isAny = ({ maxActive, rate }: Limits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
+
+export class JobLimits {
+  /** The cell with what was set while the queue runs. Every take reads it. */
+  readonly controls: Key
+  readonly #options: Limits
+  readonly #activePrefix: Key
+  readonly #startTimes: Key
+  /** How many jobs have started. */
+  readonly #startCount: Key
+
+  constructor(name: string, active: Key, options: Limits) {
+    this.controls = controlsKey(name)
+    this.#options = options
+    this.#activePrefix = active
+    this.#startTimes = encode([name, null, "start"])
+    this.#startCount = encode([name, null, "starts"])
+  }
+
+  /** Whether the options of the queue have a limit. */
+  get hasOptions(): boolean {
+    return isAny(this.#options)
+  }
+
+  /** Returns the limits that hold now. During a pause or a hold, `maxActive` is 0. A wait ends with the hold. */
+  #current(tx: TxView): Limits {
+    const stored = tx.get(this.controls)
+    const options = this.#options
+    if (stored === undefined) return options
+    const {
+      heldUntilMillis,
+      isPaused,
+      maxActive = options.maxActive,
+      rateLimit = options.rate
+    } = controlsOf(tx, stored)
+    if (heldUntilMillis !== undefined) tx.wakeAt(heldUntilMillis)
+    if (isPaused || heldUntilMillis !== undefined) return { maxActive: 0, rate: undefined }
+    return { maxActive: maxActive ?? Number.POSITIVE_INFINITY, rate: rateLimit ?? undefined }
+  }
+
+  /** Whether the queue has a limit now, or is paused. */
+  isLimited(tx: TxView): boolean {
+    return isAny(this.#current(tx))
+  }
+
+  /**
+   * Returns how many of `count` jobs can start now. If it is the rate that stops them, a wait ends when the next can.
+   */
+  countStartable(tx: TxView, count: number): number {
+    const { maxActive, rate } = this.#current(tx)
+    if (maxActive === 0) return 0
+    let allowed = count
+    if (maxActive < Number.POSITIVE_INFINITY) {
+      const active = tx.range({
+        start: this.#activePrefix,
+        end: prefixEnd(this.#activePrefix),
+        limit: maxActive
+      }).length
+      allowed = Math.min(count, maxActive - active)
+    }
+    if (rate === undefined) return allowed
+    const oldest = tx.counter(this.#startCount) - rate.max
+    const keys = Array.from({ length: Math.min(allowed, rate.max) }, (_, i) => this.#startTimeKey(oldest + i))
+    tx.prefetch(keys, [])
+    for (const [i, key] of keys.entries()) {
+      const last = tx.get(key)
+      const sinceMillis = last === undefined ? Number.POSITIVE_INFINITY : tx.nowMillis() - toCounter(last)!
+      if (sinceMillis >= rate.perMillis || sinceMillis < -maxSkewMillis) continue
+      tx.wakeAt(tx.nowMillis() + rate.perMillis - sinceMillis)
+      return i
+    }
+    return keys.length
+  }
+
+  /** Records that jobs start now. `count` is called only if the queue has a rate limit. */
+  recordStarts(tx: TxView, count: () => number): void {
+    const { rate } = this.#current(tx)
+    const starts = rate === undefined ? 0 : count()
+    if (starts === 0) return
+    const started = tx.counter(this.#startCount)
+    for (let number = started; number < started + starts; number++) {
+      tx.delete(this.#startTimeKey(number - rate!.max))
+      tx.set(this.#startTimeKey(number), fromCounter(tx.nowMillis()))
+    }
+    tx.add(this.#startCount, starts)
+  }
+
+  /** Deletes the times of all but the last `max` starts. A higher limit has kept more. */
+  forgetStarts(tx: TxView, max: number): void {
+    tx.deleteRange(this.#startTimes, this.#startTimeKey(tx.counter(this.#startCount) - max))
+  }
+
+  #startTimeKey(number: number): Key {
+    return this.#startTimes + encodePart(number)
+  }
+}

@@ -1,0 +1,192 @@
+/**
+ * Encodes a job of a `DJobs` queue as one value of the store, and decodes it. The value has the record of the job as
+ * JSON, such as its state and its priority, and then what its handler gets. In this process neither is decoded again,
+ * and the bytes are made only when needed.
+ *
+ * | bytes | content |
+ * |---|---|
+ * | 3 | the header: codec 8, and the schema number of the job's value |
+ * | 4 | length of the record in bytes, big endian |
+ * | | the record, in UTF-8 |
+ * | | the job's value with its own header. Nothing if only the id is left |
+ */
+import type * as Schema from "effect/Schema"
+import type { Shape } from "../../core/values/Shape.ts"
+import { Value } from "../../core/values/Value.ts"
+import { codecBytes, headerBytes, isAscii } from "../../core/values/ValueCodec.ts"
+import type { JobRef, State } from "../types/JobTypes.ts"
+import type { StoredSchedule } from "./StoredSchedule.ts"
+
+/** What is stored of a job beside its value. Times are in milliseconds since 1970. */
+export interface JobRecord {
+  /** `used`: the job is done and gone, but its id is still taken, or its result is still kept. Then it has `finished`. */
+  readonly state: State | "used"
+  readonly priority: number
+  readonly added: number
+  /** Since when it can start, or when it will. */
+  readonly ready: number
+  /** How often a handler has failed (0 unless set), and when first. */
+  readonly failures?: number | undefined
+  readonly firstFailed?: number | undefined
+  /** How often its process has died during a run. 0 unless set. */
+  readonly crashes?: number | undefined
+  readonly failure?: string | undefined
+  /** How many failures it has logged, also before a `retry` (`stored/FailureLog.ts`). */
+  readonly logged?: number | undefined
+  /** The span that added it (`worker/observeRun.ts`). */
+  readonly trace?: string | undefined
+  readonly progress?: Schema.Json | undefined
+  readonly result?: Schema.Json | undefined
+  /** Describes the Schema that the result was written under. */
+  readonly resultShape?: Shape | undefined
+  /** Until when the id is taken, even if the job is done. */
+  readonly uniqueUntil?: number | undefined
+  readonly session?: string | undefined
+  readonly started?: number | undefined
+  readonly finished?: number | undefined
+  /** How long a run may take, if the job has a limit of its own. */
+  readonly timeout?: number | undefined
+  /** What becomes of an active job when its run ends, however it ends. */
+  readonly cancel?: "cancelled" | "removed" | undefined
+  /** The same for a job that its handler has put off: it is delayed until this time. */
+  readonly postponed?: number | undefined
+  readonly schedule?: StoredSchedule | undefined
+  /** After how many failures it is dead at the latest. */
+  readonly maxAttempts?: number | undefined
+  /** How long its result is kept after it has completed. */
+  readonly keepResult?: number | undefined
+  /** Whether a job with this id was added during a run. It has a cell of its own, and starts when this one is done. */
+  readonly hasNext?: boolean | undefined
+  readonly group?: Group | undefined
+  /** Its slot in its group, or else its position in the group's wait queue. Neither before it could start (`groups.ts`). */
+  readonly slot?: number | undefined
+  readonly position?: number | undefined
+  /** How many children it has, and the jobs that wait for it (`flows.ts`). */
+  readonly children?: number | undefined
+  readonly parents?: ReadonlyArray<ParentLink> | undefined
+}
+
+export interface Group {
+  readonly key: string
+  readonly concurrency: number
+}
+
+/** A parent of a job, and the index of that job among its children. */
+export interface ParentLink extends JobRef {
+  readonly index: number
+}
+
+/** What determines the position of a job in a list. */
+export type ListPosition = Pick<
+  JobRecord,
+  | "state"
+  | "priority"
+  | "ready"
+  | "session"
+  | "started"
+  | "finished"
+  | "uniqueUntil"
+  | "keepResult"
+  | "group"
+  | "position"
+>
+
+/** The content of a stored job. */
+export interface JobContent {
+  readonly record: JobRecord
+  readonly value: Value | undefined
+}
+
+const lengthBytes = 4
+const encoder = new TextEncoder()
+const decoder = new TextDecoder()
+const jobTag: object = Object.freeze({ codec: "job" })
+
+const bytesOf = (value: Value): Uint8Array => {
+  const bytes = new Uint8Array(value.size)
+  value.copyTo(bytes, 0)
+  return bytes
+}
+
+class JobValue extends Value {
+  private readonly content: JobContent
+  private readonly text: string
+  /** Length of the text in bytes. */
+  private readonly textBytes: number
+  private encodedBytes: Uint8Array | undefined
+
+  constructor(content: JobContent) {
+    super(undefined, jobTag, 0, 0)
+    this.decoded = content
+    this.content = content
+    this.text = JSON.stringify(content.record)
+    this.textBytes = isAscii(this.text) ? this.text.length : encoder.encode(this.text).length
+  }
+
+  override get size(): number {
+    return headerBytes + lengthBytes + this.textBytes + (this.content.value?.size ?? 0)
+  }
+
+  override get bytes(): Uint8Array {
+    return (this.encodedBytes ??= bytesOf(this))
+  }
+
+  override copyTo(target: Uint8Array, at: number): void {
+    const { content, text, textBytes } = this
+    const start = at + headerBytes + lengthBytes
+    const end = start + textBytes
+    content.value?.copyTo(target, end)
+    target[at] = codecBytes.job
+    for (let i = 1; i < headerBytes; i++) target[at + i] = content.value === undefined ? 0 : target[end + i]!
+    for (let i = 1; i <= lengthBytes; i++) target[start - i] = textBytes >>> (8 * i - 8)
+    encoder.encodeInto(text, target.subarray(start, end))
+  }
+}
+
+/** Makes the value of a job. The record must not change afterwards. */
+export const encodeJob = (content: JobContent): Value => new JobValue(content)
+
+class JobCopy extends Value {
+  private readonly job: Value
+  private encodedBytes: Uint8Array | undefined
+
+  constructor(job: Value) {
+    super(undefined, jobTag, 0, 0)
+    this.decoded = job.decoded
+    this.job = job
+  }
+
+  override get size(): number {
+    return this.job.size
+  }
+
+  override get bytes(): Uint8Array {
+    return (this.encodedBytes ??= bytesOf(this))
+  }
+
+  override copyTo(target: Uint8Array, at: number): void {
+    this.job.copyTo(target, at)
+    target[at + 1] = target[at + 2] = 0
+  }
+}
+
+/** Copies a result of `encodeJob` for the job's entry. Its schema number is 0, so a migration finds each job once. */
+export const copyOfJob = (job: Value): Value => new JobCopy(job)
+
+/** Returns the content of a job's value. Throws `RangeError` or `SyntaxError` for other bytes. */
+export const decodeJob = (stored: Value): JobContent => {
+  if (stored.codec === jobTag) return stored.decoded as JobContent
+  const { bytes } = stored
+  if (bytes[0] !== codecBytes.job) throw new RangeError(`codec byte ${bytes[0]} where ${codecBytes.job} was expected`)
+  const start = headerBytes + lengthBytes
+  let length = 0
+  for (let i = headerBytes; i < start; i++) length = length * 256 + bytes[i]!
+  const end = start + length
+  if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its record`)
+  const record = JSON.parse(decoder.decode(bytes.subarray(start, end))) as JobRecord
+  // A copy, so that the value doesn't keep the rest alive.
+  const content = { record, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
+  stored.codec = jobTag
+  stored.decoded = content
+  return content
+}

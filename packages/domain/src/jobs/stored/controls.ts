@@ -1,0 +1,67 @@
+/** Pauses a job queue, and changes its limits. All of it is in one cell, which every take validates (`JobLimits.ts`). */
+import type { Key } from "../../core/keys/Key.ts"
+import { encode } from "../../core/keys/KeyCodec.ts"
+import { signalPart } from "../../core/keys/Signals.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { Value } from "../../core/values/Value.ts"
+import { millisOf } from "../../transaction/run/durations.ts"
+import { wholeNumber } from "../../transaction/run/numbers.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import { finiteMillis } from "./newJob.ts"
+import type { Controls, Limits, QueueControls } from "../types/ControlTypes.ts"
+
+/** It is on the scheduler's channel, which workers hear anyway. */
+export const controlsKey = (name: string): Key => encode([name, null, "controls"]) + signalPart(name)
+
+const none: Controls = Object.freeze({ isPaused: false })
+
+/** Returns what the cell says, without a hold that has ended. */
+export const controlsOf = (tx: TxView, stored: Value | undefined): Controls => {
+  if (stored === undefined) return none
+  // `change` or an import has written it.
+  const { heldUntilMillis = 0, ...rest } = jsonOf(stored) as Controls
+  return heldUntilMillis > tx.nowMillis() ? { ...rest, heldUntilMillis } : rest
+}
+
+const checked = ({ maxActive, rateLimit }: Limits): Pick<Controls, "maxActive" | "rateLimit"> => ({
+  ...(maxActive !== undefined && { maxActive: maxActive === null ? null : wholeNumber("maxActive", maxActive, 1) }),
+  ...(rateLimit !== undefined && {
+    rateLimit: rateLimit && {
+      max: wholeNumber("The max of a rateLimit", rateLimit.max, 1),
+      perMillis: finiteMillis(millisOf("The period of a rateLimit", rateLimit.per))
+    }
+  })
+})
+
+/** `onRate` runs in the transaction that sets a rate limit. */
+export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: number) => void): QueueControls<any> => {
+  const key = controlsKey(base.name)
+  const change = (label: string, next: (before: Controls, tx: TxView) => Controls) =>
+    base.operation(label, (tx) => {
+      const before = controlsOf(tx, tx.get(key))
+      const after = next(before, tx)
+      // A write makes the next take of each worker conflict.
+      if (JSON.stringify(after) === JSON.stringify(before)) return
+      if (JSON.stringify(after) === JSON.stringify(none)) return tx.delete(key)
+      // So that a queue without jobs is in the catalog, and in exports.
+      base.registerSchema(tx)
+      tx.set(key, jsonValue(after))
+    })
+  return {
+    pause: change("pause", (before) => ({ ...before, isPaused: true })),
+    resume: change("resume", ({ heldUntilMillis: _, ...before }) => ({ ...before, isPaused: false })),
+    hold: (duration) =>
+      change("hold", (before, tx) => {
+        const until = finiteMillis(tx.nowMillis() + millisOf("The time of a hold", duration))
+        return until > (before.heldUntilMillis ?? tx.nowMillis()) ? { ...before, heldUntilMillis: until } : before
+      }),
+    setLimits: (limits) =>
+      change("setLimits", ({ maxActive: _1, rateLimit: _2, ...before }, tx) => {
+        const given = checked(limits)
+        if (given.rateLimit) onRate(tx, given.rateLimit.max)
+        return { ...before, ...given }
+      }),
+    controls: base.operation("controls", (tx) => structuredClone(controlsOf(tx, tx.get(key))))
+  }
+}

@@ -1,0 +1,65 @@
+/** Converts the `Cause` of a failed run to what the store keeps of it, and that to what callers see. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import { describeCause, messageOf, RemoteFailure, shorten } from "../../collections/queue/leases/describeCause.ts"
+import type { Failure } from "../types/JobTypes.ts"
+import type { ResultCodec } from "./reportCodec.ts"
+import type { StoredFailure } from "./FailureLog.ts"
+
+/** Characters kept of the short form of an error. The record of its job has it, too. */
+const maxMessageCharacters = 500
+
+/** Most characters of the JSON of a typed error. A longer one is kept only as text. */
+const maxErrorCharacters = 8_000
+
+/** What a worker knows of a failure. The job has the rest. */
+export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
+
+/** The first error that fits the Schema. */
+const typedError = (codec: ResultCodec<any>, cause: Cause.Cause<unknown>) =>
+  cause.reasons
+    .filter(Cause.isFailReason)
+    .flatMap(({ error }) => Option.toArray(Result.getSuccess(Result.try(() => codec.encode(error)))))
+    // A shape is JSON.
+    .find(({ result }) => JSON.stringify(result).length <= maxErrorCharacters) as StoredFailure["error"]
+
+/** `owner` is the name of this process, if it has one. */
+export const reasonOf = (
+  cause: Cause.Cause<unknown>,
+  codec: ResultCodec<any> | undefined,
+  owner: string | undefined,
+  finished: number
+): Reason => {
+  const remote = Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
+  const worker = remote === undefined ? owner : remote.worker
+  const error = codec && typedError(codec, cause)
+  return {
+    isCrash: false,
+    finished,
+    ...(worker === undefined ? {} : { worker: shorten(worker, maxMessageCharacters) }),
+    message: shorten(messageOf(cause), maxMessageCharacters),
+    cause: describeCause(cause),
+    ...(error === undefined ? {} : { error })
+  }
+}
+
+/** An error that the Schema can't read any more must not hide the text of its failure. */
+export const failureOf = <F>(id: string, stored: StoredFailure, codec: ResultCodec<F> | undefined): Failure<F> => {
+  const { attempt, cause, error, finished, isCrash, message, session, started, worker } = stored
+  // A shape is JSON.
+  const decode = () => codec?.decode(id, (error ?? {}) as Parameters<ResultCodec<F>["decode"]>[1]) ?? Option.none()
+  const typed = Result.getOrElse(Result.try(decode), () => Option.none())
+  return {
+    attempt,
+    isCrash,
+    startedMillis: started,
+    finishedMillis: finished,
+    session,
+    worker,
+    message,
+    cause,
+    error: typed
+  }
+}

@@ -1,0 +1,235 @@
+/**
+ * Flows: a job waits for other jobs, its *children*, and gets their results.
+ *
+ * The parent's queue has a cell for each child. It is pending until the child has ended, and then has the outcome, so the
+ * child itself may be gone. The record of a child names its parents. A child changes only a pending cell that names it, so
+ * a forged record changes nothing in another queue.
+ *
+ * A child that ends reads the *last* pending cell, to see whether it was the only one. Children mostly end in their order,
+ * so they don't conflict. Children exist before their parent, so there are no cycles.
+ */
+import * as Schema from "effect/Schema"
+import type { Range } from "../../core/commits/Commit.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+import type { OnChildFailure } from "../types/AddTypes.ts"
+import { isDone, JobCells, keysAfter, type StoredJob } from "./JobCells.ts"
+import * as JobSchemas from "../types/JobSchemas.ts"
+import type { JobRef } from "../types/JobTypes.ts"
+import type { JobRecord, ParentLink } from "./JobValue.ts"
+import { invalidInput, limitExceeded } from "./newJob.ts"
+
+/** Children of one job. One commit deletes their cells. */
+const maxChildren = 10_000
+
+/** Parents of one job. Its record names them. */
+const maxParents = 64
+
+/** What a parent stores of a child. */
+export const StoredChild = Schema.Struct({
+  ...JobSchemas.JobRef.fields,
+  state: JobSchemas.ChildState,
+  /** Whether the parent starts without a result of this child. */
+  isOptional: Schema.optionalKey(Schema.Boolean),
+  failure: Schema.optionalKey(Schema.String),
+  result: Schema.optionalKey(Schema.Json),
+  resultShape: Schema.optionalKey(Schema.JsonObject)
+})
+export type StoredChild = typeof StoredChild.Type
+
+export interface Children {
+  readonly jobs: ReadonlyArray<JobRef>
+  readonly onFailure: OnChildFailure
+}
+
+/** A parent with one pending child less. With a `failure`, it must not start. */
+export interface Settled extends JobRef {
+  readonly failure: string | undefined
+}
+
+/** How a child has ended. */
+type Ending = Pick<JobRecord, "failure" | "result" | "resultShape"> & { readonly state: string }
+
+const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of ${JSON.stringify(queue)}`
+
+/** The last parent and its prefix. Children of one parent mostly end together. */
+let last = { queue: "", id: "", prefix: encode(["", null, "children", ""]) }
+
+const childrenOf = ({ id, queue }: JobRef): Key => {
+  if (id !== last.id || queue !== last.queue) last = { queue, id, prefix: encode([queue, null, "children", id]) }
+  return last.prefix
+}
+
+export const childKey = (parent: JobRef, isSettled: boolean, index: number): Key =>
+  childrenOf(parent) + encodePart(isSettled) + encodePart(index)
+
+export const lastPending = (parent: JobRef, limit: number): Range => ({
+  ...keysAfter(childrenOf(parent) + encodePart(false)),
+  reverse: true,
+  limit
+})
+
+export const hasPending = (tx: TxView, parent: JobRef): boolean => tx.range(lastPending(parent, 1)).length > 0
+
+const byParent = <A extends JobRef>(links: ReadonlyArray<A>): Iterable<ReadonlyArray<A>> =>
+  Map.groupBy(links, childrenOf).values()
+
+/**
+ * What `settle` and `parentsToChange` read, unless a parent's last pending child is among these jobs. After a write of its
+ * own, a transaction reads one entry more (`readMerged.ts`).
+ */
+export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
+  const links = records.flatMap(({ parents = [] }) => parents)
+  return {
+    keys: links.map((link) => childKey(link, false, link.index)),
+    ranges: Array.from(byParent(links), ([parent]) => lastPending(parent!, 2))
+  }
+}
+
+/** Returns each parent once that must not start, or has no pending child left after these have ended. */
+export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): ReadonlyArray<Settled> => {
+  if (settled.length === 0) return settled
+  return Array.from(byParent(settled)).flatMap((ended) => {
+    const failed = ended.find(({ failure }) => failure !== undefined)
+    if (failed !== undefined) return [failed]
+    const parent = ended[0]!
+    const [last] = tx.peek(lastPending(parent, 2))
+    if (last === undefined || !tx.hasWritten(last.key)) return hasPending(tx, parent) ? [] : [parent]
+    // One read that gets past all these children. It comes with the parent, which may start now.
+    tx.prefetch([new JobCells(parent.queue).jobs + encodePart(parent.id)], [lastPending(parent, 2 * ended.length + 1)])
+    return tx.range(lastPending(parent, ended.length + 1)).length > 0 ? [] : [parent]
+  })
+}
+
+export const forgetChildren = (tx: TxView, { name }: JobCells, id: string): void => {
+  const { end, start } = keysAfter(childrenOf({ queue: name, id }))
+  tx.deleteRange(start, end)
+}
+
+/** Returns the children of a job, in the order in which they were given. */
+export const list = (tx: TxView, parent: JobRef): ReadonlyArray<StoredChild> => {
+  const prefix = childrenOf(parent)
+  const indexOf = (key: Key) => decodePart(key, decodePart(key, prefix.length).next).part as number
+  return tx
+    .range(keysAfter(prefix))
+    .toSorted((a, b) => indexOf(a.key) - indexOf(b.key))
+    .map(({ value }) => jsonOf(value) as StoredChild)
+}
+
+/** Stores the outcome of a child. Returns why the parent must not start, if so. */
+const record = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Ending): string | undefined => {
+  const { failure, result, resultShape, state } = ending
+  const outcome = state === "completed" ? { result, resultShape } : { failure }
+  tx.set(childKey(parent, true, parent.index), jsonValue({ ...child, state, ...outcome }))
+  if (state === "completed" || child.isOptional === true) return undefined
+  return `Its child, ${nameOf(child)}, was ${state === "dead" ? "dead and is gone" : state}. \`retry\` starts it without that result`
+}
+
+/** Whether a parent goes on waiting for a child that has ended. A dead one may be retried, as long as it `stays`. */
+const isAwaited = ({ isOptional }: StoredChild, { state }: Ending, stays: boolean): boolean =>
+  state === "dead" && stays && isOptional !== true
+
+/**
+ * Returns the cell by which a parent waits for a job. There is none if the parent was removed, even if its id belongs to
+ * another job by now. So a forged link tells nothing about another queue, either.
+ */
+const pendingCell = (tx: TxView, link: ParentLink, { id, queue }: JobRef): StoredChild | undefined => {
+  const stored = tx.get(childKey(link, false, link.index))
+  const child = stored && (jsonOf(stored) as StoredChild)
+  return child?.queue === queue && child.id === id ? child : undefined
+}
+
+/** Tells the parents of a job how it has ended. Returns those that are settled, and those that still wait for it. */
+export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: Ending, stays: boolean) => {
+  const settled: Array<Settled> = []
+  const waiting: Array<ParentLink> = []
+  for (const link of job.record.parents ?? []) {
+    const child = pendingCell(tx, link, { queue: name, id: job.id })
+    if (child === undefined) continue
+    if (isAwaited(child, ending, stays)) waiting.push(link)
+    else {
+      tx.delete(childKey(link, false, link.index))
+      settled.push({ ...link, failure: record(tx, link, child, ending) })
+    }
+  }
+  return { settled, parents: waiting.length === 0 ? undefined : waiting }
+}
+
+export const cellsByQueue = (): ((queue: string) => JobCells) => {
+  const known = new Map<string, JobCells>()
+  return (queue) => known.get(queue) ?? known.set(queue, new JobCells(queue)).get(queue)!
+}
+
+/**
+ * Makes jobs the children of a new one. Returns whether one is pending, and why that job must not start, if so.
+ * Throws `StoreError`: `InvalidInput` if a
+ * child does not exist, `LimitExceeded`.
+ */
+export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children) => {
+  if (jobs.length > maxChildren)
+    throw limitExceeded("A job would have", "children", "maxChildren", maxChildren, jobs.length)
+  const cellsOf = cellsByQueue()
+  JobCells.prefetchJobs(
+    tx,
+    jobs.map(({ id, queue }) => [cellsOf(queue), id])
+  )
+  let isPending = false
+  const failures = jobs.map(({ id: childId, queue }, index) => {
+    const parent: ParentLink = { queue: cells.name, id, index }
+    const child: StoredChild = {
+      queue,
+      id: childId,
+      state: "pending",
+      ...(onFailure === "continue" && { isOptional: true })
+    }
+    if (queue === cells.name && childId === id) throw cycle(parent, child)
+    const job = cellsOf(queue).getJob(tx, childId)
+    if (job === undefined || job.record.state === "used" || job.record.schedule !== undefined) {
+      throw invalidInput(
+        `There is no ${nameOf(child)} to wait for. It may be done and gone, so add children in the transaction of their parent`
+      )
+    }
+    if (isDone(job.record) && !isAwaited(child, job.record, true)) return record(tx, parent, child, job.record)
+    const parents = [...stillWaiting(tx, child, job, parent), parent]
+    if (parents.length > maxParents)
+      throw limitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
+    isPending = true
+    tx.set(childKey(parent, false, index), jsonValue(child))
+    cellsOf(queue).replace(tx, job, { ...job, record: { ...job.record, parents } })
+    return undefined
+  })
+  return { isPending, failure: failures.find((failure) => failure !== undefined) }
+}
+
+/** The parents of a job besides a new one. Those that were removed are left out once they are in the way. */
+const stillWaiting = (
+  tx: TxView,
+  child: JobRef,
+  { record: { parents = [] } }: StoredJob,
+  added: ParentLink
+): ReadonlyArray<ParentLink> => {
+  const others = parents.filter(
+    ({ id, index, queue }) => queue !== added.queue || id !== added.id || index !== added.index
+  )
+  if (others.length < maxParents) return others
+  return others.filter((link) => pendingCell(tx, link, child) !== undefined)
+}
+
+const cycle = (parent: JobRef, child: JobRef) =>
+  invalidInput(`The ${nameOf(parent)} cannot wait for ${nameOf(child)}, because it would then wait for itself`)
+
+/** Throws `StoreError` (`InvalidInput`) if one of `children` is a job that is not done, or waits for it. */
+export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<JobRef>): void => {
+  const cellsOf = cellsByQueue()
+  const wanted = new Map(children.map((child) => [childrenOf(child), child]))
+  const ancestors = new Map([[childrenOf(job), job]])
+  for (const [key, { id, queue }] of ancestors) {
+    if (wanted.has(key)) throw cycle(job, wanted.get(key)!)
+    for (const link of cellsOf(queue).getJob(tx, id)?.record.parents ?? []) {
+      if (pendingCell(tx, link, { id, queue }) !== undefined) ancestors.set(childrenOf(link), link)
+    }
+  }
+}

@@ -1,0 +1,371 @@
+/**
+ * The public types of `DJobs`, a job queue in a store. They have their own file so that the implementation can import
+ * them.
+ */
+import type * as Cron from "effect/Cron"
+import type * as Duration from "effect/Duration"
+import type * as Effect from "effect/Effect"
+import type * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import type * as Stream from "effect/Stream"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Store } from "../../transaction/Store.ts"
+import type * as Changes from "../../collections/base/Changes.ts"
+import type { QueueControls } from "./ControlTypes.ts"
+import type { Added, AddOptions, NewJob } from "./AddTypes.ts"
+import type { NoJobResult } from "./NoJobResult.ts"
+import type * as JobSchemas from "./JobSchemas.ts"
+import type { JobSchedule, RepeatOptions } from "./ScheduleTypes.ts"
+
+/**
+ * Where a job is. `waiting`: it can start now. `delayed`: it starts later. `blocked`: it waits for its children, or for
+ * other jobs of its group. `active`: a handler runs. `completed`: its handler has succeeded. `dead`: it has failed too often.
+ * `cancelled`: `cancel` has ended it.
+ */
+export type State = typeof JobSchemas.State.Type
+
+/** The state of a job that is done. */
+export type FinishedState = typeof JobSchemas.FinishedState.Type
+
+/** Names a job among all queues of a store. `DJobs.ref` makes one, and a `Run` is one. */
+export type JobRef = typeof JobSchemas.JobRef.Type
+
+/** A child as its parent sees it. The parent keeps this, even if the child is gone. */
+export interface Child<out B = unknown> {
+  readonly id: string
+  /** `pending`: the parent still waits for it. */
+  readonly state: typeof JobSchemas.ChildState.Type
+  /** The result of a completed child, if its queue has a Schema for results. */
+  readonly result: Option.Option<B>
+  /** The last error of a dead child. */
+  readonly failure: string | undefined
+}
+
+/** A job as others see it. Times are in milliseconds since 1970. */
+export interface Job<out A, out B = unknown> {
+  readonly id: string
+  readonly state: State
+  /** What the handler gets. `None` if this process cannot read it. */
+  readonly value: Option.Option<A>
+  /** The result of a completed job, if the queue keeps results. */
+  readonly result: Option.Option<B>
+  readonly priority: number
+  /** How often a handler has started, including the present run. Interrupted runs don't count. */
+  readonly attempts: number
+  /** The last error and its causes, cut to 500 characters. `DJobs.failures` has more. */
+  readonly failure: string | undefined
+  /** What the handler has last reported. */
+  readonly progress: Schema.Json | undefined
+  readonly addedMillis: number
+  /** Since when the job can start, or when it will. The fraction keeps jobs of one millisecond in order. */
+  readonly readyMillis: number
+  /** When the run began. The fraction tells runs of one millisecond apart. */
+  readonly startedMillis: number | undefined
+  readonly finishedMillis: number | undefined
+  /** Whether this is a schedule (`repeat`). `readyMillis` is the time of its next job. */
+  readonly repeats: boolean
+  /** Its own `maxAttempts`, if it has one. */
+  readonly maxAttempts: number | undefined
+  /** Whether it was cancelled or removed, and its handler has not ended yet. */
+  readonly isCancelling: boolean
+  /** Its own `timeout`, if it has one. */
+  readonly timeoutMillis: number | undefined
+  /** The session of the process that runs the job. */
+  readonly session: string | undefined
+  /** `position` orders the jobs that are blocked by their group. It is `undefined` for all others. */
+  readonly group:
+    | { readonly key: string; readonly concurrency: number; readonly position: number | undefined }
+    | undefined
+  /** How many children it has. */
+  readonly children: number
+  /** The jobs that wait for it. One that was removed may still be named. */
+  readonly parents: ReadonlyArray<JobRef>
+}
+
+/** An attempt that has failed or crashed. Times are in milliseconds since 1970. */
+export interface Failure<out F = unknown> {
+  /** As `Run.attempts`. After `retry` it begins at 1 again. */
+  readonly attempt: number
+  /** Whether its process ended or lost its lease. Then `finishedMillis` is when another process noticed that. */
+  readonly isCrash: boolean
+  readonly startedMillis: number
+  readonly finishedMillis: number
+  /** The session of the process that ran it. */
+  readonly session: string
+  /** The `Sessions.Owner` of that process, if it has one and did not crash. */
+  readonly worker: string | undefined
+  /** The error and its causes, cut to 500 characters. */
+  readonly message: string
+  /** The whole `Cause` as text, with stacks and the fields of errors. Cut to 8,000 characters. */
+  readonly cause: string
+  /** The error, if it fits the queue's `error` Schema, and its JSON has at most 8,000 characters. */
+  readonly error: Option.Option<F>
+}
+
+/**
+ * What has happened to the job `id`. `atMillis` is the writer's clock. An event is also a position to resume from.
+ *
+ * - `Added`: it is new, and in this `state`.
+ * - `Started`, `Progress`: a run has begun, or has reported.
+ * - `Failed`: a run has failed or crashed. `Delayed`, `Waiting` or `Dead` follows.
+ * - `Waiting`, `Delayed`, `Blocked`, `Completed`, `Dead`, `Cancelled`: it has entered this state.
+ * - `Removed`: it was removed, or was kept long enough. None follows if a completed job is not kept at all.
+ */
+export type JobEvent = typeof JobSchemas.JobEvent.Type
+
+/** The job does not belong to this handler any more: it was completed, put off, cancelled or removed, or its process lost its lease. */
+export class JobLost extends Schema.TaggedError<JobLost>()("JobLost", {
+  message: Schema.String,
+  id: Schema.String
+}) {}
+
+/** A handler has run for longer than its `timeout`, and was interrupted. The attempt has failed. */
+export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut", {
+  message: Schema.String,
+  id: Schema.String,
+  timeoutMillis: Schema.Number
+}) {}
+
+/**
+ * One run of a job, for its handler.
+ *
+ * - Errors: every operation fails with `JobLost` if the job no longer belongs to this run, and does nothing then. It
+ *   can also fail as those of `DJobs` do.
+ */
+export interface Run<in out B = unknown, out R = Store> extends JobRef {
+  /** How often a handler has started, including this run. */
+  readonly attempts: number
+  /**
+   * Completes the job. Call it in the transaction that stores what the job has done. Then both take effect, or neither
+   * does, and nothing is stored twice. Without it, the job is completed after the handler has succeeded.
+   *
+   * - Conflicts: changes of this job, such as a cancel. For a job with a group or parents, also changes of those.
+   * - Cost: 1 read, 2 writes. Groups, parents and jobs that are kept add more.
+   */
+  readonly complete: (...result: unknown extends B ? [] : [result: B]) => Effect.Effect<void, JobLost | StoreError, R>
+  /**
+   * Puts the job off, without using an attempt. Then end the handler in any way: its result or error is ignored, and the
+   * job runs again `delay` after this call. It stays active until the handler has ended, and `complete` fails with `JobLost`.
+   *
+   * - Conflicts: changes of this job, such as a cancel.
+   * - Cost: reads the job, and writes it and its entry.
+   */
+  readonly postpone: (delay: Duration.Input) => Effect.Effect<void, JobLost | StoreError, R>
+  /**
+   * Shows others how far the handler is, as `Job.progress`. Takes anything that is JSON.
+   *
+   * - Conflicts: changes of this job, such as a cancel.
+   * - Cost: reads the job, and writes it and its entry.
+   */
+  readonly progress: (progress: Schema.Json) => Effect.Effect<void, JobLost | StoreError, R>
+}
+
+export interface WorkerOptions {
+  /** Most handlers that this worker runs at the same time. Default: 1. */
+  readonly concurrency?: number | undefined
+  /**
+   * How long running handlers may continue after you have interrupted the worker. Then they are interrupted too, and
+   * their jobs wait for another worker. This does not count as an attempt. Default: 10 seconds.
+   */
+  readonly grace?: Duration.Input | undefined
+}
+
+/**
+ * A job queue in a store. Each method is a transaction, or joins the one that it runs in. `worker` and `process` can't
+ * run inside a transaction.
+ *
+ * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
+ * the store.
+ *
+ * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ *   nothing then. After `CommitUnknown`, it has committed once or not at all.
+ */
+export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown> extends QueueControls<R> {
+  readonly name: string
+  /**
+   * Adds a job and returns its id.
+   *
+   * - Conflicts: none for a plain job. With an `id`, a group or children, other changes of these.
+   * - Cost: 2 writes, 1 addition, and the wake-up of one worker. It reads only an `id`, a group and children.
+   */
+  readonly add: {
+    (value: A, options?: AddOptions): Effect.Effect<string, StoreError, R>
+    /** For `Effect.forEach(values, jobs.add)`, which also passes an index. */
+    (value: A): Effect.Effect<string, StoreError, R>
+  }
+  /**
+   * Like `add`, but also tells what has happened if a job with the id existed.
+   *
+   * - Conflicts: as `add`.
+   * - Cost: as `add`.
+   */
+  readonly submit: (value: A, options?: AddOptions) => Effect.Effect<Added, StoreError, R>
+  /**
+   * Adds jobs in their order, all or none. Returns what `submit` would for each. It reads their ids, groups and children in
+   * one round trip, and up to two more if such jobs wait or run. They must fit into one transaction (`LimitExceeded`).
+   *
+   * - Conflicts: as `add`, for each job.
+   * - Cost: as `add` for each job, in one commit.
+   */
+  readonly addAll: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
+  /**
+   * Waits until the job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
+   * results. If a newer job has replaced or followed it, the result is that of the newer one. Fails with `NoJobResult`
+   * if the job is dead, cancelled or gone. A queue without `result` keeps no completed jobs by default, so add the job
+   * with `keepResult`. A job starts only after its commit, so wait outside of the transaction that adds it.
+   *
+   * - Conflicts: changes of the job.
+   * - Cost: 1 read at each change of the job, and no polling.
+   */
+  readonly awaitResult: (id: string) => Effect.Effect<B, NoJobResult | StoreError, R>
+  /**
+   * Adds a job at each time of a `Cron` or an interval, once, however many workers there are. By default a time is skipped
+   * while the last job is not done. Replaces the schedule with this id. Fails (`InvalidInput`) if a job that is not done has
+   * it. `remove` ends the schedule. Times that were missed because no worker ran become one job. Give a `Cron` a time zone.
+   * Otherwise that of the worker's machine counts.
+   *
+   * - Conflicts: changes of the job or schedule with this id.
+   * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
+   */
+  readonly repeat: (
+    id: string,
+    times: Cron.Cron | Duration.Input,
+    value: A,
+    options?: RepeatOptions
+  ) => Effect.Effect<void, StoreError, R>
+  /**
+   * Returns up to `limit` (100) schedules, in the order of their ids. For the next page, pass the last id as `after`.
+   *
+   * - Conflicts: changes of the schedules, up to the last one returned.
+   * - Cost: 1 range, 1 read per schedule.
+   */
+  readonly schedules: (page?: {
+    readonly after?: string | undefined
+    readonly limit?: number | undefined
+  }) => Effect.Effect<ReadonlyArray<JobSchedule<A>>, StoreError, R>
+  /**
+   * Runs jobs until you interrupt it. If a handler fails, its job is retried, and the worker goes on. A handler may run
+   * twice for one job, for example after its process has died. See `Run.complete` for results that count once.
+   *
+   * - Conflicts: none with other workers, because the store decides each take. With `maxActive` or `rateLimit`, their
+   *   takes conflict.
+   * - Cost: one commit completes jobs and takes the next ones. Groups and parents add a round trip of reads.
+   */
+  readonly worker: <E, R2>(
+    handler: (value: A, run: Run<B, R>) => Effect.Effect<B, E, R2>,
+    options?: WorkerOptions
+  ) => Effect.Effect<never, StoreError, R | R2>
+  /**
+   * Runs one job, waiting for one. Fails if the handler fails. Then the job is retried. Fails with `JobLost` if a cancel interrupts the handler.
+   *
+   * - Errors: also those of the handler, and `JobTimedOut` after the job's time limit.
+   * - Conflicts: other takes from this queue. The handler does not run again for a conflict.
+   * - Cost: 2 transactions. The take has 2 ranges, 2 reads and 3 writes.
+   */
+  readonly process: <C extends B, E, R2>(
+    handler: (value: A, run: Run<B, R>) => Effect.Effect<C, E, R2>
+  ) => Effect.Effect<C, E | JobLost | JobTimedOut | StoreError, R | R2>
+  /**
+   * Returns a job, or `None` if there is none. `View.make(jobs.get(id))` follows it.
+   *
+   * - Errors: `Undecodable` if its result was written under a Schema that `result` can't read.
+   * - Conflicts: changes of the job.
+   * - Cost: 1 to 3 reads.
+   */
+  readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
+  /**
+   * Returns up to `limit` (100) jobs in a state, in the order in which they will start, or did finish. Active jobs keep
+   * the order in which they waited. For the next page, pass the last job as `after`.
+   *
+   * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
+   * - Conflicts: changes of the jobs in this state, up to the last one returned.
+   * - Cost: 1 range, 1 read per job.
+   */
+  readonly list: (
+    state: State,
+    page?: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined }
+  ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, R>
+  /**
+   * Returns the attempts of a job that have failed or crashed, in their order: the first one and the latest 49. They
+   * stay as long as the job does, also after `retry`.
+   *
+   * - Conflicts: new failures of the job, and its removal.
+   * - Cost: 1 range.
+   */
+  readonly failures: (id: string) => Effect.Effect<ReadonlyArray<Failure<F>>, StoreError, R>
+  /**
+   * Streams what happens to the jobs, in all processes and in commit order, from now on or after the event `from`. Emits a
+   * `Gap` if the store has forgotten some commits. Events follow from the store's changes, so nobody writes them. They tell
+   * the outcome of each transaction, not its steps.
+   *
+   * - Conflicts: none, it joins no transaction.
+   * - Cost: follows the store's change feed.
+   */
+  readonly events: (options?: Changes.Options) => Stream.Stream<JobEvent | Changes.Gap, StoreError, R>
+  /**
+   * Returns for how many milliseconds the oldest job has waited that could start, or 0. Delayed jobs that are due
+   * count. A view does not follow it. It looks only at the first 16 priorities that have jobs.
+   *
+   * - Conflicts: none.
+   * - Cost: 1 round trip for the delayed jobs, and 1 for each priority.
+   */
+  readonly oldestAgeMillis: Effect.Effect<number, StoreError, R>
+  /** Names a job of this queue, as a child of another one. */
+  readonly ref: (id: string) => JobRef
+  /**
+   * Returns the jobs of this queue that are children of `parent`, in the order in which they were given. In a handler,
+   * pass its `run`. Fails with `Undecodable` if a result was written under a Schema that `result` can't read.
+   *
+   * - Conflicts: children of `parent` that end.
+   * - Cost: 1 range.
+   */
+  readonly childrenOf: (parent: JobRef) => Effect.Effect<ReadonlyArray<Child<B>>, StoreError, R>
+  /**
+   * Returns how many jobs are in each state.
+   *
+   * - Conflicts: every change of a job's state.
+   * - Cost: 4 reads, 1 range of the active jobs.
+   */
+  readonly counts: Effect.Effect<Readonly<Record<State, number>>, StoreError, R>
+  /**
+   * Cancels a job, and one that was added to follow it under its id. Returns `false` if there is none, or it is done. After
+   * `true`, the job ends as `cancelled`, whatever its handler does. A running handler is interrupted in its process, and
+   * the job is active until that has ended. Fails (`InvalidInput`) for a schedule, which `remove` ends.
+   *
+   * - Conflicts: changes of the job.
+   * - Cost: 1 to 3 reads, 4 writes.
+   */
+  readonly cancel: (id: string) => Effect.Effect<boolean, StoreError, R>
+  /**
+   * Removes a job or a schedule, and frees its id. Returns whether there was one. A running handler is interrupted as by
+   * `cancel`, and the job is active until that has ended. A job that you add with its id meanwhile starts after that.
+   *
+   * - Conflicts: changes of the job.
+   * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
+   */
+  readonly remove: (id: string) => Effect.Effect<boolean, StoreError, R>
+  /**
+   * Starts a delayed, completed, dead or cancelled job as soon as possible, as if it was new. A schedule adds a job now. Returns
+   * `false` if there is no such job.
+   *
+   * - Conflicts: changes of the job.
+   * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
+   */
+  readonly retry: (id: string) => Effect.Effect<boolean, StoreError, R>
+  /**
+   * Retries all jobs that are in this state now, in the order in which they ended. They keep their priorities. Returns how
+   * many. Outside of a transaction it commits up to 256 at a time, so after an error or an interruption call it again.
+   *
+   * - Conflicts: changes of these jobs.
+   * - Cost: reads and changes each job, with 1 commit per 256 jobs.
+   */
+  readonly retryAll: (state: FinishedState) => Effect.Effect<number, StoreError, R>
+  /**
+   * Removes all jobs that are in this state now, and frees their ids. Returns how many. It commits as `retryAll` does.
+   *
+   * - Conflicts: changes of these jobs.
+   * - Cost: reads and changes each job, with 1 commit per 256 jobs.
+   */
+  readonly removeAll: (state: FinishedState) => Effect.Effect<number, StoreError, R>
+}

@@ -1,0 +1,36 @@
+/** The public types of the schedules of a `DJobs` queue. */
+import type * as Cron from "effect/Cron"
+import type * as DateTime from "effect/DateTime"
+import type * as Option from "effect/Option"
+import type * as JobSchemas from "./JobSchemas.ts"
+import type { JobOptions } from "./AddTypes.ts"
+
+/** What a schedule does at one of its times if its last job is not done. `skip`: it adds no job. `allow`: it adds one. */
+export type Overlap = typeof JobSchemas.Overlap.Type
+
+export interface RepeatOptions extends JobOptions {
+  /** The earliest time. An interval counts from here, so this is its first time. Default: 1970, in UTC. */
+  readonly start?: DateTime.DateTime.Input | undefined
+  /** The latest time. After its last time the schedule is removed. Default: none. */
+  readonly end?: DateTime.DateTime.Input | undefined
+  /** Default: `skip`. */
+  readonly overlap?: Overlap | undefined
+}
+
+/** A schedule as others see it. Times are in milliseconds since 1970. */
+export interface JobSchedule<out A> {
+  readonly id: string
+  /** What its jobs get. `None` if this process cannot read it. */
+  readonly value: Option.Option<A>
+  /** Its `Cron`, or its interval in milliseconds. */
+  readonly times: Cron.Cron | number
+  readonly startMillis: number | undefined
+  readonly endMillis: number | undefined
+  readonly overlap: Overlap
+  readonly priority: number
+  readonly nextMillis: number
+  /** The id of its last job, which may be gone. */
+  readonly lastJob: string | undefined
+  /** How many times it has skipped since then, because that job was not done. */
+  readonly skipped: number
+}

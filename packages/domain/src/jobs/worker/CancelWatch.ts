@@ -1,0 +1,163 @@
+/**
+ * Interrupts the handlers of jobs that were cancelled. It asks the store only while a handler has run for a while, so
+ * short jobs cost no round trip. Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import type { Session } from "../../sessions/sessionContext.ts"
+import { inBackground } from "../../transaction/engine/timers.ts"
+import { JobLost } from "../types/JobTypes.ts"
+
+/** A run is watched after once to twice this time, in milliseconds. */
+const shortRunMillis = 40
+
+/** How long a watch outlasts its runs, in case more follow, in milliseconds. */
+const lingerMillis = 2_000
+
+/** Backoff after the store did not answer, in milliseconds. */
+const backoffMillis = 250
+
+/** The runs of a session that are cancelled and have not ended, at a version of the store. */
+export interface Cancellations {
+  readonly version: number
+  readonly runs: ReadonlyArray<string>
+}
+
+/** Names a run among those of its session. */
+export const runName = (id: string, started: number): string => `${started} ${id}`
+
+interface WatchedRun {
+  readonly id: string
+  readonly started: number
+  readonly fiber: Fiber.Fiber<unknown, unknown>
+  /** How many looks there had been when it began. */
+  readonly looks: number
+}
+
+/** Waits until the cancellations of a session have another version than `seen`. */
+type Next<S> = (session: S, seen: number) => Effect.Effect<Cancellations, unknown, any>
+
+type AnySession = Pick<Session, "isLost">
+
+/** The runs of one queue under one session. */
+class SessionWatch<S extends AnySession> {
+  readonly #session: S
+  readonly #next: Next<S>
+  /** The oldest comes first. */
+  readonly #runs = new Set<WatchedRun>()
+  #cancelled: ReadonlySet<string> = new Set()
+  #seen = 0
+  #looks = 0
+  #isRunning = false
+
+  constructor(session: S, next: Next<S>) {
+    this.#session = session
+    this.#next = next
+  }
+
+  /** Watches a run until its fiber ends. Returns `false` if it is cancelled already. */
+  add(id: string, started: number, fiber: Fiber.Fiber<unknown, unknown>): boolean {
+    const run = { id, started, fiber, looks: this.#looks }
+    if (this.#isCancelled(run)) return false
+    this.#runs.add(run)
+    fiber.addObserver(() => this.#runs.delete(run))
+    if (!this.#isRunning) {
+      this.#isRunning = true
+      // The context of a handler has the store.
+      Effect.runForkWith(fiber.context)(this.#whileRuns as Effect.Effect<void>)
+    }
+    return true
+  }
+
+  #isCancelled({ id, started }: WatchedRun): boolean {
+    return this.#cancelled.size > 0 && this.#cancelled.has(runName(id, started))
+  }
+
+  /** Waits, and returns whether a run has lasted all that time. */
+  #hasLongRun(): Effect.Effect<boolean> {
+    const look = ++this.#looks
+    return Effect.map(inBackground(Effect.sleep(shortRunMillis)), () => {
+      const [oldest] = this.#runs
+      return oldest !== undefined && oldest.looks < look && !this.#session.isLost()
+    })
+  }
+
+  readonly #untilAllAreShort: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
+    do {
+      yield* Fiber.awaitAll(Array.from(this.#runs, ({ fiber }) => fiber))
+      yield* inBackground(Effect.sleep(lingerMillis))
+    } while (yield* this.#hasLongRun())
+  })
+
+  readonly #whileRuns: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
+    while (this.#runs.size > 0 && !this.#session.isLost()) {
+      if (yield* this.#hasLongRun())
+        yield* Effect.raceFirst(Effect.forever(this.#interruptNext), this.#untilAllAreShort)
+    }
+    this.#isRunning = false
+  })
+
+  readonly #interruptNext: Effect.Effect<void, never, any> = Effect.suspend(() =>
+    Effect.matchCauseEffect(this.#next(this.#session, this.#seen), {
+      // If the error lasts, the session is lost, which interrupts all its handlers.
+      onFailure: () => inBackground(Effect.sleep(backoffMillis)),
+      onSuccess: ({ runs, version }) =>
+        Effect.sync(() => {
+          this.#seen = version
+          this.#cancelled = new Set(runs)
+          for (const run of this.#runs) if (this.#isCancelled(run)) run.fiber.interruptUnsafe()
+        })
+    })
+  )
+
+  /** Whether the last report of the store names this run. */
+  hasCancelled(id: string, started: number): boolean {
+    return this.#cancelled.has(runName(id, started))
+  }
+}
+
+/** One run of a job. */
+export interface Cancellable<S> {
+  readonly session: S
+  readonly id: string
+  readonly started: number
+}
+
+/** Watches the runs of one queue. */
+export class CancelWatch<S extends AnySession> {
+  readonly #label: string
+  readonly #next: Next<S>
+  readonly #bySession = new WeakMap<S, SessionWatch<S>>()
+
+  /** `label` is what the queue is called in messages. */
+  constructor(label: string, next: Next<S>) {
+    this.#label = label
+    this.#next = next
+  }
+
+  #of(session: S): SessionWatch<S> {
+    let watch = this.#bySession.get(session)
+    if (watch === undefined) this.#bySession.set(session, (watch = new SessionWatch(session, this.#next)))
+    return watch
+  }
+
+  /** Runs a handler. If its job is cancelled, this interrupts the whole fiber, so the handler needs one of its own. */
+  run<A, E, R>(
+    { id, session, started }: Cancellable<S>,
+    handler: () => Effect.Effect<A, E, R>
+  ): Effect.Effect<A, E, R> {
+    return Effect.withFiber((fiber) => (this.#of(session).add(id, started, fiber) ? handler() : Effect.interrupt))
+  }
+
+  /** As `run`, for a caller that waits for the handler. Fails with `JobLost` if a cancel has interrupted that. */
+  runOrFail<A, E, R>(run: Cancellable<S>, handler: () => Effect.Effect<A, E, R>): Effect.Effect<A, E | JobLost, R> {
+    const { id, session, started } = run
+    const message = `${this.#label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`
+    return Effect.catchCauseIf(
+      Effect.raceAllFirst([this.run(run, handler)]),
+      (cause) => Cause.hasInterruptsOnly(cause) && this.#of(session).hasCancelled(id, started),
+      () => Effect.fail(new JobLost({ id, message }))
+    )
+  }
+}

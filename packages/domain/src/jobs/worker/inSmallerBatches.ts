@@ -1,0 +1,17 @@
+/** Fits work on many jobs into the limits of a store. Nobody knows its size before: a job that goes rewrites its parents. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { maxTimedJobs } from "../stored/JobCells.ts"
+import { isTemporary } from "./runWorker.ts"
+
+/** Whether the store has refused a request for its size. */
+export const isTooLarge = (error: StoreError): boolean => error.reason._tag === "LimitExceeded" && !isTemporary(error)
+
+/** Runs a transaction for at most `max` jobs. While that is too large, runs it for fewer, and at last for one. */
+export const inSmallerBatches = <A, R>(
+  run: (max: number) => Effect.Effect<A, StoreError, R>,
+  max = maxTimedJobs
+): Effect.Effect<A, StoreError, R> =>
+  Effect.catch(run(max), (error) =>
+    max > 1 && isTooLarge(error) ? inSmallerBatches(run, Math.ceil(max / 4)) : Effect.fail(error)
+  )

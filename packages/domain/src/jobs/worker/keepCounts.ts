@@ -1,0 +1,49 @@
+/**
+ * Limits how many jobs of a `DJobs` queue are kept after they are done.
+ *
+ * Each job that ends changes a counter, so a transaction that read it would have to keep up with the workers. One read
+ * outside of it finds the jobs that are too many instead. Whatever ends later only makes them older.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { successor } from "../../core/keys/Key.ts"
+import { toCounter } from "../../core/values/Value.ts"
+import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import type { Collection } from "../../collections/base/Collection.ts"
+import { inSmallerBatches } from "./inSmallerBatches.ts"
+import { keysAfter, maxTimedJobs } from "../stored/JobCells.ts"
+import type { JobStates } from "../stored/JobStates.ts"
+import type { FinishedState } from "../types/JobTypes.ts"
+
+/** The states that have a limit, each with it. */
+export type KeepCounts = ReadonlyArray<readonly [state: FinishedState, max: number]>
+
+/** Removes the oldest jobs beyond the limit of a state, in one transaction. Returns whether more are left. */
+export const removeExcess = Effect.fnUntraced(function* (
+  base: Collection<any>,
+  cells: JobStates,
+  [state, max]: KeepCounts[number]
+): Effect.fn.Return<boolean, StoreError, any> {
+  const { engine }: StoreShape = yield* base.store
+  const list = keysAfter(cells.lists[state])
+  const look = (limit: number) =>
+    Effect.map(
+      engine.backend.read({ keys: [cells.counterKey(state)], ranges: [{ ...list, limit }] }),
+      ({ cells: [counter], ranges: [oldest = []] }) => {
+        const excess = Math.max(0, (counter === undefined ? 0 : toCounter(counter.value)!) - max)
+        return { excess, oldest: oldest.slice(0, excess) }
+      }
+    )
+  const first = yield* look(1)
+  const { excess, oldest } = first.excess > 1 ? yield* look(Math.min(first.excess, maxTimedJobs)) : first
+  if (oldest.length === 0) return false
+  const removed = yield* inSmallerBatches((batch) =>
+    base.operation("keep", (tx) => {
+      const { jobs } = cells.listBatch(tx, state, list.start, successor(oldest.at(-1)!.key), batch)
+      for (const job of jobs) cells.removeFinished(tx, job)
+      return jobs.length
+    })
+  )
+  // Not for the few that have ended meanwhile.
+  return removed > 0 && removed < Math.min(excess, first.excess)
+})

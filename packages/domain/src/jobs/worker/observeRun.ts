@@ -1,0 +1,122 @@
+/**
+ * Shows the runs of a job queue from the process of their handlers: a log line for each failure, metrics, and a span.
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Fiber from "effect/Fiber"
+import * as Metric from "effect/Metric"
+import * as Tracer from "effect/Tracer"
+import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
+
+/** From 1 ms to 4.7 hours. */
+const boundaries = Array.from({ length: 13 }, (_, i) => 4 ** i)
+
+/** `Metric.withAttributes` would make a new Context at each update. */
+const metricsOf = (queue: string) => ({
+  waitMillis: Metric.histogram("weft_job_wait_millis", {
+    description: "From when a job could start until it did, in milliseconds",
+    boundaries,
+    attributes: { queue }
+  }),
+  runMillis: Metric.histogram("weft_job_run_millis", {
+    description: "How long a handler ran, in milliseconds",
+    boundaries,
+    attributes: { queue }
+  }),
+  failures: Metric.counter("weft_job_failures_total", {
+    description: "Runs that have failed",
+    incremental: true,
+    attributes: { queue }
+  })
+})
+
+/** Characters of an error in the message of a log line. Its `Cause` is logged whole. */
+const maxLoggedCharacters = 1_000
+
+/** The ids of a trace and a span, which must fit into the record of a job. W3C's have 32 and 16 digits. */
+const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
+
+const isTraced = ({ cache }: Fiber.Fiber<unknown, unknown>) => cache.tracer !== undefined && cache.tracerEnabled
+
+/** Names the span of a fiber, if it is collected here or comes from another process. */
+export const traceOf = (fiber: Fiber.Fiber<unknown, unknown> | undefined): string | undefined => {
+  const span = fiber?.cache.span
+  if (span === undefined || (span._tag === "Span" && !isTraced(fiber!))) return undefined
+  const trace = `${span.traceId} ${span.spanId} ${span.sampled ? 1 : 0}`
+  return tracePattern.test(trace) ? trace : undefined
+}
+
+/** Returns the span that `traceOf` has named. */
+export const spanOf = (trace: string): Tracer.ExternalSpan => {
+  const [traceId = "", spanId = "", sampled] = trace.split(" ")
+  return Tracer.externalSpan({ traceId, spanId, sampled: sampled === "1" })
+}
+
+export interface ObservedRun {
+  readonly id: string
+  readonly attempts: number
+  readonly waitedMillis: number
+  /** The span that added the job. */
+  readonly trace: string | undefined
+}
+
+export class RunObserver {
+  readonly #queue: string
+  readonly #metrics: ReturnType<typeof metricsOf>
+
+  constructor(queue: string) {
+    this.#queue = queue
+    this.#metrics = metricsOf(queue)
+  }
+
+  /** Runs a handler. Its failure does not count if it `isPostponed` by then. */
+  observe<A, E, R>(
+    run: ObservedRun,
+    handler: () => Effect.Effect<A, E, R>,
+    isPostponed: () => boolean
+  ): Effect.Effect<A, E, R> {
+    return Effect.withFiber((fiber) => {
+      const clock = fiber.getRef(Clock.Clock)
+      const began = clock.currentTimeMillisUnsafe()
+      this.#metrics.waitMillis.updateUnsafe(Math.max(0, run.waitedMillis), fiber.context)
+      const observed = Effect.onExitPrimitive(Effect.suspend(handler), (exit) => {
+        this.#metrics.runMillis.updateUnsafe(Math.max(0, clock.currentTimeMillisUnsafe() - began), fiber.context)
+        return Exit.isSuccess(exit) || Cause.hasInterruptsOnly(exit.cause) || isPostponed()
+          ? undefined
+          : this.failed(run, exit.cause)
+      })
+      return isTraced(fiber) ? this.#withSpan(run, observed) : observed
+    })
+  }
+
+  /** A job may start days later, and a worker runs forever. So each attempt begins a trace of its own. */
+  #withSpan<A, E, R>({ attempts, id, trace }: ObservedRun, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
+    return Effect.withSpan(self, `process ${this.#queue}`, {
+      kind: "consumer",
+      root: true,
+      links: trace === undefined ? [] : [{ span: spanOf(trace), attributes: {} }],
+      attributes: {
+        "messaging.system": "weft",
+        "messaging.operation.type": "process",
+        "messaging.destination.name": this.#queue,
+        "messaging.message.id": id,
+        "weft.job.attempt": attempts
+      }
+    })
+  }
+
+  /** Logs and counts a failure. */
+  failed({ attempts, id }: Pick<ObservedRun, "attempts" | "id">, cause: Cause.Cause<unknown>): Effect.Effect<void> {
+    const why = shorten(messageOf(cause), maxLoggedCharacters)
+    const message = `Job queue ${JSON.stringify(this.#queue)}: attempt ${attempts} of job ${JSON.stringify(id)} has failed. ${why}`
+    // A logger may throw while it reads an error.
+    const logged = Effect.catchCause(Effect.logWarning(message, cause), () => Effect.logWarning(message))
+    return Effect.andThen(
+      Metric.update(this.#metrics.failures, 1),
+      Effect.annotateLogs(logged, { queue: this.#queue, job: id, attempt: attempts })
+    )
+  }
+}

@@ -1,0 +1,119 @@
+/**
+ * Runs the jobs of a `DJobs` queue until the worker is interrupted. Several jobs can run at the same time. If the store
+ * does not answer, the worker waits and tries again.
+ */
+import type * as Context from "effect/Context"
+import * as Deferred from "effect/Deferred"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { inMillis } from "../../transaction/run/durations.ts"
+import { wholeNumber } from "../../transaction/run/numbers.ts"
+import type { SharedSlots } from "./SharedSlots.ts"
+import type { WorkerOptions } from "../types/JobTypes.ts"
+
+/** Backoff after the store did not answer, or was busy. */
+export const storeBackoff = "1 second"
+
+/** Limits on how many requests may wait. They say nothing about the request itself. */
+const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
+
+/** Whether the store did not answer or was too busy. All other errors would come again. */
+export const isTemporary = ({ reason }: StoreError): boolean =>
+  reason._tag === "Unavailable" ||
+  reason._tag === "Overloaded" ||
+  reason._tag === "CommitUnknown" ||
+  (reason._tag === "LimitExceeded" && limitsOfWaiting.includes(reason.limit))
+
+/** The fibers of a worker's handlers. They continue after an interruption, until the grace is over. */
+export class Running extends Set<Fiber.Fiber<unknown, unknown>> {
+  isGraceOver = false
+}
+
+/** The options of a worker that shares its `concurrency` with those of other stores. */
+export interface SharingOptions extends WorkerOptions {
+  readonly slots?: SharedSlots | undefined
+}
+
+/** A part of a worker. */
+export interface WorkerPart {
+  /** The worker repeats each of these in a fiber of its own. */
+  readonly loops: ReadonlyArray<Effect.Effect<unknown, StoreError, any>>
+  /** Runs after they have ended. */
+  readonly stop: Effect.Effect<void, never, any>
+}
+
+interface WorkerSteps {
+  /** Name of the job queue in messages. */
+  readonly label: string
+  /** Whether the store, or the connection to it, is being closed. */
+  readonly isClosing: Effect.Effect<boolean, never, any>
+  readonly options: WorkerOptions | undefined
+  /** Makes the part that runs jobs. */
+  readonly start: (concurrency: number, running: Running, context: Context.Context<any>) => WorkerPart
+  /** Makes the part that does what is due. `begin` runs before the first job is taken. */
+  readonly scheduler: () => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
+}
+
+/**
+ * Runs jobs until it is interrupted, or the store is closed or has stopped permanently. Survives failing handlers, and
+ * a store that does not answer for a while, or is too busy.
+ */
+export const runWorker = ({
+  label,
+  scheduler,
+  start,
+  options,
+  isClosing
+}: WorkerSteps): Effect.Effect<never, StoreError, any> =>
+  Effect.gen(function* () {
+    // It throws a `StoreError`.
+    const concurrency = yield* Effect.try({
+      try: () => wholeNumber("The concurrency of a worker", options?.concurrency ?? 1, 1),
+      catch: (error) => error as StoreError
+    })
+    const graceMillis = yield* inMillis("The grace of a worker", options?.grace ?? "10 seconds")
+    const repeatDespiteOutages = (self: Effect.Effect<unknown, StoreError, any>) =>
+      Effect.forever(
+        Effect.catch(self, (error) =>
+          Effect.flatMap(isClosing, (ends) =>
+            isTemporary(error) && !error.endsWaits && !ends
+              ? Effect.andThen(
+                  Effect.logWarning(
+                    `${label}: the store does not answer, or is busy. The worker tries again. ${error.message}`
+                  ),
+                  Effect.sleep(storeBackoff)
+                )
+              : Effect.fail(error)
+          )
+        )
+      )
+    const running = new Running()
+    const { begin, ...timers } = scheduler()
+    const parts = [timers, start(concurrency, running, yield* Effect.context<any>())]
+    const unbounded = { concurrency: "unbounded", discard: true } as const
+    const loops = Effect.forEach(
+      parts.flatMap(({ loops }) => loops),
+      repeatDespiteOutages,
+      unbounded
+    )
+    const failed = Deferred.makeUnsafe<never, StoreError>()
+    // The loops meet the same error, if it lasts.
+    const work = Effect.ensuring(
+      Effect.onError(Effect.andThen(Effect.ignore(begin), loops), (cause) => Deferred.failCause(failed, cause)),
+      Effect.forEach(parts, ({ stop }) => stop, unbounded)
+    )
+    return yield* Effect.uninterruptibleMask((restore) =>
+      Effect.gen(function* () {
+        const all = yield* Effect.forkChild(work)
+        const exit = yield* Effect.exit(restore(Deferred.await(failed)))
+        // Takes no more jobs, and lets the running handlers end.
+        all.interruptUnsafe()
+        yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
+        running.isGraceOver = true
+        for (const handler of running) handler.interruptUnsafe()
+        yield* Fiber.await(all)
+        return yield* exit
+      })
+    )
+  })

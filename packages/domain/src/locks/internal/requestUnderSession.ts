@@ -1,0 +1,125 @@
+/**
+ * Makes a request that waits in a queue of the store, for example for a lock. It belongs to this process's session. If
+ * the caller fails, times out or is interrupted, the request is removed from the queue.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
+import type { Range } from "../../core/commits/Commit.ts"
+import type { Version } from "../../core/commits/Version.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { stampBytes } from "../../core/keys/KeyCodec.ts"
+import { invalid } from "./lockErrors.ts"
+import { versioned } from "../../transaction/run/withVersion.ts"
+import * as ClientRequests from "../../sessions/ClientRequests.ts"
+import { LockError } from "../LockTree.ts"
+import { OfClient } from "../../sessions/sessionContext.ts"
+import * as Sessions from "../../sessions/Sessions.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import type { Engine } from "../../transaction/engine/Engine.ts"
+import { releaseInBackground, outsideLocks } from "../../transaction/run/eventually.ts"
+import * as Operation from "../../transaction/run/Operation.ts"
+import type { Restore } from "./heldLocks.ts"
+import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import type { TxView } from "../../transaction/run/TxView.ts"
+
+/** The process that makes a request. */
+export interface Requester {
+  readonly engine: Engine
+  readonly session: Sessions.Session
+  /** Identifies the request until its stamp is known. */
+  readonly nonce: string
+  /** Stamp of the request, once known. Without it, the request must be searched by its nonce. */
+  stamp: Key | undefined
+  /** Set if this process is a server, and makes the request for a client. */
+  readonly client: ClientRequests.ClientRequest | undefined
+}
+
+/** What a commit has appended to a queue: the index of its stamp, and whether the same commit grants the request. */
+export interface Appended {
+  readonly index: number
+  readonly isGranted: boolean
+}
+
+/** A request in its queue. If `isGranted`, `version` is that of the grant. Otherwise the caller must look. */
+export interface Queued {
+  readonly stamp: Key
+  readonly version: Version
+  readonly isGranted: boolean
+}
+
+/**
+ * Runs the commit that queues a request. If an earlier copy of a client's request has done that, returns its position.
+ * Results of `append` that are no objects are passed on. `reads` are the ranges that `append` will read.
+ */
+export const enqueue = <Id, Other extends string | undefined>(
+  store: StoreKey<Id>,
+  label: string,
+  requester: Requester,
+  append: (tx: TxView) => Appended | Other,
+  reads: ReadonlyArray<Range> = []
+): Effect.Effect<Queued | Other, StoreError, Id> => {
+  const { client, session } = requester
+  const appendOnce = (tx: TxView): Appended | Other | { readonly stamp: Key } => {
+    if (client === undefined) return append(tx)
+    tx.prefetch([session.existsKey], [ClientRequests.rangeOf(session, client.id), ...reads])
+    const earlier = ClientRequests.find(tx, session, client.id)
+    if (earlier === "late") throw invalid("This copy of a request came after its client had ended it. It did nothing")
+    if (earlier !== undefined) return earlier
+    const appended = append(tx)
+    if (typeof appended === "object") ClientRequests.record(tx, session, client.id, appended.index)
+    return appended
+  }
+  return Effect.map(versioned(store, label, appendOnce), ({ value, version }) => {
+    if (typeof value !== "object") return value
+    const isNew = "index" in value
+    const stamp = (requester.stamp = isNew ? stampBytes(version, value.index) : value.stamp)
+    return { stamp, version, isGranted: isNew && value.isGranted }
+  })
+}
+
+/** Counter for nonces, unique within a session. Digits keep the records short and in ASCII. */
+let nonces = 0
+
+/**
+ * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
+ * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
+ * session. So does a request that loses its position to a new epoch while it waits. Call this in an uninterruptible region. `restore` is that of its `Effect.uninterruptibleMask`.
+ */
+export const requestUnderSession = <A, E, Id>(
+  store: StoreKey<Id>,
+  label: string,
+  restore: Restore,
+  makeRequest: (requester: Requester) => Effect.Effect<A | undefined, E, Id>,
+  cancelRequest: (tx: TxView, requester: Requester) => void
+): Effect.Effect<A, E | StoreError, Id> =>
+  Effect.withFiber(({ context }) =>
+    Effect.flatMap(restore(Sessions.current(store)), (session) => {
+      const { engine } = Context.getUnsafe(context, store)
+      const client = Context.get(context, ClientRequests.Current)
+      // Several servers make requests under a client's session.
+      const nonce = Context.get(context, OfClient) === undefined ? `${nonces++}` : session.nextSlot()
+      const requester: Requester = { engine, session, nonce, stamp: undefined, client }
+      const undo = (exit: Exit.Exit<unknown, unknown>) =>
+        releaseInBackground(
+          store,
+          Operation.make(store, `${label}.takeBack`, (tx) => cancelRequest(tx, requester)),
+          exit
+        )
+      const attempt = restore(outsideLocks(makeRequest(requester)))
+      const isLostInEpoch = (error: E) =>
+        session.isOutdated() && error instanceof LockError && error.reason._tag === "LockLost"
+      return Effect.flatMap(
+        Effect.onExit(attempt, (exit) =>
+          exit._tag === "Success" || client !== undefined ? Effect.void : undo(exit)
+        ).pipe(Effect.catchIf(isLostInEpoch, () => Effect.undefined)),
+        (found): Effect.Effect<A, E | StoreError, Id> =>
+          found === undefined
+            ? Effect.andThen(
+                Sessions.renew(store, session),
+                requestUnderSession(store, label, restore, makeRequest, cancelRequest)
+              )
+            : Effect.succeed(found)
+      )
+    })
+  )

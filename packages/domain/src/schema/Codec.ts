@@ -1,0 +1,386 @@
+/**
+ * Converts the values of a collection to bytes and back, as their Schema says. A value is validated once, when it is
+ * set. If the Schema may not return it as it was written, it is also read back then, and refused if it differs.
+ *
+ * A decoded value is cached beside its bytes, so it is not decoded again. It is shared between readers only if nobody
+ * can modify it: primitives, and frozen copies of plain structs and arrays. Objects passed in by the caller are never
+ * frozen or kept.
+ *
+ * Numbers, strings, booleans and bigints have short formats of their own. Everything else uses `SchemaBinary`, which
+ * takes half the space and time of JSON.
+ */
+import * as Data from "effect/Data"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import * as SchemaBinary from "effect/encoding/SchemaBinary"
+import { hasMetadata, withoutMetadata } from "../core/values/ValueMetadata.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { format } from "../core/keys/KeyDecode.ts"
+import { findLoss, formatLoss, mayLose } from "./readBack.ts"
+import * as Shape from "../core/values/Shape.ts"
+import { Layouts } from "../core/values/ShapeLayout.ts"
+import { type Encoder, encoderOf, quickTestOf } from "../core/values/PlainCodec.ts"
+import { type LateEncoder, Value } from "../core/values/Value.ts"
+import * as Bytes from "../core/values/ValueCodec.ts"
+import { type Copier, copierOf, deepFreeze, isShareable } from "../core/values/Sharing.ts"
+import { hasReplacementCharacter, findLoneSurrogate } from "../core/values/WellFormed.ts"
+import { InvalidInput, make as storeError, StoreError, Undecodable } from "../backend/StoreError.ts"
+
+/** Encodes or decodes a value. The message of its error says why the value does not fit. */
+type Conversion = Effect.Effect<unknown, Error, unknown>
+
+/**
+ * Thrown by `encode` and `decode` if a Schema suspends or needs services. Run `effect` outside the operation, then run
+ * the operation again with its result.
+ */
+export class NeedsEffect {
+  readonly effect: Conversion
+  constructor(effect: Conversion) {
+    this.effect = effect
+  }
+}
+
+/** Converts the encoded side of a Schema to bytes and back. */
+interface Format {
+  readonly schema: Schema.Constraint
+  readonly toBytes: (encoded: any, number: number) => Uint8Array
+  readonly fromBytes: (bytes: Uint8Array) => unknown
+}
+
+/** Returns the `cells` of a shape. */
+type CellsOf = (ast: SchemaAST.AST) => ReadonlyArray<string>
+
+type RunSchema = (input: unknown) => Conversion
+
+/** The codec of one Schema. Making one takes about 100 µs, so make one per collection. */
+export class Codec<A> implements LateEncoder {
+  /** The description of the Schema that the store keeps. */
+  readonly shape: Shape.Shape
+  /** Whether a transformation in the Schema may suspend or need services. If not, `NeedsEffect` is never thrown. */
+  readonly mayNeedEffect: boolean
+  /** Defined if the collection stores a value in several cells. */
+  readonly cellsOf: CellsOf | undefined
+  readonly #encode: RunSchema | undefined
+  readonly #decode: RunSchema | undefined
+  readonly #hasRightType: ((input: unknown) => boolean) | undefined
+  /** Quick test for primitives with checks. After `false`, ask the Schema. */
+  readonly #passesQuickTest: ((input: unknown) => boolean) | undefined
+  /** Fast encoder for plain structs. */
+  readonly #structEncoder: Encoder | undefined
+  readonly #format: Format
+  readonly #copy: Copier | undefined
+  readonly #isShareable: boolean
+  readonly #isPrimitive: boolean
+  /** A primitive that is stored as it is. */
+  readonly #isStoredAsIs: boolean
+  /** A number without checks. Its bytes can always be made later. */
+  readonly #isNumber: boolean
+  /** A string without checks. If it is ASCII, its bytes can be made later. */
+  readonly #isText: boolean
+  readonly #schema: Schema.Constraint
+  #isValid: ((input: unknown) => boolean) | undefined = undefined
+
+  /** With `isSynchronous`, a Schema that suspends or needs services fails as if the value did not fit. */
+  constructor(schema: Schema.Constraint, isSynchronous = false, cellsOf?: CellsOf) {
+    this.#schema = schema
+    this.cellsOf = cellsOf
+    this.shape = cellsOf === undefined ? Shape.of(schema) : { ...Shape.of(schema), cells: cellsOf(schema.ast) }
+    this.mayNeedEffect = !isSynchronous && hasTransformation(schema.ast, new Set())
+    this.#format = formatOf(schema, this.shape)
+    this.#hasRightType = typeTestOf(schema.ast)
+    const encodable = this.#format.schema as Schema.Codec<unknown, unknown, never, never>
+    this.#passesQuickTest = quickTestOf(schema.ast)
+    this.#structEncoder = encoderOf(schema.ast)
+    this.#decode = this.#hasRightType === undefined ? (Schema.decodeUnknownEffect(encodable) as RunSchema) : undefined
+    const encode = this.#hasRightType === undefined ? (Schema.encodeUnknownEffect(encodable) as RunSchema) : undefined
+    this.#encode =
+      encode !== undefined && mayLose(schema.ast) ? withReadBack(schema.ast, encode, this.#decode!) : encode
+    this.#isPrimitive = isPrimitive(SchemaAST.toType(schema.ast))
+    this.#isStoredAsIs = this.#isPrimitive && !hasTransformation(schema.ast, new Set())
+    this.#isNumber = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeNumber
+    this.#isText = this.#isStoredAsIs && this.#format.toBytes === Bytes.encodeString
+    this.#copy = copierOf(schema.ast)
+    this.#isShareable = this.#isPrimitive || isShareable(schema.ast)
+  }
+
+  /** Throws `StoreError` (`Undecodable`) if what a migration returned does not fit the Schema. */
+  checkMigrated(migrated: unknown, key: Key): void {
+    this.#isValid ??= Schema.is(this.#schema)
+    if (this.#isValid(migrated)) return
+    throw undecodable(key, `the migration returned ${formatInput(migrated)}, which does not fit`)
+  }
+
+  /** Validates and encodes. Throws `StoreError` (`InvalidInput`) or `NeedsEffect`. */
+  encode(input: unknown, schemaNumber: number, key: Key): Value {
+    if (this.#hasRightType !== undefined) {
+      if (!this.#hasRightType(input))
+        throw invalid(key, `expected a ${this.shape.t === "leaf" ? this.shape.kind : "value"}`, input)
+      return this.#toValue(input, input, schemaNumber, key)
+    }
+    if (this.#passesQuickTest?.(input) === true) return this.#toValue(input, input, schemaNumber, key)
+    const plain = this.#structEncoder?.encode(input, schemaNumber, this)
+    if (plain !== undefined) return plain
+    const exit = this.#runSync(this.#encode!(input))
+    if (Exit.isFailure(exit)) throw this.refuse(key, reasonOf(exit), input)
+    return this.#toValue(input, exit.value, schemaNumber, key)
+  }
+
+  /** Makes the error (`InvalidInput`) for a value that does not fit. */
+  refuse(key: Key, why: string, input: unknown): StoreError {
+    const isClass = this.shape.t === "coded" && this.shape.type.t === "declared" && this.shape.type.id === "class"
+    // The compiler accepts it if it has the fields of the class. In the message, both look the same.
+    const isPlain = typeof input === "object" && input !== null && Object.getPrototypeOf(input) === Object.prototype
+    return invalid(key, isClass && isPlain ? `${why}, an instance made by \`new\`, not a plain object` : why, input)
+  }
+
+  /** Makes the bytes of a value that `encode` returned without them. */
+  bytesOf(decoded: unknown, schemaNumber: number): Uint8Array {
+    return this.#structEncoder!.bytesOf(decoded, schemaNumber)
+  }
+
+  writeTo(decoded: unknown, schemaNumber: number, target: Uint8Array, at: number): void {
+    this.#structEncoder!.writeTo(decoded, schemaNumber, target, at)
+  }
+
+  /** Finishes `encode` with the result of a `NeedsEffect`. */
+  finishEncode(input: unknown, encoded: unknown, schemaNumber: number, key: Key): Value {
+    return this.#toValue(input, encoded, schemaNumber, key)
+  }
+
+  #toValue(input: unknown, encoded: unknown, schemaNumber: number, key: Key): Value {
+    if (this.#isNumber) return new Value(undefined, this, input as number, schemaNumber)
+    if (this.#isText && Bytes.isAscii(input as string)) return new Value(undefined, this, input as string, schemaNumber)
+    let bytes: Uint8Array
+    try {
+      bytes = this.#format.toBytes(encoded, schemaNumber)
+    } catch (error) {
+      throw invalid(key, error instanceof Error ? error.message : String(error), input)
+    }
+    // Only then may the encoder have replaced an invalid character.
+    if (bytes[0] === Bytes.codecBytes.binary && hasReplacementCharacter(bytes)) {
+      const at = findLoneSurrogate(input)
+      if (at !== undefined)
+        throw invalid(key, `the string at ${at} has a lone surrogate, so it is not valid Unicode`, input)
+    }
+    // A transformation may not restore exactly what was passed in. Only the bytes can tell.
+    if (this.#isStoredAsIs) return new Value(bytes, this, input)
+    return this.#copy === undefined ? new Value(bytes) : new Value(bytes, this, this.#copy(input))
+  }
+
+  /** Decodes a value, and caches it if it can be shared. Throws `StoreError` (`Undecodable`) or `NeedsEffect`. */
+  decode(value: Value, key: Key): A {
+    if (value.codec === this) return value.decoded as A
+    const plain = this.#isShareable ? this.#structEncoder?.decode(value.bytes) : undefined
+    if (plain !== undefined) {
+      value.decoded = plain
+      value.codec = this
+      return plain as A
+    }
+    let raw: unknown
+    try {
+      raw = this.#format.fromBytes(hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes)
+    } catch (error) {
+      throw undecodable(key, error instanceof Error ? error.message : String(error))
+    }
+    if (this.#hasRightType !== undefined) return this.finishDecode(value, raw)
+    const exit = this.#runSync(this.#decode!(raw))
+    if (Exit.isFailure(exit)) throw undecodable(key, reasonOf(exit))
+    return this.finishDecode(value, exit.value)
+  }
+
+  /** Whether this codec reads these bytes without losing anything. Checked by encoding the result again. */
+  isLossless(value: Value, schemaNumber: number, key: Key): boolean {
+    const bytes = hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes
+    try {
+      const again = this.encode(this.decode(new Value(bytes), key), schemaNumber, key).bytes
+      return again.length === bytes.length && again.every((byte, i) => byte === bytes[i])
+    } catch (error) {
+      if (error instanceof NeedsEffect || error instanceof StoreError) return false
+      throw error
+    }
+  }
+
+  /** A success is already an Exit. Failures, and Schemas that need an effect, are not. */
+  #runSync(effect: Conversion): Exit.Exit<unknown, Error> {
+    // `isExit` loses the type parameters.
+    if (Exit.isExit(effect)) return effect as Exit.Exit<unknown, Error>
+    if (this.mayNeedEffect) throw new NeedsEffect(effect)
+    return Effect.runSyncExit(effect as Effect.Effect<unknown, Error>)
+  }
+
+  /** Finishes `decode` with the result of a `NeedsEffect`. */
+  finishDecode(value: Value, decoded: unknown): A {
+    if (this.#isShareable && !hasMetadata(value.bytes)) {
+      value.decoded = this.#isPrimitive ? decoded : deepFreeze(decoded)
+      value.codec = this
+    }
+    return decoded as A
+  }
+}
+
+/** A value would read back differently. */
+class Loss extends Data.TaggedError("Loss")<{ readonly message: string }> {}
+
+/** Encodes, then decodes the result and compares it with the input. Stays an Exit as long as both steps are. */
+const withReadBack =
+  (ast: SchemaAST.AST, encode: RunSchema, decode: RunSchema): RunSchema =>
+  (input) =>
+    Effect.flatMapEager(encode(input), (encoded) => {
+      const readBack = Effect.mapErrorEager(
+        decode(encoded),
+        ({ message }) => new Loss({ message: `it would not read back: ${message}` })
+      )
+      return Effect.flatMapEager(readBack, (read) => {
+        const loss = findLoss(ast, input, read)
+        return loss === undefined ? Exit.succeed(encoded) : Exit.fail(new Loss({ message: formatLoss(loss) }))
+      })
+    })
+
+const formatOf = (schema: Schema.Constraint, shape: Shape.Shape): Format => {
+  switch (new Layouts(shape).primitiveKind(shape)) {
+    case "Number":
+      return { schema, toBytes: Bytes.encodeNumber, fromBytes: Bytes.decodeNumber }
+    case "String":
+      return { schema, toBytes: Bytes.encodeString, fromBytes: Bytes.decodeString }
+    case "Boolean":
+      return { schema, toBytes: Bytes.encodeBoolean, fromBytes: Bytes.decodeBoolean }
+    case "BigInt":
+      return { schema, toBytes: Bytes.encodeBigint, fromBytes: Bytes.decodeBigint }
+    default:
+      return {
+        schema: binaryOf(schema),
+        toBytes: (bytes: Uint8Array, number) => Bytes.withHeader(Bytes.codecBytes.binary, number, bytes),
+        fromBytes: binaryBody
+      }
+  }
+}
+
+const binaryOf = (schema: Schema.Constraint): Schema.Constraint => {
+  try {
+    return SchemaBinary.toCodec(schema)
+  } catch (error) {
+    const advice = "In a union, give each struct a tag (`Schema.TaggedStruct`). Give each class of your own a codec"
+    const message = `Values of this Schema cannot be stored: ${(error as Error).message}. ${advice}`
+    throw storeError(new InvalidInput({ message }))
+  }
+}
+
+const binaryBody = (bytes: Uint8Array): Uint8Array => {
+  if (bytes[0] !== Bytes.codecBytes.binary) {
+    throw new RangeError(`codec byte ${bytes[0]} where ${Bytes.codecBytes.binary} was expected`)
+  }
+  return bytes.subarray(Bytes.headerBytes)
+}
+
+/** A `typeof` test that is sufficient for a primitive Schema without checks. */
+const typeTestOf = (ast: SchemaAST.AST): ((input: unknown) => boolean) | undefined => {
+  if (ast.encoding !== undefined || ast.checks !== undefined) return undefined
+  switch (ast._tag) {
+    case "Number":
+      return (input) => typeof input === "number"
+    case "String":
+      return (input) => typeof input === "string"
+    case "Boolean":
+      return (input) => typeof input === "boolean"
+    case "BigInt":
+      return (input) => typeof input === "bigint"
+    default:
+      return undefined
+  }
+}
+
+const isPrimitive = (ast: SchemaAST.AST): boolean => {
+  switch (ast._tag) {
+    case "Number":
+    case "String":
+    case "Boolean":
+    case "BigInt":
+    case "Literal":
+    case "Null":
+    case "Undefined":
+    case "TemplateLiteral":
+    case "Enum":
+      return true
+    case "Union":
+      return ast.types.every(isPrimitive)
+    default:
+      return false
+  }
+}
+
+const hasTransformation = (ast: SchemaAST.AST, seen: Set<SchemaAST.AST>): boolean => {
+  if (seen.has(ast)) return false
+  seen.add(ast)
+  if (ast.encoding !== undefined) return true
+  const isTransformed = (inner: SchemaAST.AST) => hasTransformation(inner, seen)
+  switch (ast._tag) {
+    case "Objects":
+      return (
+        ast.propertySignatures.some((p) => isTransformed(p.type)) ||
+        ast.indexSignatures.some((i) => isTransformed(i.parameter) || isTransformed(i.type))
+      )
+    case "Arrays":
+      return ast.elements.some(isTransformed) || ast.rest.some(isTransformed)
+    case "Union":
+      return ast.types.some(isTransformed)
+    case "Declaration":
+      // Its parser may be the user's own code. Those of Effect answer at once.
+      return (
+        !String((ast.annotations?.["representation"] as { readonly id?: string } | undefined)?.id).startsWith(
+          "effect/"
+        ) || ast.typeParameters.some(isTransformed)
+      )
+    case "Suspend":
+      return isTransformed(ast.thunk())
+    default:
+      return false
+  }
+}
+
+const reasonOf = (exit: Exit.Failure<unknown, unknown>): string => {
+  const reason = exit.cause.reasons[0]
+  const what =
+    reason === undefined
+      ? "no reason given"
+      : reason._tag === "Fail"
+        ? reason.error
+        : reason._tag === "Die"
+          ? reason.defect
+          : reason._tag
+  return what instanceof Error ? what.message : String(what)
+}
+
+const formatInput = (input: unknown): string => {
+  try {
+    const text =
+      typeof input === "string"
+        ? JSON.stringify(input)
+        : typeof input === "object"
+          ? JSON.stringify(input)
+          : String(input)
+    return text.length <= 100 ? text : text.slice(0, 99) + "…"
+  } catch {
+    return Object.prototype.toString.call(input)
+  }
+}
+
+const invalid = (key: Key, why: string, input: unknown): StoreError =>
+  storeError(
+    new InvalidInput({
+      message: `The value for ${format(key)} does not fit its Schema: ${why} (given: ${formatInput(input)}). Nothing was written`,
+      key: format(key)
+    })
+  )
+
+/** The error for stored bytes that do not decode. */
+export const undecodable = (key: Key, why: string): StoreError =>
+  storeError(
+    new Undecodable({
+      message:
+        `The value of ${format(key)} does not decode with the collection's Schema: ${why}. It is unchanged. ` +
+        "Read it with the Schema that it was written under, or add a migration",
+      key: format(key)
+    })
+  )

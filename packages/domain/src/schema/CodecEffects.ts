@@ -1,0 +1,159 @@
+/**
+ * Runs the codecs of a collection as effects, for Schemas that need services or may suspend. An operation of a collection
+ * is a synchronous function, so it can't wait for them. It stops, the codec runs, and the operation runs again with the
+ * result. All of this happens in one transaction.
+ */
+import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
+import type * as Result from "effect/Result"
+import { fromBytes, type Key } from "../core/keys/Key.ts"
+import type { Value } from "../core/values/Value.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import type { Opening } from "../transaction/run/OperationSpec.ts"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { transactWith } from "../transaction/Tx.ts"
+import { type Codec, NeedsEffect, undecodable } from "./Codec.ts"
+
+/** What a codec returned when it ran as an effect. */
+class CodecResults {
+  readonly encoded = new Map<unknown, unknown>()
+  /** Decoded values by their bytes. A failure says why the bytes do not decode. */
+  readonly decoded = new Map<string, Result.Result<unknown, string>>()
+}
+
+/** What an operation keeps while it runs again and again. */
+class KeptResults {
+  readonly #results = new Map<Codec<any>, CodecResults>()
+
+  /** Each codec has its own results, because two fields of a record may have the same value but different codecs. */
+  of(codec: Codec<any>): CodecResults {
+    const known = this.#results.get(codec) ?? new CodecResults()
+    this.#results.set(codec, known)
+    return known
+  }
+
+  /** The results of `remember`. */
+  readonly remembered = new Map<string, unknown>()
+  /** What the user's function was given, and what it returned. */
+  called: { readonly given: unknown; readonly result: unknown } | undefined = undefined
+  /** Whether a run has stopped to fetch data after the call. What was read before it may have changed since. */
+  mayHaveChanged = false
+}
+
+/** Thrown to stop an operation while an effect runs. Then the operation runs again. */
+class PendingCodec {
+  readonly effect: Effect.Effect<unknown, StoreError, unknown>
+  constructor(effect: Effect.Effect<unknown, StoreError, unknown>) {
+    this.effect = effect
+  }
+}
+
+export class CodecEffects {
+  /** The results of the operation that runs now. Operations are synchronous, so there is one at a time. */
+  #kept: KeptResults | undefined = undefined
+
+  /** Like `Operation.make`, for an operation that encodes and decodes. */
+  operation<B>(
+    store: StoreKey<any>,
+    label: string,
+    run: (tx: TxView) => B,
+    opening: Opening<any>
+  ): Effect.Effect<B, StoreError, any> {
+    const once = (kept: KeptResults) =>
+      Operation.make(store, label, (tx) => this.#runWith(kept, () => run(tx)), opening)
+    const loop = (kept: KeptResults): Effect.Effect<B, StoreError, any> =>
+      Effect.flatMap(once(kept), (result) =>
+        result instanceof PendingCodec ? Effect.andThen(result.effect, loop(kept)) : Effect.succeed(result)
+      )
+    // Most codecs do not wait. If one does, the operation starts again, in a transaction that joins its runs.
+    return Effect.flatMap(
+      Effect.suspend(() => once(new KeptResults())),
+      (result) =>
+        result instanceof PendingCodec
+          ? transactWith(
+              Effect.suspend(() => loop(new KeptResults())),
+              { store }
+            )
+          : Effect.succeed(result)
+    )
+  }
+
+  #runWith<B>(kept: KeptResults, run: () => B): B | PendingCodec {
+    const outer = this.#kept
+    this.#kept = kept
+    try {
+      return run()
+    } catch (error) {
+      if (error instanceof PendingCodec) return error
+      kept.mayHaveChanged = true
+      throw error
+    } finally {
+      this.#kept = outer
+    }
+  }
+
+  /** Encodes a value with `codec`. */
+  encode(codec: Codec<any>, input: unknown, schemaNumber: number, key: Key): Value {
+    const encoded = this.#kept?.of(codec).encoded
+    if (encoded?.has(input) === true) return codec.finishEncode(input, encoded.get(input), schemaNumber, key)
+    try {
+      return codec.encode(input, schemaNumber, key)
+    } catch (error) {
+      if (!(error instanceof NeedsEffect) || encoded === undefined) throw error
+      const effect = Effect.mapError(error.effect, ({ message }) => codec.refuse(key, message, input))
+      throw new PendingCodec(Effect.map(effect, (result) => void encoded.set(input, result)))
+    }
+  }
+
+  /** Decodes a value of `codec` by `decodeNow`. */
+  decode(codec: Codec<any>, value: Value, key: Key, decodeNow: () => unknown): unknown {
+    const decoded = this.#kept?.of(codec).decoded
+    const bytes = fromBytes(value.bytes)
+    const known = decoded?.get(bytes)
+    if (known?._tag === "Failure") throw undecodable(key, known.failure)
+    if (known !== undefined) return known.success
+    try {
+      return decodeNow()
+    } catch (error) {
+      if (!(error instanceof NeedsEffect) || decoded === undefined) throw error
+      const effect = Effect.mapError(error.effect, ({ message }) => message)
+      throw new PendingCodec(Effect.map(Effect.result(effect), (result) => void decoded.set(bytes, result)))
+    }
+  }
+
+  /** Decodes or encodes many values. Up to 8 codecs run at the same time. */
+  convertAll<B, C>(items: ReadonlyArray<B>, convert: (item: B) => C): ReadonlyArray<C> {
+    const pending: Array<Effect.Effect<unknown, StoreError, unknown>> = []
+    const out = items.map((item) => {
+      try {
+        return convert(item)
+      } catch (error) {
+        if (!(error instanceof PendingCodec)) throw error
+        pending.push(error.effect)
+        return undefined as C
+      }
+    })
+    if (pending.length > 0) throw new PendingCodec(Effect.all(pending, { discard: true, concurrency: 8 }))
+    return out
+  }
+
+  /** Calls `make` once for each `id`, however often the operation runs. */
+  remember<B>(id: string, make: () => B): B {
+    const remembered = this.#kept?.remembered
+    if (remembered === undefined) return make()
+    if (!remembered.has(id)) remembered.set(id, make())
+    return remembered.get(id) as B
+  }
+
+  /** Calls the user's function once, however often the operation runs. Calls it again if `given` has changed. */
+  callOnce<B, C>(f: (given: B) => C, given: B): C {
+    const kept = this.#kept
+    if (kept === undefined) return f(given)
+    const isValid = kept.called !== undefined && (!kept.mayHaveChanged || Equal.equals(kept.called.given, given))
+    if (!isValid) kept.called = { given, result: f(given) }
+    kept.mayHaveChanged = false
+    return kept.called!.result as C
+  }
+}

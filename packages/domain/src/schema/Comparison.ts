@@ -1,0 +1,347 @@
+/**
+ * Compares the Schema of an application with those that a collection was written under. Decides for each of them how
+ * the application reads its values, or why it can't. The first rule that applies wins:
+ *
+ * 1. The values of the application's own Schema are read as they are.
+ * 2. A migration that matches runs, even if the values would also fit without it.
+ * 3. Values never cross a migration that another process has recorded (`Lineage.ts`).
+ * 4. Values of a compatible schema are read as they are.
+ * 5. Values of a newer schema are read without their new optional fields. A schema is newer if it can read everything
+ *    that this process writes, or if it was registered after this application's own.
+ * 6. Anything else is a mismatch.
+ */
+import { make as storeError, SchemaMismatch, type StoreError, Undecodable } from "../backend/StoreError.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { format } from "../core/keys/KeyDecode.ts"
+import * as Lineage from "../core/values/Lineage.ts"
+import type { Shape } from "../core/values/Shape.ts"
+import { describe, differences } from "../core/values/ShapeDifference.ts"
+import type { PreparedMigration } from "./Migration.ts"
+import { newerReader, type ValueReader } from "./newerValues.ts"
+import type { Description, SchemaRecord, StoredSchemas } from "./SchemaRecords.ts"
+
+/** How an application reads the values of a schema that its own codec can't read as they are. */
+export type Reading =
+  /** `migrations`: all that match, the best first. */
+  | { readonly how: "migrate"; readonly migrations: ReadonlyArray<PreparedMigration> }
+  /** `newer`: a value may have fields that the application does not know. `adopted`: see `Registration.adopt`. */
+  | { readonly how: "newer" | "adopted"; readonly read: ValueReader }
+  /** Every value fails. `isNewer`: they are the business of a newer version of the application. */
+  | { readonly how: "refuse"; readonly isNewer: boolean; readonly error: (key: Key) => StoreError }
+
+/** The result for one stored schema. */
+export interface Verdict {
+  readonly number: number
+  /** `undefined`: as they are. */
+  readonly reading: Reading | undefined
+  /** Why the application must not use the collection. */
+  readonly mismatch?: StoreError | undefined
+  /** Whether the mismatch holds only if a value of this schema is left. */
+  readonly dependsOnValues?: boolean | undefined
+  /** Why single values may fail. */
+  readonly warning?: string | undefined
+}
+
+export interface UnusedMigration {
+  readonly report: string
+  /** Whether old values are read without any migration. It was probably meant for them. */
+  readonly isSuspect: boolean
+}
+
+/** A collection as an application declares it. */
+export interface Declared {
+  readonly name: string
+  readonly description: Description
+  /** The description as JSON. */
+  readonly text: string
+  readonly migrations: ReadonlyArray<PreparedMigration>
+}
+
+/** What keeps values of one shape from being read under another. */
+export const incompatibilities = (old: Shape | undefined, next: Shape | undefined, path: string) => {
+  if (old === undefined || next === undefined) return old === next ? [] : [`${path}: only one of the two has one`]
+  return differences(old, next, path)
+}
+
+const listOf = (lines: ReadonlyArray<string>): string => lines.map((line) => `  - ${line}\n`).join("")
+
+export const mismatchOf = (collection: string, message: string): StoreError =>
+  storeError(new SchemaMismatch({ collection, message }))
+
+const descriptions = new WeakMap<SchemaRecord, Description>()
+
+/** Returns the same object each time, so that `Lineage.fits` compares two shapes once. */
+const descriptionOf = (record: SchemaRecord): Description => {
+  if (!descriptions.has(record)) descriptions.set(record, JSON.parse(record.text) as Description)
+  return descriptions.get(record)!
+}
+
+export class Comparison {
+  /** The application's own schema, if it is stored. It may be retired or dropped. */
+  readonly own: SchemaRecord | undefined
+  readonly stored: StoredSchemas
+  readonly #declared: Declared
+  readonly #label: string
+  /** The schemas since the last drop. */
+  readonly #records: ReadonlyArray<SchemaRecord>
+  /** `Infinity` unless the application's own schema is among them. */
+  readonly #ownNumber: number
+  #knownLines: ReadonlyArray<Lineage.Line> | undefined
+  #recordedLines: ReadonlyArray<Lineage.Line> | undefined
+
+  constructor(declared: Declared, stored: StoredSchemas) {
+    this.#declared = declared
+    this.#label = `Collection ${JSON.stringify(declared.name)}`
+    this.stored = stored
+    this.own = stored.records.find(({ text }) => text === declared.text)
+    this.#records = stored.records.filter(({ number }) => !stored.history.dropped.includes(number))
+    this.#ownNumber = this.#records.find((record) => record === this.own)?.number ?? Number.POSITIVE_INFINITY
+  }
+
+  /** The migrations that the store has recorded. */
+  get #recordedSteps(): ReadonlyArray<Lineage.Step> {
+    return this.stored.history.migrations.map(({ from, to }) => {
+      const shape = descriptionOf(this.stored.records.find(({ number }) => number === to)!).value!
+      return { from, to: { shape, number: to } }
+    })
+  }
+
+  /** Those of the application that lead to its Schema. A migration back says nothing about the values before it. */
+  get #forward(): ReadonlyArray<PreparedMigration> {
+    return this.#declared.migrations.filter(({ isBack }) => isBack !== true)
+  }
+
+  /** The lines that the recorded migrations and those of the application draw. */
+  get #lines(): ReadonlyArray<Lineage.Line> {
+    const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    const ownSteps = this.#forward.map(({ shape }) => ({ from: shape, to }))
+    return (this.#knownLines ??= Lineage.linesOf([...ownSteps, ...this.#recordedSteps]))
+  }
+
+  /** The line of the recorded migrations from a shape. */
+  #recordedLine(shape: Shape): Lineage.Line | undefined {
+    this.#recordedLines ??= Lineage.linesOf(this.#recordedSteps)
+    return this.#recordedLines.find(({ from }) => Lineage.isSame(from, shape))
+  }
+
+  /** The Schemas that migrations convert from, if the application has these migrations or comes after them. */
+  get migratedFrom(): ReadonlyArray<Shape> {
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    return this.#lines.filter((line) => Lineage.isPast(own, line)).map(({ from }) => from)
+  }
+
+  #whyNotMatching(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): ReadonlyArray<string> {
+    if (isBack === true && this.#fitsOwnRatherThan(stored.shape, shape)) return ["value: it needs no migration back"]
+    const record = this.#records.find((each) => {
+      const { value } = descriptionOf(each)
+      return value !== undefined && Lineage.isSame(value, shape)
+    })
+    return Lineage.whyNotMatching(stored, { shape, number: record?.number ?? Number.POSITIVE_INFINITY }, this.#lines)
+  }
+
+  /** Whether a shape fits the application's own, and is not that of a migration. */
+  #fitsOwnRatherThan(stored: Shape, from: Shape): boolean {
+    return Lineage.fits(stored, this.#declared.description.value!) && !Lineage.isSame(stored, from)
+  }
+
+  /** Whether a migration that is new to a Schema in use would convert earlier values, although it may be meant for later ones. */
+  #mayBeBack(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): boolean {
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    if (isBack === true || !this.isRegistered || stored.number > own.number) return false
+    if (!this.#fitsOwnRatherThan(stored.shape, shape) || !Lineage.fits(own.shape, shape)) return false
+    const line = this.#recordedLine(shape)
+    return line === undefined || !Lineage.isPast(own, line)
+  }
+
+  /** The migrations that must convert the values of a shape, the best first. */
+  migrationsFrom(stored: Lineage.Numbered): ReadonlyArray<PreparedMigration> {
+    const { description, migrations } = this.#declared
+    if (migrations.length === 0 || Lineage.isSame(stored.shape, description.value!)) return []
+    return Lineage.bestFirst(migrations.filter((each) => this.#whyNotMatching(stored, each).length === 0))
+  }
+
+  verdictOn(record: SchemaRecord): Verdict {
+    const { number } = record
+    if (record === this.own) return { number, reading: undefined }
+    if (!this.#records.includes(record)) return { number, reading: this.#readingOfDropped(record) }
+    const own = this.#declared.description
+    const stored = descriptionOf(record)
+    if (stored.format !== 1 || stored.kind !== own.kind) {
+      return this.#fatal(
+        number,
+        `${this.#label} is stored as another kind: it is a ${stored.kind} (format ${stored.format}), not a ${own.kind}. ` +
+          "Nothing was read or written. No migration can change this. Declare it as it is stored, or move its items to a collection with another name"
+      )
+    }
+    const keys = incompatibilities(stored.key, own.key, "key")
+    if (keys.length > 0 && number < this.#ownNumber && !isSuccessor(own, stored)) {
+      return this.#fatal(
+        number,
+        this.#incompatible(number, [...keys, ...incompatibilities(stored.value, own.value, "value")]) +
+          "Nothing was read or written. No migration can change keys. Copy the entries to a collection with another name"
+      )
+    }
+    const verdict = stored.value === undefined ? { number, reading: undefined } : this.#onValues(number, stored)
+    if (keys.length === 0) return verdict
+    return { ...verdict, warning: `${this.#label} may have keys that this process cannot read:\n${listOf(keys)}` }
+  }
+
+  /** A process that had the collection open has written these values after the drop. */
+  #readingOfDropped(record: SchemaRecord): Reading | undefined {
+    const { key, kind, value } = descriptionOf(record)
+    const own = this.#declared.description
+    if (kind !== own.kind || incompatibilities(key, own.key, "key").length > 0) return droppedReading
+    if (value === undefined) return undefined
+    const { reading } = this.#onValues(record.number, descriptionOf(record))
+    return reading === undefined || reading.how === "migrate" ? reading : droppedReading
+  }
+
+  #fatal(number: number, message: string): Verdict {
+    const mismatch = mismatchOf(this.#declared.name, message)
+    return { number, mismatch, reading: { how: "refuse", isNewer: true, error: () => mismatch } }
+  }
+
+  #incompatible(number: number, why: ReadonlyArray<string>): string {
+    return `${this.#label} was stored under an incompatible schema (number ${number}):\n${listOf(why)}`
+  }
+
+  #onValues(number: number, description: Description): Verdict {
+    const stored = { shape: description.value!, number }
+    const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
+    const migrations = this.migrationsFrom(stored)
+    if (migrations.length > 0 && this.#mayBeBack(stored, migrations[0]!)) {
+      return this.#fatal(
+        number,
+        `${this.#label} has a new migration from ${describe(migrations[0]!.shape)}. It would convert the values of schema number ${number}, which the current Schema has read as they are so far. ` +
+          "Nothing was read or written. If it is from a later Schema, make it with Migrations.migrationBack. If it is for these values, give it exactly their Schema"
+      )
+    }
+    if (migrations.length > 0) return { number, reading: { how: "migrate", migrations } }
+    const why = differences(stored.shape, own.shape)
+    const needsMigration = Lineage.isBefore(stored, own, this.#lines)
+    const wasMigrated = Lineage.isBefore(own, stored, this.#lines)
+    if (why.length === 0 && !needsMigration && !wasMigrated) return { number, reading: undefined }
+    if (needsMigration) {
+      return this.#needsMigration(stored, [...why, "value: another process has a migration for these values"])
+    }
+    if (wasMigrated) {
+      return this.#newer(number, [
+        ...why,
+        "value: a newer version of the application has migrated it from this application's Schema"
+      ])
+    }
+    if (number < own.number && !isSuccessor(this.#declared.description, description)) {
+      return this.#needsMigration(stored, why)
+    }
+    const { isComplete, read } = newerReader(stored, own.shape, (key) => newerValue(key, number, why))
+    const verdict = this.#newer(number, why)
+    if (read === undefined) return verdict
+    return { number, reading: { how: "newer", read }, warning: isComplete ? undefined : verdict.warning }
+  }
+
+  #newer(number: number, why: ReadonlyArray<string>): Verdict {
+    const reading: Reading = { how: "refuse", isNewer: true, error: (key) => newerValue(key, number, why) }
+    if (this.stored.history.retired.includes(number)) return { number, reading }
+    const warning = `${this.#label} may have values that this process cannot read, of schema number ${number}:\n${listOf(why)}`
+    return { number, reading, warning }
+  }
+
+  #needsMigration(stored: Lineage.Numbered, why: ReadonlyArray<string>): Verdict {
+    const { number } = stored
+    const details = this.#forward.map((each) => this.#unmatched(stored, each)).join("")
+    const reading: Reading = { how: "refuse", isNewer: false, error: (key) => leftBehind(key, number, why, details) }
+    if (this.stored.history.retired.includes(number)) return { number, reading }
+    const advice =
+      details === ""
+        ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
+        : "Give a migration exactly the old Schema, or add another one for it"
+    const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}`
+    // Then a process with a migration has written, and it may have replaced all old values.
+    const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
+    return { number, reading, mismatch: mismatchOf(this.#declared.name, message), dependsOnValues }
+  }
+
+  /** Whether the values of a schema fit the application's own, or one of its migrations. */
+  #canRead(record: SchemaRecord): boolean {
+    const shape = descriptionOf(record).value
+    if (shape === undefined) return false
+    const { number } = record
+    return Lineage.fits(shape, this.#declared.description.value!) || this.migrationsFrom({ shape, number }).length > 0
+  }
+
+  #unmatched(stored: Lineage.Numbered, migration: PreparedMigration): string {
+    const why = listOf(this.#whyNotMatching(stored, migration))
+    return `The migration from ${describe(migration.shape)} does not match schema number ${stored.number}:\n${why}`
+  }
+
+  /**
+   * Reports the migrations that match no stored schema, with their differences. Leaves out those that the store is past:
+   * a process that had them has written its values.
+   */
+  unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<UnusedMigration> {
+    const { description } = this.#declared
+    const migrations = this.#forward
+    if (migrations.length === 0) return []
+    const used = verdicts.flatMap(({ reading }) => (reading?.how === "migrate" ? reading.migrations : []))
+    const inUse = verdicts.flatMap(({ mismatch, number, reading }) => {
+      const record = this.#records.find((each) => each.number === number)
+      if (record === undefined || mismatch !== undefined || this.stored.history.retired.includes(number)) return []
+      return [{ shape: descriptionOf(record).value!, number, reading }]
+    })
+    const isReadUnconverted = ({ reading, shape }: (typeof inUse)[number]) =>
+      (reading === undefined || reading.how === "newer") && !Lineage.isSame(shape, description.value!)
+    return migrations.flatMap((migration) => {
+      const line = this.#recordedLine(migration.shape)
+      const others = inUse.filter((each) => line === undefined || !Lineage.isPast(each, line))
+      if (used.includes(migration) || others.length === 0) return []
+      const details = others.map((each) => this.#unmatched(each, migration)).join("")
+      const report = `${this.#label} has a migration that matches no stored schema.\n${details}`
+      return [{ report, isSuspect: others.some(isReadUnconverted) }]
+    })
+  }
+
+  /** Whether the store knows the application's own schema. */
+  get isRegistered(): boolean {
+    return Number.isFinite(this.#ownNumber)
+  }
+}
+
+/** Whether the stored schema can read everything that this process writes. */
+const isSuccessor = (own: Description, stored: Description): boolean =>
+  incompatibilities(own.key, stored.key, "key").length + incompatibilities(own.value, stored.value, "value").length ===
+  0
+
+const newerValue = (key: Key, number: number, why: ReadonlyArray<string>): StoreError =>
+  storeError(
+    new Undecodable({
+      message:
+        `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
+        "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema. You can still overwrite or remove it",
+      key: format(key),
+      newerSchema: number
+    })
+  )
+
+const leftBehind = (key: Key, number: number, why: ReadonlyArray<string>, details: string): StoreError =>
+  storeError(
+    new Undecodable({
+      message:
+        `An old process wrote the value of ${format(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
+        "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite or remove the value",
+      key: format(key)
+    })
+  )
+
+const droppedReading: Reading = {
+  how: "refuse",
+  isNewer: false,
+  error: (key) =>
+    storeError(
+      new Undecodable({
+        message:
+          `The value of ${format(key)} belongs to a dropped collection of the same name, which a process still had open. ` +
+          "It is unchanged. Stop that process, then overwrite or remove the value, or add a migration from its Schema",
+        key: format(key)
+      })
+    )
+}

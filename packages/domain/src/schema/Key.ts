@@ -1,0 +1,246 @@
+/**
+ * Converts the keys of collections to keys of the store and back, and lets the compiler check that a Schema can be a
+ * key.
+ */
+import * as Exit from "effect/Exit"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import * as SchemaTransformation from "effect/SchemaTransformation"
+import { checkLength, encodePart, encodeTuplePrefix, stampBytes } from "../core/keys/KeyCodec.ts"
+import { decodePart, format } from "../core/keys/KeyDecode.ts"
+import { type Key, KeyError, type Part, Stamp } from "../core/keys/Key.ts"
+import { quickKeyOf } from "../core/values/PlainCodec.ts"
+import * as Shape from "../core/values/Shape.ts"
+import {
+  Corrupt,
+  InvalidInput,
+  LimitExceeded,
+  make as storeError,
+  type StoreError,
+  Undecodable
+} from "../backend/StoreError.ts"
+import { findLoss, formatLoss, mayLose } from "./readBack.ts"
+
+export { type Part, Stamp } from "../core/keys/Key.ts"
+
+type IsAny<A> = 0 extends 1 & A ? true : false
+
+/**
+ * `unknown` if the Schema can be a key. Otherwise a sentence that the compiler shows as the error. A key's Schema must
+ * need no services. It must encode to a part (string, number, bigint, boolean, null, bytes, stamp) or to an array of
+ * parts.
+ */
+export type Check<S extends Schema.Constraint> = [S["DecodingServices"] | S["EncodingServices"]] extends [never]
+  ? IsAny<S["Encoded"]> extends true
+    ? "This Schema cannot be a key: it encodes to any"
+    : [S["Encoded"]] extends [Part | ReadonlyArray<Part>]
+      ? unknown
+      : "This Schema cannot be a key: it must encode to a string, number, bigint, boolean, null, bytes or a tuple of these. For times, use Schema.DateTimeUtcFromMillis"
+  : "This Schema cannot be a key: it needs services to encode or decode"
+
+/** A Schema for stamps, in keys and in values. */
+export const StampSchema: Schema.declare<Stamp> = Schema.declare((input): input is Stamp => input instanceof Stamp, {
+  identifier: "Stamp",
+  toCodecJson: () =>
+    Schema.link<Stamp>()(
+      Schema.Struct({ version: Schema.Int, index: Schema.Int, tag: Schema.optionalKey(Schema.Int) }),
+      SchemaTransformation.transform({
+        decode: ({ index, tag, version }) => new Stamp(version, index, tag),
+        encode: (stamp) => ({ ...stamp })
+      })
+    )
+})
+
+/** Encoded keys that are cached per collection. The cache is emptied when it is full. */
+const maxCachedKeys = 2048
+
+/** Converts between a collection's keys and parts of stored keys. */
+export class KeyOf<K> {
+  readonly shape: Shape.Shape
+  readonly #primitiveType: string | undefined
+  readonly #encodeQuickly: ((input: unknown) => unknown) | undefined
+  readonly #encode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
+  readonly #decode: (input: unknown) => Exit.Exit<unknown, Schema.SchemaError>
+  #cache = new Map<unknown, Key>()
+  readonly #label: string
+  readonly #ast: SchemaAST.AST
+
+  constructor(schema: Schema.Constraint, label: string) {
+    this.shape = Shape.ofKey(schema)
+    this.#primitiveType = primitiveTypeOf(schema.ast)
+    this.#encodeQuickly = quickKeyOf(schema.ast)
+    // `Check` has ensured that it needs no services.
+    const codec = schema as Schema.Codec<unknown, unknown, never, never>
+    this.#encode = Schema.encodeUnknownExit(codec)
+    this.#decode = Schema.decodeUnknownExit(codec)
+    this.#label = label
+    this.#ast = schema.ast
+  }
+
+  /**
+   * Encodes a key and appends it to `prefix`, which must be the same in all calls, because results are cached. Throws
+   * `StoreError` (`InvalidInput`, `LimitExceeded`). About 20 ns for a cached key.
+   */
+  encode(prefix: Key, key: K): Key {
+    if (typeof key !== "string" && typeof key !== "number") return this.#encodeUncached(prefix, key)
+    const memo = this.#cache.get(key)
+    if (memo !== undefined) return memo
+    // A `Map` takes -0 for 0, so both need one encoding, even if the Schema tells them apart. `K` has 0 if it has -0.
+    const encoded = this.#encodeUncached(prefix, key === 0 ? (0 as K) : key)
+    // Not `clear`: V8 links a map's old table to the next one, so all of them would stay until a full collection.
+    if (this.#cache.size >= maxCachedKeys) this.#cache = new Map()
+    this.#cache.set(key, encoded)
+    return encoded
+  }
+
+  #encodeUncached(prefix: Key, key: K): Key {
+    if (typeof key === this.#primitiveType) return this.#appendPart(prefix, key as Part)
+    const plain = this.#encodeQuickly?.(key)
+    // It is a primitive or a tuple of primitives.
+    if (plain !== undefined) return this.#appendPart(prefix, plain as Part)
+    const exit = this.#primitiveType === undefined ? this.#encode(key) : undefined
+    if (exit === undefined) throw this.#invalid(`expected a ${this.#primitiveType}, got ${typeof key}`)
+    if (Exit.isFailure(exit)) throw this.#invalid(messageOf(exit))
+    if (mayLose(this.#ast)) this.#checkReadBack(key, exit.value)
+    return this.#appendPart(prefix, exit.value as Part)
+  }
+
+  /** A key that reads back as another one would share its entry with that one. */
+  #checkReadBack(key: K, encoded: unknown): void {
+    const read = this.#decode(encoded)
+    if (Exit.isFailure(read)) throw this.#invalid(messageOf(read))
+    const loss = findLoss(this.#ast, key, read.value)
+    if (loss !== undefined) throw this.#invalid(formatLoss(loss))
+  }
+
+  /** Appends the beginning of a string, or the first parts of a key that encodes to a tuple. Throws like `encode`. */
+  encodePrefix(prefix: Key, beginning: string | ReadonlyArray<Part>): Key {
+    const problem = problemOfPrefix(this.#ast, beginning)
+    if (problem !== undefined) {
+      const message = `This prefix can't select keys of ${this.#label}: ${problem}. Nothing was read or written`
+      throw storeError(new InvalidInput({ message }))
+    }
+    try {
+      // Without its end byte. No character or escape is the beginning of another one.
+      const encoded = typeof beginning === "string" ? encodePart(beginning).slice(0, -1) : encodeTuplePrefix(beginning)
+      return checkLength(prefix + encoded)
+    } catch (error) {
+      throw fromKeyError(error, this.#label)
+    }
+  }
+
+  /** Appends a key that is already in its encoded form. */
+  #appendPart(prefix: Key, part: Part): Key {
+    try {
+      return checkLength(prefix + encodePart(part))
+    } catch (error) {
+      throw fromKeyError(error, this.#label)
+    }
+  }
+
+  #invalid(why: string): StoreError {
+    return storeError(
+      new InvalidInput({
+        message: `A key of ${this.#label} does not fit its Schema: ${why}. Nothing was read or written`
+      })
+    )
+  }
+
+  /** Decodes the key that begins at `offset` of a stored key. Throws `StoreError` (`Corrupt`, `Undecodable`). */
+  decode(key: Key, offset: number): K {
+    let part: Part
+    try {
+      part = decodePart(key, offset).part
+    } catch (error) {
+      throw fromKeyError(error, this.#label, key)
+    }
+    if (typeof part === this.#primitiveType) return part as K
+    const exit = this.#primitiveType === undefined ? this.#decode(part) : undefined
+    if (exit !== undefined && Exit.isSuccess(exit)) return exit.value as K
+    const why =
+      exit === undefined ? `a ${this.#primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
+    throw storeError(
+      new Undecodable({
+        message: `A stored key of ${this.#label} does not decode: ${why}. It is unchanged. Perhaps a newer version of the application wrote it`,
+        key: format(key)
+      })
+    )
+  }
+}
+
+/**
+ * Encodes a stamp that comes from a caller, who may have read it from JSON. Throws `StoreError` (`InvalidInput`). `label`
+ * names the collection.
+ */
+export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
+  try {
+    return stampBytes(version, index)
+  } catch (error) {
+    throw fromKeyError(error, label)
+  }
+}
+
+/** The alternatives of a Schema. One with a transformation counts as one. */
+const membersOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
+  if (ast.encoding !== undefined) return [ast]
+  if (ast._tag === "Suspend") return membersOf(ast.thunk())
+  return ast._tag === "Union" ? ast.types.flatMap(membersOf) : [ast]
+}
+
+const isString = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "String" ||
+  ast._tag === "TemplateLiteral" ||
+  (ast._tag === "Literal" && typeof ast.literal === "string") ||
+  (ast._tag === "Enum" && ast.enums.some(([, value]) => typeof value === "string"))
+
+const beginsTuple = ({ elements, rest }: SchemaAST.Arrays, parts: ReadonlyArray<Part>): boolean =>
+  parts.every((part, i) =>
+    (i < elements.length ? [elements[i]!] : rest).some((ast) => Schema.is(Schema.make<Schema.Top>(ast))(part))
+  )
+
+/** Says why no key can begin like this, or why the stored keys don't tell. */
+const problemOfPrefix = (ast: SchemaAST.AST, beginning: string | ReadonlyArray<Part>): string | undefined => {
+  const members = membersOf(ast)
+  const hasStrings = members.some(isString)
+  const tuples = membersOf(SchemaAST.toEncoded(ast)).filter(SchemaAST.isArrays)
+  if (typeof beginning === "string" && hasStrings) {
+    const isTransformed = (member: SchemaAST.AST) =>
+      member.encoding !== undefined && (isString(member) || membersOf(SchemaAST.toEncoded(member)).some(isString))
+    return members.some(isTransformed) ? "their Schema transforms them, so they are stored as other strings" : undefined
+  }
+  if (Array.isArray(beginning) && tuples.length > 0) {
+    if (tuples.some((tuple) => beginsTuple(tuple, beginning))) return undefined
+    return "its parts do not fit the first parts of their Schema, in their encoded form"
+  }
+  if (hasStrings) return 'they are strings, so pass a string, as in `prefix: "user:"`'
+  if (tuples.length > 0) return 'they are tuples, so pass their first parts, as in `prefix: ["user"]`'
+  return "they are neither strings nor tuples. Use `from` and `until`"
+}
+
+const primitiveTypeOf = (ast: SchemaAST.AST): string | undefined => {
+  if (ast.encoding !== undefined || ast.checks !== undefined) return undefined
+  return { String: "string", Number: "number", Boolean: "boolean", BigInt: "bigint" }[ast._tag as string]
+}
+
+const messageOf = (exit: Exit.Failure<unknown, unknown>): string => {
+  const reason = exit.cause.reasons[0]
+  if (reason?._tag === "Fail") return reason.error instanceof Error ? reason.error.message : String(reason.error)
+  return reason?._tag === "Die" ? String(reason.defect) : "its Schema did not answer at once"
+}
+
+/** Converts a `KeyError` to a `StoreError`. Throws any other error. */
+export const fromKeyError = (error: unknown, label: string, key?: Key): StoreError => {
+  if (!(error instanceof KeyError)) throw error
+  if (error.limit !== undefined) {
+    const { actual, max, name } = error.limit
+    return storeError(
+      new LimitExceeded({ message: `${label}: ${error.message}. Nothing was written`, limit: name, max, actual })
+    )
+  }
+  if (error.reason === "BadBytes") {
+    return storeError(
+      new Corrupt({ message: `${label}: ${error.message}`, ...(key === undefined ? {} : { key: format(key) }) })
+    )
+  }
+  return storeError(new InvalidInput({ message: `${label}: ${error.message}. Nothing was read or written` }))
+}

@@ -1,0 +1,64 @@
+/** A migration: the old Schema of a collection's values, and a function that converts them to the current one. */
+import type * as Schema from "effect/Schema"
+import type { Shape } from "../core/values/Shape.ts"
+import type { Codec } from "./Codec.ts"
+
+/** Converts values of an old Schema to the current one. */
+export interface Migration<in out From, out To> {
+  readonly from: Schema.Constraint
+  readonly up: (value: From) => To
+  /** Whether `from` is a later Schema than the current one. `migrationBack` sets it. */
+  readonly isBack?: boolean | undefined
+}
+
+/**
+ * Makes a migration, for the option `migrations` of a collection. `from` is the Schema that old values were written
+ * under. `up` converts them to the collection's current Schema in one step: migrations are not chained. It runs at each
+ * read of an old value until `Migrations.migrate` has rewritten it, so it must always give the same result.
+ *
+ * A migration runs for every stored Schema whose values fit `from`, even if they also fit the current one. If several
+ * match, the one with the narrowest `from` wins, then the first. If `up` throws, or its result does not fit, the read
+ * fails with `Undecodable`. An application whose Schema is `from` can't read what yours writes, unless it has a
+ * `migrationBack`.
+ *
+ * Every operation fails with `SchemaMismatch`, and changes nothing, in these cases:
+ * - `from` has the same shape as the current Schema, or as another `from`. The store could not tell old values from new
+ *   ones. To turn euros into cents, also rename the field or add one. Only `(value) => value` from the current Schema
+ *   is ignored, because it would change nothing.
+ * - `from` is wider than the current Schema, which has values already, and the migration would convert earlier values
+ *   that needed none so far. Use `migrationBack`, or exactly the Schema of those values.
+ * - The migration matches no stored Schema, and old values would be read without it. The error lists the differences.
+ *   If no values would, or once the current Schema has values, this is only a warning in the log and in `check`.
+ */
+export const migration = <S extends Schema.Constraint, B>(
+  from: S,
+  up: (value: S["Type"]) => B
+): Migration<S["Type"], B> => ({
+  from,
+  up
+})
+
+/**
+ * Makes a migration from a later Schema of the application to the current one, for the option `migrations`. Deploy it
+ * before that Schema, so that both versions can run side by side, and you can roll back.
+ *
+ * It converts the values of `from`, and those that fit `from` but not the current Schema. So it never touches what this
+ * version could read before. It is no mistake that it matches nothing, and it changes no index. To undo a finished
+ * migration, pass the collection to `Migrations.migrate`.
+ *
+ * For a `DStruct`, write `{ ...DStruct.migration(later, down), isBack: true }`.
+ */
+export const migrationBack = <S extends Schema.Constraint, B>(
+  from: S,
+  down: (value: S["Type"]) => B
+): Migration<S["Type"], B> => ({ from, up: down, isBack: true })
+
+/** Whether a function is `(value) => value`. Only its source can prove that for all values. */
+export const isIdentity = (up: Migration<never, unknown>["up"]): boolean =>
+  /^\(?\s*([\w$]+)\s*\)?\s*=>\s*\1\s*$/.test(Function.prototype.toString.call(up))
+
+/** A migration with the codec of its old Schema. */
+export interface PreparedMigration extends Migration<any, unknown> {
+  readonly shape: Shape
+  readonly codec: Codec<unknown>
+}

@@ -1,0 +1,169 @@
+/**
+ * Reads and writes the cells in which a store records the schemas of its collections.
+ *
+ * A schema has a number, and each value contains the number of its schema. The cell of a number never changes and is
+ * never removed, because a running process may still write under that number. What can change is in one more cell per
+ * collection, its `History`.
+ */
+import { Corrupt, make as storeError } from "../backend/StoreError.ts"
+import { readUnlessRestoring } from "../transaction/restoreMarker.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { checkLength, encode, encodePart } from "../core/keys/KeyCodec.ts"
+import { decode as decodeKey, format } from "../core/keys/KeyDecode.ts"
+import * as SystemKeys from "../core/SystemKeys.ts"
+import { equal, type Shape } from "../core/values/Shape.ts"
+import { Value } from "../core/values/Value.ts"
+import * as Bytes from "../core/values/ValueCodec.ts"
+import type { Item, TxView } from "../transaction/run/TxView.ts"
+
+/** What a schema's cell contains. */
+export interface Description {
+  readonly format: 1
+  readonly kind: string
+  readonly key: Shape | undefined
+  readonly value: Shape | undefined
+}
+
+/** A schema as its cell has it. `text` is a `Description` as JSON. */
+export interface SchemaRecord {
+  readonly key: Key
+  readonly name: string
+  readonly number: number
+  readonly text: string
+}
+
+/** What has happened to the schemas of a collection. */
+export interface History {
+  /** The migrations of all processes that have written: from which shape, to the schema with which number. */
+  readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
+  /** Schemas of which `migrate` has left no value. */
+  readonly retired: ReadonlyArray<number>
+  /** Schemas from before the collection was dropped. */
+  readonly dropped: ReadonlyArray<number>
+  /** Whether a drop has begun and not ended. */
+  readonly isDropping: boolean
+}
+
+export const noHistory: History = { migrations: [], retired: [], dropped: [], isDropping: false }
+
+/** All schemas of a collection by their numbers, also those that were dropped. */
+export interface StoredSchemas {
+  readonly records: ReadonlyArray<SchemaRecord>
+  readonly history: History
+}
+
+/** The schemas of all collections are below this key. */
+export const schemasPrefix = SystemKeys.perCollection.schemas
+
+const historyPart = "history"
+
+export const historyKey = (name: string): Key => checkLength(schemasPrefix + encode([name, historyPart]))
+
+export const recordKey = (name: string, number: number): Key => schemasPrefix + encode([name, number])
+
+/** The keys that have more parts after `prefix`. `prefixEnd` would also cover names that go on with a zero byte. */
+export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
+
+/** Reads the cells below a key, by collection. Leaves out those whose keys Weft cannot have written. */
+const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
+
+const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
+  const byName = new Map<string, { records: Array<SchemaRecord>; history: Item | undefined }>()
+  for (const { key, value } of cells) {
+    const [, , name, number] = partsOf(key)
+    if (typeof name !== "string") continue
+    const stored = byName.get(name) ?? { records: [], history: undefined }
+    byName.set(name, stored)
+    if (number === historyPart) stored.history = { key, value }
+    if (typeof number !== "number") continue
+    stored.records.push({
+      key,
+      name,
+      number,
+      get text() {
+        return parse(value, key, (text) => text)
+      }
+    })
+  }
+  return new Map(Array.from(byName, ([name, { history, records }]) => [name, withHistory(records, history)]))
+}
+
+/** A corrupted history throws only when it is used, so that it does not hide the other collections. */
+const withHistory = (records: ReadonlyArray<SchemaRecord>, cell: Item | undefined): StoredSchemas => {
+  let history: History | undefined
+  return {
+    records,
+    get history() {
+      return (history ??=
+        cell === undefined ? noHistory : parse(cell.value, cell.key, (text) => JSON.parse(text) as History))
+    }
+  }
+}
+
+/** Reads the schemas of one collection. The text of a corrupted schema throws `Corrupt` when it is used. */
+export const readStored = (tx: TxView, name: string): StoredSchemas =>
+  storedOf(readUnlessRestoring(tx, keysBelow(schemasPrefix + encodePart(name))), name)
+
+/** Fetches what `readStored` reads, together with another key. */
+export const prefetchStored = (tx: TxView, name: string, other: Key): void =>
+  tx.prefetch([SystemKeys.restoreMarker, other], [keysBelow(schemasPrefix + encodePart(name))])
+
+/** Like `readStored`, for cells that were read already. */
+export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchemas =>
+  byNameOf(cells).get(name) ?? { records: [], history: noHistory }
+
+/**
+ * Reads the schemas below a key, without those that were dropped. The last one of a collection is its current one:
+ * retired schemas come first, then those that a migration converts from, and otherwise the numbers rise.
+ */
+export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
+  [...readByName(tx, prefix).values()].flatMap((stored) => {
+    try {
+      const { history, records } = stored
+      return records
+        .filter(({ number }) => !history.dropped.includes(number))
+        .sort((a, b) => rankOf(a, history) - rankOf(b, history))
+    } catch (error) {
+      // Whoever uses that collection hears that it is corrupt. The list of all must go on.
+      if (prefix === schemasPrefix) return stored.records
+      throw error
+    }
+  })
+
+/** An import of old values may give an old schema the highest number. */
+const rankOf = (record: SchemaRecord, { migrations, retired }: History): number => {
+  if (retired.includes(record.number)) return 0
+  try {
+    const { value } = JSON.parse(record.text) as Description
+    return migrations.some(({ from }) => equal(from, value!)) ? 1 : 2
+  } catch {
+    // Whoever uses the schema reports that it is corrupt.
+    return 2
+  }
+}
+
+export const writeHistory = (tx: TxView, name: string, history: History): void =>
+  tx.set(historyKey(name), jsonValue(JSON.stringify(history)))
+
+export const jsonValue = (text: string): Value => new Value(Bytes.encodeString(text, 0, Bytes.codecBytes.json))
+
+const partsOf = (key: Key): ReadonlyArray<unknown> => {
+  try {
+    return decodeKey(key)
+  } catch {
+    return []
+  }
+}
+
+const parse = <A>(value: Value, key: Key, fromText: (text: string) => A): A => {
+  try {
+    return fromText(Bytes.decodeString(value.bytes, Bytes.codecBytes.json))
+  } catch (error) {
+    throw storeError(
+      new Corrupt({
+        message: `A stored schema is corrupted: ${String(error)}. The collection cannot be used. Restore a backup`,
+        key: format(key)
+      })
+    )
+  }
+}

@@ -1,0 +1,360 @@
+/**
+ * Registers the Schema of a collection in a store, and knows how to read the values of all others.
+ *
+ * Before the first operation, a collection compares its Schema with the stored ones (`Comparison.ts`), once per store.
+ * This only reads. The first write registers the schema and its migrations in its own transaction. So after a rollback,
+ * an older version finds only schemas under which something was written. Later writes read no schema.
+ */
+import * as Effect from "effect/Effect"
+import { Corrupt, LimitExceeded, make as storeError, type StoreError, Undecodable } from "../backend/StoreError.ts"
+import { epochOf, type Version } from "../core/commits/Version.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { format } from "../core/keys/KeyDecode.ts"
+import { isSame } from "../core/values/Lineage.ts"
+import { equal, type Shape } from "../core/values/Shape.ts"
+import { describe } from "../core/values/ShapeDifference.ts"
+import type { Value } from "../core/values/Value.ts"
+import { maxSchemaNumber, schemaNumberOf } from "../core/values/ValueCodec.ts"
+import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import type { Attempt } from "../transaction/run/Attempt.ts"
+import * as Operation from "../transaction/run/Operation.ts"
+import type { Opening } from "../transaction/run/OperationSpec.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { hasValueOf } from "./valueCells.ts"
+import { Codec } from "./Codec.ts"
+import { Comparison, mismatchOf, type Reading, type Verdict } from "./Comparison.ts"
+import { isIdentity, type Migration, type PreparedMigration } from "./Migration.ts"
+import type { ValueReader } from "./newerValues.ts"
+import * as Records from "./SchemaRecords.ts"
+
+export { migration, type Migration } from "./Migration.ts"
+export type { ValueReader } from "./newerValues.ts"
+export { type Description, readSchemas, type SchemaRecord, schemasPrefix } from "./SchemaRecords.ts"
+
+/** A collection's schemas in one store. */
+export interface KnownSchemas {
+  /** The schema number for new values. `undefined` until the write that registered it is known to be committed. */
+  number: number | undefined
+  /** The last transaction that registered the schema, and the cell that it wrote. */
+  registered?: { readonly tx: TxView; readonly key: Key; readonly value: Value; readonly number: number } | undefined
+  /** By schema number. `undefined`: the collection's own codec can read the values. */
+  readonly readings: Map<number, Reading | undefined>
+}
+
+export interface RegistrationOptions {
+  readonly name: string
+  /** The kind of the collection, such as `DMap`. It must stay the same. */
+  readonly kind: string
+  readonly store: StoreKey<any>
+  readonly key?: Shape | undefined
+  readonly migrations?: ReadonlyArray<Migration<any, unknown>> | undefined
+  /** The codec of current values. */
+  readonly codec?: Codec<any> | undefined
+  /** Whether the collection refuses to open until `migrate` has rewritten all values that need a migration. */
+  readonly mustMigrateFirst?: boolean | undefined
+}
+
+/** What a comparison with a store has found. */
+export interface Findings {
+  readonly store: object
+  readonly schemas: KnownSchemas
+  /** Why the application must not use the collection. */
+  readonly mismatches: ReadonlyArray<StoreError>
+  /** Why single values may fail. */
+  readonly warnings: ReadonlyArray<string>
+  /** Why a migration matches nothing, unless that is among the mismatches. */
+  readonly unusedMigrations: ReadonlyArray<string>
+}
+
+/** The schemas of one collection. Reads them once per store. */
+export class Registration {
+  readonly name: string
+  /** The collection's own schema. */
+  description: Records.Description
+  /** That as JSON. */
+  text: string
+  readonly migrations: ReadonlyArray<PreparedMigration>
+  readonly #options: RegistrationOptions
+  readonly #historyKey: Key
+  /** Whether the collection was made from a stored schema, without its application. */
+  isAdopted = false
+  /** A key that writers read by `getUsuallyAbsent`. Opening reads it too, which saves the first write a round trip. */
+  usuallyAbsent: Key | undefined = undefined
+  #readerOf: ((stored: Records.Description) => ValueReader) | undefined = undefined
+  readonly #schemasByStore = new WeakMap<object, KnownSchemas>()
+  #lastStore: object | undefined = undefined
+  #lastSchemas: KnownSchemas | undefined = undefined
+  /**
+   * Reads the stored schemas. Runs before the first operation on a store, in its own transaction (`Operation.Opening`).
+   */
+  readonly open: Effect.Effect<void, StoreError, any>
+  openedIn: object | undefined = undefined
+
+  constructor(options: RegistrationOptions) {
+    const { codec: currentCodec, key, kind, name } = options
+    this.name = name
+    this.#options = options
+    this.#historyKey = Records.historyKey(name)
+    this.description = { format: 1, kind, key, value: currentCodec?.shape }
+    this.text = JSON.stringify(this.description)
+    this.migrations = (options.migrations ?? []).flatMap(({ from, isBack, up }) => {
+      const codec = new Codec<unknown>(from, currentCodec?.mayNeedEffect === false, currentCodec?.cellsOf)
+      const isWithoutEffect = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
+      return isWithoutEffect ? [] : [{ from, isBack, up, shape: codec.shape, codec }]
+    })
+    this.open = this.#open(false)
+  }
+
+  #open(isToMigrate: boolean): Effect.Effect<void, StoreError, any> {
+    return Effect.flatMap(this.inspect(isToMigrate), ({ mismatches: [first], schemas, store, unusedMigrations }) => {
+      if (first !== undefined) return Effect.fail(first)
+      this.#schemasByStore.set(store, schemas)
+      // Opened again, for example after the store was restored. Earlier results are no longer valid.
+      this.#lastStore = undefined
+      return Effect.forEach(unusedMigrations, (report) => Effect.logWarning(report), { discard: true })
+    })
+  }
+
+  /** Makes an opening that reads the stored schemas again, and accepts old values in spite of `mustMigrateFirst`. */
+  openingToMigrate(): Opening<any> {
+    return { name: this.name, open: this.#open(true), openedIn: undefined }
+  }
+
+  /**
+   * Takes a stored schema as the collection's own, for a collection that was made from it (`Catalog.ts`). `readerOf`
+   * reads the values of its other schemas. Without it they are compared as usual.
+   */
+  adopt(description: Records.Description, readerOf: ((stored: Records.Description) => ValueReader) | undefined): void {
+    this.description = description
+    this.text = JSON.stringify(description)
+    this.isAdopted = true
+    this.#readerOf = readerOf
+  }
+
+  /** Returns the schemas found in `store`. About 2 ns for the store that was used last. */
+  schemasIn(store: object): KnownSchemas {
+    if (store === this.#lastStore) return this.#lastSchemas!
+    const opened = this.#schemasByStore.get(store)
+    if (opened === undefined) throw new Error(`collection ${JSON.stringify(this.name)} was used before it was opened`)
+    this.#lastStore = store
+    this.#lastSchemas = opened
+    return opened
+  }
+
+  /**
+   * The Schemas that migrations convert from, for the definition of an index. The store remembers those that have left
+   * the application. Throws `StoreError` (`SchemaMismatch`) during a drop, which would remove the index while it is used.
+   */
+  migratedFrom(tx: TxView): ReadonlyArray<Shape> {
+    const comparison = this.#compare(tx)
+    if (comparison.stored.history.isDropping) throw beingDropped(this.name)
+    return comparison.migratedFrom
+  }
+
+  // Opening ----------------------------------------------------------------------------------------------------------
+
+  /** Compares the application's schema with the stored ones. Only reads. */
+  inspect(isToMigrate = false): Effect.Effect<Findings, StoreError, any> {
+    const { mustMigrateFirst = false, store } = this.#options
+    const compared = Operation.make(store, `${this.name}.open`, (tx) => {
+      if (this.usuallyAbsent !== undefined) {
+        Records.prefetchStored(tx, this.name, this.usuallyAbsent)
+        tx.getUsuallyAbsent(this.usuallyAbsent)
+      }
+      const comparison = this.#compare(tx)
+      const verdicts = comparison.stored.records.map((record) => this.#verdictOn(comparison, record))
+      return { engine: tx.store, comparison, verdicts }
+    })
+    return Effect.flatMap(compared, ({ comparison, engine, verdicts }) => {
+      const all = mustMigrateFirst && !isToMigrate ? this.#refuseMigrated(comparison, verdicts) : verdicts
+      // If all values of a schema were replaced without `migrate`, only reading the collection can tell.
+      const isRefused = ({ dependsOnValues, mismatch, number }: Verdict) =>
+        dependsOnValues === true ? hasValueOf(store, this.name, number) : Effect.succeed(mismatch !== undefined)
+      return Effect.map(Effect.filter(all, isRefused), (refused) => this.#findings(engine, comparison, all, refused))
+    })
+  }
+
+  #compare(tx: TxView): Comparison {
+    return new Comparison(this, Records.readStored(tx, this.name))
+  }
+
+  #verdictOn(comparison: Comparison, record: Records.SchemaRecord): Verdict {
+    const { number } = record
+    const isOther = record !== comparison.own && !comparison.stored.history.dropped.includes(number)
+    if (this.#readerOf === undefined || !isOther) return comparison.verdictOn(record)
+    return { number, reading: { how: "adopted", read: this.#readerOf(JSON.parse(record.text) as Records.Description) } }
+  }
+
+  #refuseMigrated({ stored }: Comparison, verdicts: ReadonlyArray<Verdict>): ReadonlyArray<Verdict> {
+    return verdicts.map((verdict) => {
+      const { number, reading } = verdict
+      if (reading?.how !== "migrate" || stored.history.retired.includes(number)) return verdict
+      const message = `${this.#label} has old values (schema number ${number}) that its indexes can't find under the new Schema. Nothing was read or written. Run Migrations.migrate for it first`
+      return { ...verdict, mismatch: mismatchOf(this.name, message), dependsOnValues: true }
+    })
+  }
+
+  get #label(): string {
+    return `Collection ${JSON.stringify(this.name)}`
+  }
+
+  #findings(
+    store: object,
+    comparison: Comparison,
+    verdicts: ReadonlyArray<Verdict>,
+    refused: ReadonlyArray<Verdict>
+  ): Findings {
+    const { own, stored } = comparison
+    const isComplete = own !== undefined && this.#historyAfterWrite(stored.history, own.number) === stored.history
+    const readings = new Map(verdicts.map(({ number, reading }) => [number, reading]))
+    const advice =
+      "If it is for these values, give it exactly their Schema. If it is from a Schema that you will deploy later, make it with Migrations.migrationBack"
+    const unused = comparison.unusedMigrations(verdicts)
+    // Once the schema has values, this is no longer the deploy that brought the migration. Refusing would be an outage.
+    const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
+    const mismatches = [
+      ...(stored.history.isDropping ? [beingDropped(this.name)] : []),
+      ...this.#ambiguousMigrations().map((message) => mismatchOf(this.name, message)),
+      ...refused.map(({ mismatch }) => mismatch!),
+      ...refusedUnused.map(({ report }) => mismatchOf(this.name, `${report}Nothing was read or written. ${advice}`))
+    ]
+    return {
+      store,
+      schemas: { number: isComplete ? own.number : undefined, readings },
+      mismatches,
+      warnings: verdicts.flatMap(({ warning }) => (warning === undefined ? [] : [warning.trimEnd()])),
+      unusedMigrations: unused.filter((each) => !refusedUnused.includes(each)).map(({ report }) => report + advice)
+    }
+  }
+
+  #ambiguousMigrations(): ReadonlyArray<string> {
+    return this.migrations.flatMap(({ shape }, i) => {
+      const from = `${this.#label} has a migration from ${describe(shape)}`
+      if (isSame(shape, this.description.value!)) {
+        return [
+          `${from}, which is also its current Schema. The store could not tell old values from new ones. Nothing was read or written. Change the Schema too: rename the field whose meaning changes, or add a field`
+        ]
+      }
+      const isSecond = this.migrations.slice(0, i).some((other) => isSame(other.shape, shape))
+      return isSecond ? [`${from} twice, and only one could run. Nothing was read or written. Join the two`] : []
+    })
+  }
+
+  // Writing ----------------------------------------------------------------------------------------------------------
+
+  /** The history once this process has written. Returns the same object if nothing changes. */
+  #historyAfterWrite(history: Records.History, number: number): Records.History {
+    const added = this.migrations
+      .filter(({ isBack }) => isBack !== true)
+      .filter(({ shape }) => !history.migrations.some(({ from, to }) => to === number && equal(from, shape)))
+      .map(({ shape }) => ({ from: shape, to: number }))
+    if (added.length === 0 && !history.retired.includes(number) && !history.dropped.includes(number)) return history
+    const migrations = [...history.migrations, ...added]
+    const retired = history.retired.filter((each) => each !== number)
+    return { ...history, migrations, retired, dropped: history.dropped.filter((each) => each !== number) }
+  }
+
+  /**
+   * Returns the schema number for new values. Registers the schema and its migrations if they are not stored yet. Two
+   * first writes conflict, once for each schema.
+   */
+  register(tx: TxView, schemas: KnownSchemas): number {
+    const { registered } = schemas
+    // A rollback may have removed the cell.
+    if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
+    const comparison = this.#compare(tx)
+    const { history, records } = comparison.stored
+    if (history.isDropping) throw beingDropped(this.name)
+    // Another process may have registered its schema since this one opened the collection.
+    for (const record of records) {
+      const { dependsOnValues, mismatch } = this.#verdictOn(comparison, record)
+      if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(record.number))) throw mismatch
+    }
+    const number = comparison.own?.number ?? (records.at(-1)?.number ?? 0) + 1
+    if (number > maxSchemaNumber) throw tooManySchemas(this.name, number)
+    const next = this.#historyAfterWrite(history, number)
+    if (next !== history) Records.writeHistory(tx, this.name, next)
+    if (comparison.own === undefined) {
+      const key = Records.recordKey(this.name, number)
+      const value = Records.jsonValue(this.text)
+      tx.set(key, value)
+      schemas.registered = { tx, key, value, number }
+    } else if (this.#isCommitted(tx, comparison.own.key)) {
+      schemas.number = number
+      schemas.registered = undefined
+    }
+    return number
+  }
+
+  /** Whether a schema and the history are not this transaction's own writes. If it fails, they would be gone. */
+  #isCommitted(tx: TxView, recordKey: Key): boolean {
+    // Waits for a write of this process that is not acknowledged yet.
+    tx.versionOf(this.#historyKey)
+    // The view of a transaction is always an `Attempt`.
+    return tx.versionOf(recordKey) > 0 && !(tx as Attempt).determines(this.#historyKey)
+  }
+
+  // Reading ----------------------------------------------------------------------------------------------------------
+
+  /**
+   * For a value that was read at `version`, outside this transaction. Throws `StoreError` (`Undecodable`) if a restore
+   * may have given its number to another schema since. Reads only if the store is in a later epoch.
+   */
+  checkSchemaOf(tx: TxView, value: Value, key: Key, version: Version): void {
+    if (epochOf(version) >= (tx as Attempt).engine.epoch) return
+    const number = schemaNumberOf(value.bytes)
+    if (number === 0) return
+    const registered = tx.versionOf(Records.recordKey(this.name, number))
+    if (registered === 0 || registered > version) throw fromBeforeRestore(key)
+  }
+
+  /**
+   * Returns how to read the values of a schema number. Reads the schemas from the store if this one was registered after
+   * this process opened the collection.
+   */
+  reading(tx: TxView, schemas: KnownSchemas, number: number): Reading | undefined {
+    if (schemas.readings.has(number)) return schemas.readings.get(number)
+    const comparison = this.#compare(tx)
+    const { history, records } = comparison.stored
+    const record = records.find((each) => each.number === number)
+    if (record === undefined) throw missingSchema(this.name, number)
+    // The collection was dropped or migrated meanwhile. The next write must look again.
+    if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
+    const { mismatch, reading } = this.#verdictOn(comparison, record)
+    if (mismatch !== undefined) throw mismatch
+    if (tx.versionOf(record.key) > 0) schemas.readings.set(number, reading)
+    return reading
+  }
+}
+
+const beingDropped = (name: string): StoreError =>
+  mismatchOf(
+    name,
+    `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If the drop was interrupted, run it again`
+  )
+
+const fromBeforeRestore = (key: Key): StoreError =>
+  storeError(
+    new Undecodable({
+      message: `This value of ${format(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
+      key: format(key)
+    })
+  )
+
+const missingSchema = (name: string, number: number): StoreError =>
+  storeError(
+    new Corrupt({
+      message: `A value of ${JSON.stringify(name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
+      key: format(Records.recordKey(name, number))
+    })
+  )
+
+const tooManySchemas = (name: string, actual: number): StoreError =>
+  storeError(
+    new LimitExceeded({
+      message: `Collection ${JSON.stringify(name)} already has ${maxSchemaNumber} schemas, the most that are possible. Nothing was written. Copy its values to a new collection`,
+      limit: "schemasPerCollection",
+      max: maxSchemaNumber,
+      actual
+    })
+  )

@@ -1,0 +1,103 @@
+/**
+ * Lets an application read the values of a newer one, which may have optional fields that it does not know. It reads
+ * them without these fields, and remembers that. So `Collection.encode` can keep the fields or refuse an update.
+ */
+import { make as storeError, type StoreError, Undecodable } from "../backend/StoreError.ts"
+import type { Key } from "../core/keys/Key.ts"
+import { format } from "../core/keys/KeyDecode.ts"
+import { fits, type Numbered, withoutNewFields } from "../core/values/Lineage.ts"
+import { equal, type Shape } from "../core/values/Shape.ts"
+import { Value } from "../core/values/Value.ts"
+import type { Attempt } from "../transaction/run/Attempt.ts"
+import type { TxView } from "../transaction/run/TxView.ts"
+import { Codec } from "./Codec.ts"
+import { restoreSchema } from "./restoreSchema.ts"
+
+/** Reads values of one schema number. `codec` is the collection's own. */
+export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
+
+/**
+ * Makes the reader for the values of a newer schema. There is none if the same bytes may mean another value.
+ * `isComplete`: whether it reads every value.
+ */
+export const newerReader = (
+  stored: Numbered,
+  own: Shape,
+  refuse: (key: Key) => StoreError
+): { readonly read: ValueReader | undefined; readonly isComplete: boolean } => {
+  // With a copy, because a cached result would be returned later without a note in `newerReads`.
+  const decode: ValueReader = (value, key, codec) => codec.decode(new Value(value.bytes), key)
+  const known = withoutNewFields(stored.shape, own)
+  // Otherwise the new fields also change the bytes of the others.
+  if (!fits(known, stored.shape)) return { read: undefined, isComplete: false }
+  if (fits(known, own)) return { read: decode, isComplete: true }
+  if (!fits(own, known)) return { read: undefined, isComplete: false }
+  // A known field has become wider, and the codec may silently drop what it does not expect there. So a value is read
+  // only if encoding the result gives the same bytes again, apart from the new fields.
+  const withoutNew = equal(known, stored.shape) ? undefined : transcoderOf(known, stored.number)
+  const read: ValueReader = (value, key, codec) => {
+    const rest = withoutNew !== undefined && equal(codec.shape, own) ? withoutNew(value, key) : value
+    if (!codec.isLossless(rest, stored.number, key)) throw refuse(key)
+    return decode(value, key, codec)
+  }
+  return { read, isComplete: false }
+}
+
+/** Returns a function that leaves only the fields of `shape` in a value. It returns the value itself if it can't. */
+const transcoderOf = (shape: Shape, number: number) => {
+  let codec: Codec<unknown> | undefined
+  return (value: Value, key: Key): Value => {
+    try {
+      codec ??= new Codec(restoreSchema(shape, "bounded").schema, true)
+      return codec.encode(codec.decode(new Value(value.bytes), key), number, key)
+    } catch {
+      return value
+    }
+  }
+}
+
+/** Where an object was decoded from. */
+export interface Origin {
+  readonly store: object
+  readonly codec: Codec<any>
+  readonly value: Value
+}
+
+/** What this process has read of newer schemas. Shared by all handles, because two may name the same collection. */
+class NewerReads {
+  /** Until the first such read, a write looks at nothing else here. */
+  isAny = false
+  readonly origins = new WeakMap<object, Origin>()
+  readonly #keysByAttempt = new WeakMap<object, Set<Key>>()
+
+  /** Records what a value of a newer schema was decoded to. */
+  noteOrigin(decoded: unknown, origin: Origin): void {
+    this.isAny = true
+    if (typeof decoded === "object" && decoded !== null) this.origins.set(decoded, origin)
+  }
+
+  /** Records that a transaction has seen the value of a key. A later write of that key is an update. */
+  noteKey(tx: TxView, key: Key): void {
+    this.isAny = true
+    // The view of a transaction is always an `Attempt`.
+    const { root } = tx as Attempt
+    this.#keysByAttempt.set(root, (this.#keysByAttempt.get(root) ?? new Set<Key>()).add(key))
+  }
+
+  hasKey(tx: TxView, key: Key): boolean {
+    return this.isAny && this.#keysByAttempt.get((tx as Attempt).root)?.has(key) === true
+  }
+}
+
+export const newerReads = new NewerReads()
+
+export const wouldLoseFields = (key: Key, number: number): StoreError =>
+  storeError(
+    new Undecodable({
+      message:
+        `The value of ${format(key)} has a field of a newer version of the application (schema number ${number}), which this update would lose. ` +
+        "Nothing was written. Update it with the newer version. To discard the field, remove the value, or set it without reading it first",
+      key: format(key),
+      newerSchema: number
+    })
+  )

@@ -1,0 +1,215 @@
+/**
+ * Finds the part of a value that would not read back as it was written. Most Schemas keep all their values. These don't:
+ *
+ * - `Unknown`, `Any` and `Json` are stored as JSON, which turns a `Date` into a string and `NaN` into `null`.
+ * - A union reads a value as the first member that fits, which may be another one.
+ * - A record drops the entries whose keys fail its checks.
+ * - A recursive value may be nested deeper than `SchemaBinary` reads.
+ * - A number with a fixed width has no `-0`.
+ *
+ * Two losses are what the Schema asks for, and don't count: fields that a struct does not declare, and what a
+ * transformation does to a value on purpose, such as rounding it.
+ */
+import * as Cause from "effect/Cause"
+import * as Equal from "effect/Equal"
+import * as Exit from "effect/Exit"
+import * as Formatter from "effect/Formatter"
+import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
+import * as Redacted from "effect/Redacted"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
+import * as Shape from "../core/values/Shape.ts"
+import { Layouts } from "../core/values/ShapeLayout.ts"
+
+/** A part of a value that reads back as something else. */
+export interface Loss {
+  readonly path: ReadonlyArray<PropertyKey>
+  readonly written: unknown
+  readonly read: unknown
+}
+
+/** Says what would be lost, and what to do. */
+export const formatLoss = ({ path, read, written }: Loss): string => {
+  const text = (part: unknown) =>
+    part === absent ? "absent" : Object.is(part, -0) ? "-0" : Formatter.format(part).slice(0, 60)
+  const at = path.length === 0 ? "" : ` at ${path.map((key) => `[${Formatter.format(key)}]`).join("")}`
+  return (
+    `${text(written)}${at} would read back as ${text(read)}. Describe this part exactly: ` +
+    "`Schema.Unknown` keeps only JSON, and the members of a union need a tag or different stored types"
+  )
+}
+
+const memoize = <A>(make: (ast: SchemaAST.AST) => A): ((ast: SchemaAST.AST) => A) => {
+  const known = new WeakMap<SchemaAST.AST, A>()
+  return (ast) => {
+    if (!known.has(ast)) known.set(ast, make(ast))
+    return known.get(ast)!
+  }
+}
+
+const isJson = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "Declaration"
+    ? /^effect\/schema\/(Mutable)?Json$/.test((ast.annotations?.["representation"] as { id?: string })?.id ?? "")
+    : ast._tag === "Unknown" || ast._tag === "Any" || ast._tag === "ObjectKeyword"
+
+/** `Schema.Defect` keeps the name and message of an error, and is meant to lose the rest. */
+const isDefect = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "Unknown" && ast.encoding !== undefined && isJson(ast.encoding[0].to)
+
+const hasOverlap = memoize((union) => {
+  const shape = Shape.of({ ast: union })
+  return new Layouts(shape).hasOverlap(shape)
+})
+
+const equivalenceOf = memoize((ast) => Schema.toEquivalence(Schema.make<Schema.Top>(ast)))
+
+const guardOf = memoize((ast) => Schema.is(Schema.make<Schema.Top>(ast)))
+
+/** Whether some values of a Schema would not read back. Then each value must be checked by `findLoss`. */
+export const mayLose: (ast: SchemaAST.AST) => boolean = memoize((ast) => {
+  if (isDefect(ast)) return false
+  if (isJson(ast) || ast.encoding?.some(({ to }) => mayLose(to)) === true) return true
+  switch (ast._tag) {
+    case "Suspend":
+      return true
+    case "Number":
+      return Shape.fixedWidthOf(ast) !== undefined
+    case "Objects":
+      return (
+        ast.propertySignatures.some(({ type }) => mayLose(type)) ||
+        ast.indexSignatures.some(({ parameter, type }) => !isEveryString(parameter) || mayLose(type))
+      )
+    case "Arrays":
+      return ast.elements.some(mayLose) || ast.rest.some(mayLose)
+    case "Union":
+      return ast.types.some(mayLose) || hasOverlap(ast)
+    case "Declaration":
+      return ast.typeParameters.some(mayLose)
+    default:
+      return false
+  }
+})
+
+const isEveryString = (ast: SchemaAST.AST): boolean =>
+  ast._tag === "String" && ast.checks === undefined && ast.encoding === undefined
+
+/**
+ * Compares a value with what was read from its bytes. Returns the first difference, or `undefined`. With `isStrict` it
+ * also compares the parts that can't lose anything on their own, because another member of a union may have read them.
+ */
+export const findLoss = (ast: SchemaAST.AST, written: unknown, read: unknown, isStrict = false): Loss | undefined => {
+  if (Object.is(written, read) || isDefect(ast) || !(isStrict || mayLose(ast))) return undefined
+  if (isJson(ast)) return jsonLoss(written, read)
+  if (ast._tag === "Suspend") return findLoss(ast.thunk(), written, read, isStrict)
+  if (ast._tag === "Union") return unionLoss(ast, written, read, isStrict || hasOverlap(ast))
+  const loss = { path: [], written, read }
+  if (!Predicate.isObjectOrArray(written) || !Predicate.isObjectOrArray(read)) return loss
+  if (ast._tag === "Objects") return structLoss(ast, written as Fields, read as Fields, isStrict)
+  if (ast._tag === "Declaration") return guardOf(ast)(read) ? declaredLoss(ast, written, read, isStrict) : loss
+  if (ast._tag !== "Arrays" || !Array.isArray(written) || !Array.isArray(read)) return loss
+  if (written.length !== read.length) return loss
+  return firstLoss(written.keys(), (i) => findLoss(elementOf(ast, i, written.length), written[i], read[i], isStrict))
+}
+
+type Fields = Readonly<Record<PropertyKey, unknown>>
+
+const firstLoss = <K extends PropertyKey>(keys: Iterable<K>, find: (key: K) => Loss | undefined): Loss | undefined => {
+  for (const key of keys) {
+    const loss = find(key)
+    if (loss !== undefined) return { ...loss, path: [key, ...loss.path] }
+  }
+  return undefined
+}
+
+const elementOf = ({ elements, rest }: SchemaAST.Arrays, index: number, length: number): SchemaAST.AST =>
+  elements[index] ?? rest[Math.max(0, rest.length - (length - index))]!
+
+/** Stands for a field that is not there. */
+const absent: unique symbol = Symbol("absent")
+
+const fieldOf = (fields: Fields, name: PropertyKey): unknown => (Object.hasOwn(fields, name) ? fields[name] : absent)
+
+const structLoss = (ast: SchemaAST.Objects, written: Fields, read: Fields, isStrict: boolean): Loss | undefined => {
+  const types = new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
+  const names = ast.indexSignatures.length === 0 ? types.keys() : new Set([...types.keys(), ...Object.keys(written)])
+  return firstLoss(names, (name) => {
+    // A class may have a getter for a field.
+    const before = types.has(name) && written[name] !== undefined ? written[name] : fieldOf(written, name)
+    const after = types.has(name) && read[name] !== undefined ? read[name] : fieldOf(read, name)
+    const type = types.get(name) ?? ast.indexSignatures.find((each) => guardOf(each.type)(before))?.type
+    if (type !== undefined && (after !== absent || types.has(name))) return findLoss(type, before, after, isStrict)
+    return { path: [], written: before, read: after }
+  })
+}
+
+/** Every member that accepts the value must find it unchanged. */
+const unionLoss = (ast: SchemaAST.Union, written: unknown, read: unknown, isStrict: boolean): Loss | undefined => {
+  for (const member of ast.types) {
+    if (!(isStrict || mayLose(member)) || !guardOf(member)(written)) continue
+    const loss = findLoss(member, written, read, isStrict)
+    if (loss !== undefined) return loss
+  }
+  return undefined
+}
+
+const declaredLoss = (
+  ast: SchemaAST.Declaration,
+  written: object,
+  read: object,
+  isStrict: boolean
+): Loss | undefined => {
+  const { typeParameters } = ast
+  if (Shape.isClass(ast)) return findLoss(typeParameters[0]!, written, read, isStrict)
+  if (Redacted.isRedacted(written) && Redacted.isRedacted(read)) {
+    // The message must not show the secret.
+    return (
+      findLoss(typeParameters[0]!, Redacted.value(written), Redacted.value(read), isStrict) && {
+        path: [],
+        written,
+        read
+      }
+    )
+  }
+  const [before, after] = [written, read].map((value) => itemsOf(value, typeParameters.length))
+  const loss = { path: [], written, read }
+  // Other types can't lose anything on their own, and only simple ones can be compared.
+  if (before === undefined || after === undefined) {
+    return typeParameters.length > 0 || written instanceof Error || equivalenceOf(ast)(written, read) ? undefined : loss
+  }
+  if (before.length !== after.length || before.some(([parameter], i) => parameter !== after[i]![0])) return loss
+  return firstLoss(before.keys(), (i) =>
+    findLoss(typeParameters[before[i]![0]]!, before[i]![1], after[i]![1], isStrict)
+  )
+}
+
+/** The values in one of Effect's containers, each with the index of its type parameter. */
+const itemsOf = (value: unknown, parameters: number): ReadonlyArray<readonly [number, unknown]> | undefined => {
+  if (parameters === 0) return undefined
+  if (Option.isOption(value)) return Option.isSome(value) ? [[0, value.value]] : []
+  if (Result.isResult(value)) return [[Result.isSuccess(value) ? 0 : 1, Result.merge(value)]]
+  if (Exit.isExit(value)) return Exit.isSuccess(value) ? [[0, value.value]] : itemsOf(value.cause, parameters)
+  if (Cause.isCause(value)) return value.reasons.filter(Cause.isFailReason).map(({ error }) => [parameters - 2, error])
+  if (!Predicate.isIterable(value)) return undefined
+  const items = Array.from(value)
+  if (parameters === 1) return items.map((item) => [0, item])
+  return items.every(Array.isArray) ? items.flatMap((entry) => [...entry.slice(0, parameters).entries()]) : undefined
+}
+
+const isPlain = (value: unknown): value is Fields =>
+  Predicate.isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value))
+
+const jsonLoss = (written: unknown, read: unknown): Loss | undefined => {
+  if (Object.is(written, read)) return undefined
+  if (Array.isArray(written) && Array.isArray(read) && written.length === read.length) {
+    return firstLoss(written.keys(), (i) => jsonLoss(written[i], read[i]))
+  }
+  if (isPlain(written) && isPlain(read)) {
+    const names = new Set([...Object.keys(written), ...Object.keys(read)])
+    return firstLoss(names, (name) => jsonLoss(fieldOf(written, name), fieldOf(read, name)))
+  }
+  // Another member of a union may have kept it.
+  const isKept = Predicate.isObject(read) && !isPlain(read) && !isPlain(written) && Equal.equals(written, read)
+  return isKept ? undefined : { path: [], written, read }
+}

@@ -1,0 +1,46 @@
+/**
+ * Finds the values of a collection by their schema numbers, whatever its kind. All other cells, such as counters and
+ * index cells, have the number 0. Reads outside of transactions, so no writer ever waits for it.
+ */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../backend/StoreError.ts"
+import type { Entry } from "../core/commits/Commit.ts"
+import { type Key, successor } from "../core/keys/Key.ts"
+import { encodePart } from "../core/keys/KeyCodec.ts"
+import { schemaNumberOf } from "../core/values/ValueCodec.ts"
+import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
+import { inSmallSteps, type KeySpan } from "../transaction/scan.ts"
+import { keysBelow } from "./SchemaRecords.ts"
+
+/** Most cells of one read. */
+const pageCells = 1024
+
+/** All keys of a collection, without its schemas. */
+export const keysOf = (name: string): KeySpan => keysBelow(encodePart(name))
+
+export const numberOf = ({ cell }: Entry): number => schemaNumberOf(cell.value.bytes)
+
+/** Reads the first cells of a range. `next`: where to go on, if there may be more. */
+export const readPage = (
+  store: StoreKey<any>,
+  { end, start }: KeySpan
+): Effect.Effect<{ readonly entries: ReadonlyArray<Entry>; readonly next: Key | undefined }, StoreError, any> =>
+  inSmallSteps(pageCells, (limit) =>
+    Effect.flatMap(store, ({ engine }: StoreShape) =>
+      Effect.map(engine.backend.read({ keys: [], ranges: [{ start, end, limit: limit() }] }), ({ ranges }) => {
+        const entries = ranges[0]!
+        return { entries, next: entries.length < limit() ? undefined : successor(entries.at(-1)!.key) }
+      })
+    )
+  )
+
+/** Whether a collection has a value of a schema. Reads up to the first one. */
+export const hasValueOf = Effect.fnUntraced(function* (store: StoreKey<any>, name: string, number: number) {
+  const { end, start: first } = keysOf(name)
+  for (let start: Key | undefined = first; start !== undefined;) {
+    const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(store, { start, end })
+    if (page.entries.some((entry) => numberOf(entry) === number)) return true
+    start = page.next
+  }
+  return false
+})

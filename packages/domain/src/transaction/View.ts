@@ -1,0 +1,146 @@
+/**
+ * Keeps a local copy of something read from a store, and updates it when the store changes. The copy is available as a
+ * `SubscriptionRef`.
+ *
+ * Outside a transaction, `View.current` reads the copy from memory. It may be slightly out of date. Inside a
+ * transaction, `view.get` also reads from memory, but the commit validates it. If the copy was out of date, the
+ * transaction runs again and reads from the store.
+ */
+import * as Effect from "effect/Effect"
+import * as Schedule from "effect/Schedule"
+import type * as Scope from "effect/Scope"
+import * as SubscriptionRef from "effect/SubscriptionRef"
+import type { Cell } from "../core/commits/Commit.ts"
+import type { RangeRead } from "../core/commits/Journal.ts"
+import type { Key } from "../core/keys/Key.ts"
+import type { Version } from "../core/commits/Version.ts"
+import type { Attempt } from "./run/Attempt.ts"
+import { deepFreeze } from "../core/values/Sharing.ts"
+import { type QueryResult, runQuery, untilOutdated } from "./run/liveQuery.ts"
+import * as Operation from "./run/Operation.ts"
+import { attemptOf, transact } from "./run/runTransaction.ts"
+import type { StoreKey, StoreShape } from "./engine/StoreKey.ts"
+import { Store } from "./Store.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+
+/** The value of a view and its version. */
+export interface Viewed<A> {
+  readonly value: A
+  /** The version of the store that `value` was read at. */
+  readonly version: Version
+}
+
+/** A view's value and what it was computed from. */
+interface ComputedView<A> extends QueryResult<A> {
+  readonly cells: ReadonlyArray<{ readonly key: Key; readonly cell: Cell | undefined }>
+  readonly ranges: ReadonlyArray<RangeRead>
+  /** When something that was read expires, in milliseconds since 1970. The value must be computed again then. */
+  readonly untilMillis: number
+}
+
+/**
+ * A local copy that follows the store.
+ *
+ * - Errors: those of the effect that it was made of.
+ */
+export interface View<in out A, out R = Store> {
+  /** The latest known value, and all later ones. */
+  readonly ref: SubscriptionRef.SubscriptionRef<Viewed<A>>
+  /**
+   * Returns the value. Inside a transaction the commit validates it. Outside, this is a transaction of its own.
+   *
+   * - Conflicts: writers of what that effect reads.
+   * - Cost: no read if the copy is current. Otherwise, or after a write in the same transaction, it runs that effect.
+   */
+  readonly get: Effect.Effect<A, StoreError, R>
+}
+
+/**
+ * Returns the latest known value from memory, without asking the store.
+ *
+ * - Conflicts: none.
+ * - Cost: no round trip.
+ */
+export const current = <A>(view: View<A, unknown>): Effect.Effect<A> =>
+  Effect.map(SubscriptionRef.get(view.ref), ({ value }) => value)
+
+/** Backoff between reads that fail, for example at a value that only a newer version of the application can read. */
+const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
+
+/**
+ * Makes a view of what `read` returns, such as `View.make(users.entries())`. It is kept current until the scope closes.
+ * Fails with `InvalidInput` if `read` writes. While `read` fails later, the view keeps its last value.
+ *
+ * - Conflicts: none, it only reads.
+ * - Cost: runs `read` now, and again after each change of what it has read.
+ */
+export const make = <A, R, Id = Store>(
+  read: Effect.Effect<A, StoreError, R>,
+  options?: { readonly store?: StoreKey<Id> | undefined }
+): Effect.Effect<View<A, R>, StoreError, R | Id | Scope.Scope> =>
+  Effect.gen(function* () {
+    const store = (options?.store ?? Store) as StoreKey<any>
+    const compute = Effect.map(runQuery(read, store, { label: "View" }), computedOf)
+    let computed = yield* compute
+    const ref = yield* SubscriptionRef.make<Viewed<A>>({ value: computed.value, version: computed.version })
+    const refresh = Effect.flatMap(
+      Effect.suspend(() => Effect.andThen(untilOutdated(computed), compute)),
+      (next) => {
+        computed = next
+        return SubscriptionRef.set(ref, { value: next.value, version: next.version })
+      }
+    )
+    const { engine }: StoreShape = yield* store
+    yield* Effect.forkScoped(
+      // `sandbox`: also after an exception in `read`.
+      Effect.forever(Effect.retry(Effect.sandbox(refresh), { schedule: backoffs, while: () => !engine.isClosing }))
+    )
+    const getFromCopy = Operation.make(store, "View.get", (tx) => {
+      // A view's transaction is always an `Attempt`.
+      const attempt = tx as Attempt
+      return useCopy(attempt, computed) ? { value: computed.value } : undefined
+    })
+    const get = Effect.flatMap(getFromCopy, (found) => (found === undefined ? read : Effect.succeed(found.value)))
+    const getInTransaction = transact(get, store, {})
+    // Inside a transaction, run `read` there if the copy can't be used.
+    return { ref, get: Effect.withFiber((fiber) => (attemptOf(fiber) === undefined ? getInTransaction : get)) }
+  })
+
+const computedOf = <A>({ attempt, value, version }: QueryResult<A>): ComputedView<A> => ({
+  // All readers share it.
+  value: deepFreeze(value),
+  version,
+  attempt,
+  cells: attempt.journal.reads().map(({ base, key }) => ({ key, cell: base })),
+  ranges: attempt.journal.ranges ?? [],
+  untilMillis: attempt.wakeMillis
+})
+
+/**
+ * Adds the reads of the view to the attempt's read set, so that the attempt can use the copy. The attempt must read at
+ * the view's version, or have read nothing yet.
+ *
+ * The attempt reads from the store instead if one of these holds:
+ * - It has written something, or a pending local request has written to what the view covers.
+ * - It is a retry. The copy may have caused the conflict.
+ * - One of its fibers waits for the store.
+ * - It is nested. Then it reads through the outer transaction.
+ * - The store is in memory, where reading is just as fast.
+ *
+ * Returns whether the attempt uses the copy.
+ */
+const useCopy = (attempt: Attempt, computed: ComputedView<unknown>): boolean => {
+  const { engine, journal, transaction } = attempt
+  if (engine.groupCommit === undefined || attempt.parent !== undefined) return false
+  if (transaction.number > 1 || journal.hasWrites || attempt.fetch !== undefined) return false
+  const { speculativeReads } = engine.groupCommit
+  if (attempt.version >= 0 && attempt.version !== computed.version) return false
+  if (attempt.nowMillis() >= computed.untilMillis) return false
+  if (computed.cells.some(({ key }) => speculativeReads.isWritten(key, `${key}\0`))) return false
+  if (computed.ranges.some(({ end, start }) => speculativeReads.isWritten(start, end))) return false
+  if (attempt.snapshot.state === "empty") attempt.snapshot.advance(computed.version, speculativeReads.position)
+  attempt.wakeAt(computed.untilMillis)
+  for (const { cell, key } of computed.cells) journal.addRead(key, cell)
+  for (const range of computed.ranges) journal.addRange(range)
+  return true
+}

@@ -1,0 +1,30 @@
+/**
+ * Keeps processes away from a store that is being restored, or whose restore was killed. Such a store has the cell
+ * `restoreMarker`. A process reads it before it uses a collection or opens a session, and again in each new epoch.
+ */
+import { make as storeError, type StoreError, Unavailable } from "../backend/StoreError.ts"
+import type { Range } from "../core/commits/Commit.ts"
+import { restoreMarker } from "../core/SystemKeys.ts"
+import type { Item, TxView } from "./run/TxView.ts"
+
+export const restoreNotComplete = (): StoreError =>
+  storeError(
+    new Unavailable({
+      message:
+        "The store is being restored from a backup, so it has only a part of its data. Nothing was read or written. " +
+        "Try again when the restore has ended. If it was stopped, run it again"
+    })
+  )
+
+/** Throws `StoreError` (`Unavailable`) unless the store is complete. */
+export const refuseDuringRestore = (tx: TxView): void => {
+  if (tx.get(restoreMarker) !== undefined) throw restoreNotComplete()
+}
+
+/** Like `refuseDuringRestore`, and reads a range in the same round trip. */
+export const readUnlessRestoring = (tx: TxView, range: Range): ReadonlyArray<Item> => {
+  tx.prefetch([restoreMarker], [range])
+  const items = tx.range(range)
+  refuseDuringRestore(tx)
+  return items
+}

@@ -1,0 +1,248 @@
+/** Backups that are corrupt, too large or too slow, and restores that meet each other. `backupLaws.ts` has the rest. */
+import { assert, it } from "@effect/vitest"
+import { Effect, Fiber, Latch, Layer, Schema, Stream } from "effect"
+import { Backend } from "../../src/backend/Backend.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import type { StoreError } from "../../src/backend/StoreError.ts"
+import * as Backup from "../../src/admin/backup/Backup.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
+import * as DQueue from "../../src/collections/queue/DQueue.ts"
+import * as DRef from "../../src/collections/DRef.ts"
+import * as Version from "../../src/core/commits/Version.ts"
+import { Store } from "../../src/transaction/Store.ts"
+import * as Tx from "../../src/transaction/Tx.ts"
+import { withoutSyncMethods } from "../../testing/CollectionSuite.ts"
+import { chooseSeed, Prng } from "../../testing/Prng.ts"
+
+const notes = DMap.make("notes", { key: Schema.Int, value: Schema.String })
+
+const fill = (count: number, text = "note") =>
+  notes.setMany(Array.from({ length: count }, (_, i) => [i, text] as const))
+
+const onNewStore = <A, E>(self: Effect.Effect<A, E, Store>, options?: MemoryBackend.Options) =>
+  Effect.provide(self, Store.layer(MemoryBackend.layer(options)))
+
+const backup = Stream.runCollect(Backup.stream())
+
+const restore = (chunks: ReadonlyArray<Uint8Array>, options?: Backup.RestoreOptions<Store>) =>
+  Backup.restore(Stream.fromIterable(chunks), options)
+
+const reasonOf = <A, R>(self: Effect.Effect<A, StoreError, R>) => Effect.map(Effect.flip(self), ({ reason }) => reason)
+
+/** Returns the version of the store and the bytes of all its cells. */
+const contents = Effect.flatMap(Store, ({ engine }) =>
+  Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff" }] }), ({ ranges, version }) => ({
+    version,
+    cells: ranges[0]!.map(({ cell, key }) => key + Buffer.from(cell.value.bytes).toString("latin1"))
+  }))
+)
+
+it.live("refuses a backup with any byte changed or missing, and leaves the store as it is", () =>
+  Effect.gen(function* () {
+    const frames = yield* onNewStore(Effect.andThen(fill(1), backup))
+    const bytes = Buffer.concat(frames)
+    const long = yield* onNewStore(Effect.andThen(fill(60), backup))
+    const broken = [
+      ...Array.from(bytes, (_, i) => [bytes.subarray(0, i)]),
+      ...Array.from(bytes, (byte, i) => [Uint8Array.from(bytes).fill(byte ^ 0x10, i, i + 1)]),
+      [bytes, Uint8Array.of(0)],
+      long.toSpliced(1, 1),
+      long.toSpliced(1, 2, long[2]!, long[1]!)
+    ]
+    yield* fill(3)
+    const before = yield* contents
+    for (const chunks of broken) {
+      const { message } = yield* reasonOf(restore(chunks, { replace: true }))
+      assert.match(message, /(corrupt|not complete|not a backup|has format|after its end).*Nothing was changed/)
+    }
+    assert.deepStrictEqual(yield* contents, before)
+    const singleBytes = Array.from(bytes, (byte) => Uint8Array.of(byte))
+    assert.strictEqual((yield* restore(singleBytes, { replace: true })).bytes, bytes.length)
+    assert.deepStrictEqual(yield* notes.keys(), [0])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.live("still reads a backup of format 1", () =>
+  Effect.gen(function* () {
+    const recorded =
+      "V0VGVCBCQUNLVVAKAAAAAQAAABT////rAQAAAAMAAAAIa2V5AAAAdmFsdWX/hcZ4rH9Gc7rbtLIzE+nIaypRs1FjDYtBUsKKd5BnxAAAABH////uAj/wAAAAAAAAAAAAAAAAAAB+9w4ie9S5+37cwGkbbJcvjmz4xl1C8oyYGIocMf9bmQ=="
+    const summary = yield* restore([Buffer.from(recorded, "base64")])
+    assert.deepInclude(summary, { version: 1, records: 1 })
+    assert.deepStrictEqual((yield* contents).cells, ["key\0\0\0value"])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.live(
+  "restores into a store with small limits, and refuses a cell that is too large before it changes anything",
+  () =>
+    Effect.gen(function* () {
+      const source = yield* onNewStore(Effect.andThen(fill(200, "x".repeat(500)), Effect.all([backup, contents])))
+      const limits = { requestWrites: 4, requestBytes: 2_000, deleteRangeKeys: 2 }
+      const twice = Effect.all([restore(source[0]), restore(source[0], { replace: true }), contents])
+      assert.deepStrictEqual((yield* onNewStore(twice, { limits }))[2].cells, source[1].cells)
+      for (const limit of ["keyBytes", "valueBytes", "requestBytes"]) {
+        const refused = Effect.all([reasonOf(restore(source[0])), contents])
+        const [reason, left] = yield* onNewStore(refused, { limits: { [limit]: limit === "keyBytes" ? 20 : 400 } })
+        assert.deepInclude(reason, { _tag: "LimitExceeded", limit })
+        assert.deepStrictEqual(left, { version: 0, cells: [] })
+      }
+    })
+)
+
+it.live("leaves the store usable if it can't begin an epoch above the backup", () =>
+  Effect.gen(function* () {
+    const last = yield* onNewStore(backup, { version: Version.make(Version.maxEpoch, 0) })
+    yield* fill(2)
+    assert.deepInclude(yield* reasonOf(restore(last, { replace: true })), { limit: "maxEpoch" })
+    assert.deepStrictEqual(yield* DMap.make("notes", { key: Schema.Int, value: Schema.String }).keys(), [0, 1])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+const seed = chooseSeed()
+
+/** Backs up a store that keeps 4 commits, and calls `write` after each page. The backup must equal a version of it. */
+const checkBackupWhile = (write: Effect.Effect<unknown, StoreError, Store>, count: number) =>
+  Effect.gen(function* () {
+    yield* fill(count)
+    const context = yield* Effect.context<Store>()
+    let last = yield* contents
+    const states = new Map<number, ReadonlyArray<string>>()
+    const onProgress = () => Effect.provide(Effect.orDie(write), context)
+    const recordAfter = Effect.map(contents, (now) => void states.set((last = now).version, now.cells))
+    const chunks = yield* Stream.runCollect(Stream.tap(Backup.stream({ onProgress }), () => recordAfter))
+    const [summary, restored] = yield* onNewStore(Effect.all([restore(chunks), contents]))
+    assert.isAbove(last.version, 100)
+    assert.isTrue(restored.cells.join() === states.get(summary.version)?.join())
+  })
+
+it.live(`ends although the store has forgotten its first version many times over (WEFT_SEED=${seed})`, () => {
+  const random = new Prng(seed)
+  const change = Effect.suspend((): Effect.Effect<unknown, StoreError, Store> => {
+    const key = random.below(2_000)
+    return random.chance(0.4) ? notes.remove(key) : notes.set(key, `${random.below(100)}`)
+  })
+  const write = Effect.replicateEffect(Effect.andThen(change, Effect.sleep(1)), 25)
+  return onNewStore(checkBackupWhile(write, 1_500), { limits: { recentCommits: 4 } })
+})
+
+it.live("ends although more changes come during one page than it keeps in memory", () =>
+  Effect.gen(function* () {
+    yield* fill(40)
+    const large = "x".repeat(2 * 1024 * 1024)
+    const write = Effect.forEach([-1, -2, -3, -4, -5, 20, 50, 51, 52, 53], (key) =>
+      Effect.delay(notes.set(key, large), 1)
+    )
+    const once = yield* Effect.cached(Effect.provideService(Effect.orDie(write), Store, yield* Store))
+    const chunks = yield* Stream.runCollect(Backup.stream({ onProgress: () => Effect.asVoid(once) }))
+    const lengths = Effect.map(notes.entries(), (entries) => entries.map(([key, text]) => [key, text.length]))
+    assert.deepStrictEqual(yield* onNewStore(Effect.andThen(restore(chunks), lengths)), yield* lengths)
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.live("ends although a writer commits a large batch in each round trip of the change stream", () =>
+  Effect.gen(function* () {
+    const backend = MemoryBackend.make({ limits: { recentCommits: 1_500 } })
+    const writer = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))
+    const batch = Effect.provide(Effect.replicateEffect(notes.set(0, "new"), 600, { discard: true }), writer)
+    yield* Effect.provide(fill(100), writer)
+    const remote = Layer.succeed(Backend, {
+      ...backend,
+      read: (request) => Effect.andThen(Effect.sleep(1), backend.read(request)),
+      changes: (request) =>
+        Stream.concat(
+          Stream.drain(Stream.fromEffect(batch)),
+          Stream.mapArrayEffect(backend.changes(request), (some) => Effect.as(Effect.delay(batch, 1), some))
+        )
+    })
+    const chunks = yield* Effect.provide(backup, Store.layer(remote))
+    assert.isAbove((yield* Backup.verify(Stream.fromIterable(chunks))).version, 1_500)
+  })
+)
+
+it.live("fails without its last frame if the store forgets commits, or begins an epoch", () =>
+  Effect.gen(function* () {
+    const queue = DQueue.make("burst", { value: Schema.Int })
+    const burst = Effect.forEach([1, 2, 3, 4, 5, 6, 7, 8], queue.offer, { discard: true })
+    for (const [disturb, why] of [
+      [burst, /recentCommits/],
+      [Backup.raiseEpoch(), /new epoch/]
+    ] as const) {
+      const chunks: Array<Uint8Array> = []
+      const copy = Stream.runForEach(Backup.stream(), (chunk) => {
+        chunks.push(chunk)
+        return disturb
+      })
+      const reason = yield* onNewStore(Effect.andThen(fill(100), reasonOf(copy)), { limits: { recentCommits: 2 } })
+      assert.match(reason.message, why)
+      assert.match((yield* reasonOf(Backup.verify(Stream.fromIterable(chunks)))).message, /not complete/)
+    }
+  })
+)
+
+it.live("of two restores at the same time, the later one wins, and the other one says so", () =>
+  Effect.gen(function* () {
+    const [first, second] = yield* Effect.forEach([100, 3], (count) => onNewStore(Effect.andThen(fill(count), backup)))
+    const other = yield* Effect.cached(Effect.provideService(Effect.orDie(restore(second!)), Store, yield* Store))
+    const onProgress = ({ phase }: Backup.Progress) => (phase === "write" ? Effect.asVoid(other) : Effect.void)
+    assert.match((yield* reasonOf(restore(first!, { onProgress }))).message, /Another restore/)
+    assert.deepStrictEqual(yield* notes.keys(), [0, 1, 2])
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+it.live("does not end if the backup is another one when it is read again", () =>
+  Effect.gen(function* () {
+    const backups = yield* Effect.forEach([2, 3], (count) => onNewStore(Effect.andThen(fill(count), backup)))
+    const { message } = yield* reasonOf(Backup.restore(Stream.suspend(() => Stream.fromIterable(backups.pop()!))))
+    assert.match(message, /not complete.*other bytes/)
+    assert.match((yield* reasonOf(notes.size)).message, /being restored/)
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
+for (const [name, layer] of [
+  ["with", MemoryBackend.layer()],
+  ["without", withoutSyncMethods(MemoryBackend.layer())]
+] as const) {
+  it.live(`a transaction that outlasts a restore does not keep its schema number, ${name} synchronous methods`, () =>
+    Effect.gen(function* () {
+      const older = DRef.make("limit", { value: Schema.String, initial: "" })
+      const options = { value: Schema.Int, initial: -1, migrations: [DRef.migration(Schema.String, Number)] }
+      const newer = DRef.make("limit", options)
+      const chunks = yield* onNewStore(Effect.andThen(older.set("1"), backup))
+      // From the third write on, a process knows its schema number and reads nothing.
+      for (let i = 0; i < 3; i++) yield* newer.set(0)
+      const isRestored = Latch.makeUnsafe()
+      const write = Tx.transact(Effect.andThen(newer.set(2), isRestored.await))
+      const writer = yield* Effect.forkChild(write, { startImmediately: true })
+      yield* restore(chunks, { replace: true })
+      yield* Effect.andThen(isRestored.open, Fiber.join(writer))
+      // The handle that wrote a value would not decode it.
+      assert.strictEqual(yield* DRef.make("limit", options).get, 2)
+    }).pipe(Effect.provide(Store.layer(layer)))
+  )
+}
+
+it.live("a slow reader of changes does not take a value from before a restore for one of the backup's schema", () =>
+  Effect.gen(function* () {
+    const Euros = Schema.Struct({ price: Schema.Int })
+    const value = Schema.Struct({ price: Schema.Int, currency: Schema.optionalKey(Schema.String) })
+    const migrations = [DMap.migration(Euros, ({ price }) => ({ price: 100 * price }))]
+    const cents = () => DMap.make("prices", { key: Schema.Int, value, migrations })
+    const euros = DMap.make("prices", { key: Schema.Int, value: Euros })
+    const chunks = yield* onNewStore(Effect.andThen(euros.set(0, { price: 1 }), backup))
+    for (const [newEpoch, second] of [
+      [Backup.raiseEpoch(), 700],
+      [Effect.asVoid(restore(chunks, { replace: true })), "Unreadable"]
+    ] as const) {
+      const reader = cents()
+      const { version: from } = yield* Tx.versioned(reader.clear)
+      for (const key of [1, 2]) yield* cents().set(key, { price: 700 })
+      const seen = yield* reader.changes({ from }).pipe(
+        Stream.tap((change) => (change._tag === "Added" && change.key === 1 ? newEpoch : Effect.void)),
+        Stream.map((change) => (change._tag === "Added" ? change.value.price : change._tag)),
+        Stream.take(3),
+        Stream.runCollect
+      )
+      assert.deepStrictEqual(seen, [700, second, "Gap"])
+    }
+  }).pipe(Effect.provide(Store.layerMemory))
+)

@@ -1,0 +1,187 @@
+/** What an import refuses, and what it says. */
+import * as Effect from "effect/Effect"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { describe, expect, it } from "vitest"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as Archive from "../../src/admin/archive/Archive.ts"
+import * as Catalog from "../../src/admin/Catalog.ts"
+import { presenceMarker } from "../../src/collections/base/Collection.ts"
+import * as DMap from "../../src/collections/map/DMap.ts"
+import * as DQueue from "../../src/collections/queue/DQueue.ts"
+import { restoreMarker } from "../../src/core/SystemKeys.ts"
+import * as Operation from "../../src/transaction/run/Operation.ts"
+import { Store } from "../../src/transaction/Store.ts"
+import { checkGeneratedExports } from "../../testing/collections/exactExportLaws.ts"
+
+const User = Schema.Struct({ name: Schema.String, age: Schema.optionalKey(Schema.Int) })
+const users = DMap.make("users", { key: Schema.String, value: User })
+const inbox = DQueue.make("inbox", { value: Schema.String })
+const collections = [users, inbox]
+
+const run = <A, E>(self: Effect.Effect<A, E, Store>): Promise<A> =>
+  Effect.runPromise(Effect.provide(self, Store.layer(MemoryBackend.layer())))
+
+const text = Effect.gen(function* () {
+  yield* users.set("ada", { name: "Ada", age: 36 })
+  yield* users.set("bob", { name: "Bob" })
+  yield* inbox.offer("hello")
+  return (yield* Stream.runCollect(Archive.export(collections))).join("")
+})
+
+const load = (content: string, options?: Archive.ImportOptions, into: typeof collections = collections) =>
+  Stream.runCollect(Archive.import(into, Stream.succeed(content), options))
+
+describe("an export", () => {
+  it("can be read", async () => {
+    const lines = (await run(text)).split("\n")
+    expect(JSON.parse(lines[0]!)).toMatchObject({ weft: 1, collections: [{ name: "inbox" }, { name: "users" }] })
+    expect(lines.slice(1)).toEqual([
+      '{"collection":"inbox"}',
+      '{"value":"hello"}',
+      '{"collection":"users"}',
+      '{"key":"ada","value":{"age":36,"name":"Ada"}}',
+      '{"key":"bob","value":{"name":"Bob"}}',
+      '{"end":true}',
+      ""
+    ])
+  })
+
+  it("fails while the store is being restored", async () => {
+    const restoring = Operation.make(Store, "restore", (tx) => tx.set(restoreMarker, presenceMarker))
+    const error = await run(
+      Effect.andThen(Effect.andThen(text, restoring), Effect.flip(Stream.runHead(Archive.export(collections))))
+    )
+    expect(error.message).toContain("is being restored")
+  })
+
+  it("can be changed", async () => {
+    const changed = (await run(text)).replace('{"key":"bob"', '{"key":"eve","value":{"name":"Eve"}}\n\n{"key":"bob"')
+    const seen = await run(Effect.andThen(load(changed), Effect.all([users.keys(), users.size])))
+    expect(seen).toEqual([["ada", "bob", "eve"], 3])
+  })
+})
+
+describe("an import refuses", () => {
+  const wrong: ReadonlyArray<readonly [string, (text: string) => string, number, string]> = [
+    ["an empty text", () => "", 0, "incomplete. Nothing was imported"],
+    ["a text without its last line", (all) => all.replace('{"end":true}\n', ""), 6, "Lines 1 to 6 are imported"],
+    ["a text that was cut within a line", (all) => all.slice(0, -20), 6, "is no JSON"],
+    ["a value of another type", (all) => all.replace('"Ada"', "5"), 5, "does not fit its Schema"],
+    ["a field that its Schema does not have", (all) => all.replace('"age":36', '"aeg":36'), 5, "aeg"],
+    ["a misspelt option", (all) => all.replace('{"value":"hello"', '{"dueMilis":5,"value":"hello"'), 3, "dueMilis"],
+    ["a line of no collection", (all) => all.replace('{"collection":"inbox"}\n', ""), 2, "belongs to no collection"],
+    ["an unknown collection", (all) => all.replace('{"collection":"users"}', '{"collection":"x"}'), 4, "does not name"],
+    ["another format", (all) => all.replace('"weft":1', '"weft":2'), 1, "is not the first line of an export"],
+    ["another kind", (all) => all.replace('"kind":"DQueue"', '"kind":"DList"'), 1, "has a DList"],
+    ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1, "nick"],
+    ["a key of another type", (all) => all.replace('"key":"bob"', '"key":7'), 6, "has a key that does not fit"],
+    ["an unknown schema", (all) => all.replace('"key":"bob"', '"schema":2,"key":"bob"'), 6, "names a schema"],
+    ["something behind the end", (all) => `${all}{}`, 8, "is behind the last line"],
+    ["a key that is too long", (all) => all.replace('"key":"bob"', `"key":"${"\\u0001".repeat(5000)}"`), 6, "key"]
+  ]
+  for (const [name, change, line, message] of wrong) {
+    it(name, async () => {
+      const content = change(await run(text))
+      const error = await run(Effect.flip(load(content)))
+      expect(error.message).toContain(message)
+      if (error._tag === "ImportError") expect(error.line).toBe(line)
+    })
+  }
+
+  it("collections that are not empty, unless it replaces them", async () => {
+    const content = await run(text)
+    const [error, keys] = await run(
+      Effect.gen(function* () {
+        yield* users.set("eve", { name: "Eve" })
+        const refused = yield* Effect.flip(load(content))
+        const progress = yield* load(content, { replace: true })
+        expect(progress.at(-1)).toEqual({ line: 7, collection: "users" })
+        return [refused.message, yield* users.keys()] as const
+      })
+    )
+    expect(error).toContain('"users" is not empty')
+    expect(keys).toEqual(["ada", "bob"])
+  })
+
+  it("a queue whose items are all delayed", async () => {
+    const content = await run(text)
+    const error = await run(Effect.andThen(inbox.offer("later", { delay: "1 hour" }), Effect.flip(load(content))))
+    expect(error.message).toContain('"inbox" is not empty')
+  })
+
+  it("keys of another type, although there is a migration of the values, and removes nothing", async () => {
+    const content = await run(text)
+    const migrations = [DMap.migration(User, ({ name }) => name)]
+    const names = DMap.make("users", { key: Schema.Int, value: Schema.String, migrations })
+    const [error, left] = await run(
+      Effect.gen(function* () {
+        yield* names.set(1, "eve")
+        const into = Archive.import([names, inbox], Stream.succeed(content), { replace: true })
+        return [yield* Effect.flip(Stream.runDrain(into)), yield* names.values()] as const
+      })
+    )
+    expect(error.message).toContain('has another Schema for "users"')
+    expect(left).toEqual(["eve"])
+  })
+
+  it("a wrong line in a dry run, which changes nothing", async () => {
+    const content = await run(text)
+    const [error, keys] = await run(
+      Effect.gen(function* () {
+        yield* users.set("eve", { name: "Eve" })
+        const options = { replace: true, dryRun: true }
+        yield* load(content, options)
+        return [yield* Effect.flip(load(content.replace('"Bob"', "5"), options)), yield* users.keys()] as const
+      })
+    )
+    expect(error.message).toMatch(/^Line 6 does not fit.*Nothing was imported$/s)
+    expect(keys).toEqual(["eve"])
+  })
+
+  it("a value that fails a check of the program's own", async () => {
+    const even = DMap.make("even", {
+      key: Schema.String,
+      value: Schema.Int.check(Schema.makeFilter((n) => n % 2 === 0))
+    })
+    const lines = await run(Effect.andThen(even.set("a", 42), Stream.runCollect(Archive.export([even]))))
+    const changed = Stream.succeed(lines.join("").replace('"value":42', '"value":43'))
+    expect(await run(Effect.flip(Stream.runDrain(Archive.import([even], changed))))).toMatchObject({ line: 3 })
+  })
+
+  it("a store that has another kind of collection under the name", async () => {
+    const content = await run(text)
+    const other = DQueue.make("users", { value: Schema.Int })
+    const error = await run(Effect.andThen(other.offer(1), Effect.flip(load(content, { replace: true }))))
+    expect(error.message).toContain("is a DQueue in the store")
+  })
+
+  it("a collection that was not given", async () => {
+    const content = await run(text)
+    expect((await run(Effect.flip(load(content, {}, [inbox] as never)))).message).toContain("which you have not given")
+  })
+})
+
+it("an import keeps values of an old Schema for the migrations of the collection", async () => {
+  const content = await run(text)
+  const Person = Schema.Struct({ first: Schema.String })
+  const people = DMap.make("users", {
+    key: Schema.String,
+    value: Person,
+    migrations: [DMap.migration(User, ({ name }) => ({ first: name }))]
+  })
+  const values = await run(
+    Effect.andThen(Stream.runDrain(Archive.import([people, inbox], Stream.succeed(content))), people.values())
+  )
+  expect(values).toEqual([{ first: "Ada" }, { first: "Bob" }])
+
+  // The command line must not write under the old Schema, although that now has the highest number.
+  const replace = Stream.runDrain(Archive.import([people, inbox], Stream.succeed(content), { replace: true }))
+  const imported = Effect.andThen(people.set("eve", { first: "Eve" }), replace)
+  const [, entry] = await run(Effect.andThen(imported, Catalog.list))
+  expect(Schema.is(entry!.value!)({ first: "Eve" })).toBe(true)
+})
+
+it("values of many generated Schemas come back the same", { timeout: 3_600_000 }, () =>
+  run(checkGeneratedExports(process.env["WEFT_SCALE"] === "full" ? 1_000 : 10))
+)

@@ -1,0 +1,235 @@
+/**
+ * Collections opened without the program that made them: the values of each kind, those of earlier Schemas, and what
+ * cannot be read or should not be written.
+ */
+import { assert, describe, it } from "@effect/vitest"
+import * as DateTime from "effect/DateTime"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import * as Archive from "../../src/admin/archive/Archive.ts"
+import * as Catalog from "../../src/admin/Catalog.ts"
+import { encode } from "../../src/core/keys/KeyCodec.ts"
+import { Value } from "../../src/core/values/Value.ts"
+import { codecBytes, encodeString } from "../../src/core/values/ValueCodec.ts"
+import {
+  DBytes,
+  DCounter,
+  DDoc,
+  DJobs,
+  DList,
+  DMap,
+  DPriorityQueue,
+  DQueue,
+  DRef,
+  DSet,
+  DStruct,
+  DTopic,
+  Store
+} from "../../src/index.ts"
+
+const Place = Schema.Struct({ city: Schema.String, floor: Schema.optionalKey(Schema.Int) })
+
+const cellar = {
+  people: DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Place }),
+  tags: DSet.make("tags", { value: Schema.String }),
+  visits: DCounter.make("visits"),
+  title: DRef.make("title", { value: Schema.String, initial: "none" }),
+  profile: DStruct.make("profile", {
+    fields: { name: Schema.String, home: Place },
+    initial: { name: "", home: { city: "" } }
+  }),
+  inbox: DQueue.make("inbox", { value: Place }),
+  urgent: DPriorityQueue.make("urgent", { value: Schema.String }),
+  log: DList.make("log", { value: Schema.Boolean }),
+  news: DTopic.make("news", { value: Schema.String }),
+  settings: DDoc.make("settings", { value: Schema.Struct({ mail: Place }), initial: { mail: { city: "Ulm" } } }),
+  photo: DBytes.make("photo"),
+  mails: DJobs.make("mails", { value: Schema.String })
+}
+
+const fill = Effect.gen(function* () {
+  yield* cellar.people.set(["ada", 1], { city: "London", floor: 2 })
+  yield* cellar.tags.add("new")
+  yield* cellar.visits.add(3)
+  yield* cellar.title.set("Hello")
+  yield* cellar.profile.setField("home", { city: "Rome" })
+  yield* cellar.inbox.offer({ city: "Oslo" })
+  yield* cellar.urgent.offer("now", { priority: 1 })
+  yield* cellar.log.append(true)
+  yield* cellar.news.publish("first")
+  yield* cellar.settings.set({ mail: { city: "Bonn" } })
+  yield* cellar.photo.append(Uint8Array.of(1, 2))
+  yield* cellar.mails.add("send", { id: "a" })
+})
+
+const find = (name: string) =>
+  Effect.map(Catalog.list, (entries) => {
+    const entry = entries.find((each) => each.name === name)
+    if (entry === undefined || entry.kind === "unreadable") return assert.fail(`no readable ${name}`)
+    return entry
+  })
+
+const run = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provide(self, Store.layerMemory)
+
+describe("Catalog", () => {
+  it.effect("opens each kind, and its export equals that of the program", () =>
+    Effect.gen(function* () {
+      yield* fill
+      const entries = yield* Catalog.list
+      const handles = entries.flatMap((entry) => (entry.kind === "unreadable" ? [] : [entry.handle]))
+      assert.strictEqual(handles.length, Object.keys(cellar).length)
+      const lines = yield* Stream.runCollect(Archive.export(handles))
+      assert.deepStrictEqual(lines, yield* Stream.runCollect(Archive.export(Object.values(cellar))))
+      const imported = Catalog.ofExport(lines[0]!)
+      const again = Effect.andThen(
+        Stream.runDrain(Archive.import(imported, Stream.fromArray(lines))),
+        Stream.runCollect(Archive.export(Object.values(cellar)))
+      )
+      assert.deepStrictEqual(yield* Effect.provide(again, Store.layer(MemoryBackend.layer())), lines)
+      assert.deepStrictEqual(
+        entries.flatMap((entry) => (entry.kind !== "unreadable" && entry.readOnly !== undefined ? [entry.name] : [])),
+        []
+      )
+    }).pipe(run)
+  )
+
+  it.effect("writes what the program reads, under its own schema", () =>
+    Effect.gen(function* () {
+      yield* fill
+      const people = yield* find("people")
+      assert.isTrue(people.kind === "DMap")
+      if (people.kind === "DMap") yield* people.handle.set(["bob", 2], { city: "Paris" })
+      assert.deepStrictEqual(yield* cellar.people.get(["bob", 2]), Option.some({ city: "Paris" }))
+      const failure =
+        people.kind === "DMap" ? yield* Effect.flip(people.handle.set(["bob", 2], { city: 7 })) : undefined
+      assert.strictEqual(failure?.reason._tag, "InvalidInput")
+      // Another schema would have got a number of its own.
+      assert.strictEqual((yield* Catalog.list).length, Object.keys(cellar).length)
+      const again = DMap.make("people", { key: Schema.Tuple([Schema.String, Schema.Int]), value: Place })
+      assert.strictEqual((yield* again.keys()).length, 2)
+    }).pipe(run)
+  )
+
+  it.effect("reads values of earlier Schemas, and refuses what it cannot check", () =>
+    Effect.gen(function* () {
+      const old = DMap.make("dates", { key: Schema.String, value: Schema.Number })
+      yield* old.set("old", 5)
+      const dates = DMap.make("dates", {
+        key: Schema.String,
+        value: Schema.DateTimeUtcFromMillis,
+        migrations: [DMap.migration(Schema.Number, (millis) => DateTime.makeUnsafe(millis))]
+      })
+      yield* dates.set("new", DateTime.makeUnsafe(7))
+      const entry = yield* find("dates")
+      const values = entry.kind === "DMap" ? yield* entry.handle.entries() : []
+      assert.deepStrictEqual(values, [
+        ["new", 7],
+        ["old", 5]
+      ])
+      const texts = DMap.make("texts", { key: Schema.String, value: Schema.FiniteFromString })
+      yield* texts.set("a", 1)
+      assert.isDefined((yield* find("texts")).readOnly)
+    }).pipe(run)
+  )
+
+  it.effect("writes times, and refuses numbers that are none", () =>
+    Effect.gen(function* () {
+      const auctions = DMap.make("auctions", {
+        key: Schema.DateTimeUtcFromMillis,
+        value: Schema.Struct({ closes: Schema.DateTimeUtcFromMillis, opened: Schema.optional(Schema.DateFromMillis) })
+      })
+      const time = DateTime.makeUnsafe(7)
+      yield* auctions.set(time, { closes: time })
+      const entry = yield* find("auctions")
+      assert.isUndefined(entry.readOnly)
+      if (entry.kind !== "DMap") return assert.fail()
+      yield* entry.handle.set(7, { closes: 9, opened: 8 })
+      assert.deepStrictEqual(yield* auctions.values(), [{ closes: DateTime.makeUnsafe(9), opened: new Date(8) }])
+      const failure = yield* Effect.flip(entry.handle.set(7, { closes: 8_640_000_000_000_001 }))
+      assert.strictEqual(failure.reason._tag, "InvalidInput")
+    }).pipe(run)
+  )
+
+  it.effect("offers without a capacity, and the program counts the item", () =>
+    Effect.gen(function* () {
+      const bounded = DQueue.make("bounded", { value: Schema.String, capacity: 2 })
+      yield* bounded.offer("a")
+      const entry = yield* find("bounded")
+      assert.isTrue(entry.kind === "DQueue" && (yield* entry.handle.offer("b")))
+      assert.isTrue(yield* bounded.isFull)
+    }).pipe(run)
+  )
+
+  it.effect("opens a collection whose value is a symbol, and all others beside it", () =>
+    Effect.gen(function* () {
+      const symbol = Symbol.for("weft")
+      yield* DRef.make("symbol", { value: Schema.UniqueSymbol(symbol), initial: symbol }).set(symbol)
+      const entry = yield* find("symbol")
+      assert.strictEqual(entry.kind === "DRef" ? yield* entry.handle.get : undefined, symbol)
+    }).pipe(run)
+  )
+
+  it.effect("has a topic from its first subscription on, and bytes from their first length on", () =>
+    Effect.gen(function* () {
+      yield* cellar.news.subscribe("reader")
+      yield* cellar.photo.resize(3)
+      const names = Effect.map(Catalog.list, (entries) => entries.map(({ name }) => name))
+      assert.deepStrictEqual(yield* names, ["news", "photo"])
+      const written = [cellar.news, cellar.photo]
+      const lines = yield* Stream.runCollect(Archive.export(written))
+      const importAll = Stream.runDrain(Archive.import(written, Stream.fromArray(lines)))
+      const other = Store.layer(MemoryBackend.layer())
+      assert.deepStrictEqual(yield* Effect.provide(Effect.andThen(importAll, names), other), ["news", "photo"])
+    }).pipe(run)
+  )
+
+  it.effect("names a collection whose type only its program knows", () =>
+    Effect.gen(function* () {
+      const own = DRef.make("own", {
+        value: Schema.declare(Schema.is(Schema.Int), { identifier: "Own", toCodecJson: () => undefined }),
+        initial: 0
+      })
+      yield* own.set(1)
+      const [entry] = yield* Catalog.list
+      assert.deepStrictEqual(entry, {
+        kind: "unreadable",
+        storedKind: "DRef",
+        name: "own",
+        reason: "the type Own is not one of Effect's own",
+        value: undefined
+      })
+    }).pipe(run)
+  )
+
+  it.effect("lists a collection with a corrupted schema, and all others beside it", () =>
+    Effect.gen(function* () {
+      yield* cellar.visits.add(3)
+      const { engine } = yield* Store
+      const write = (name: string, text: string) => ({
+        _tag: "Set" as const,
+        key: encode([null, "schema", name, 1]),
+        value: new Value(encodeString(text, 0, codecBytes.json))
+      })
+      const key = encode([null, "schema", "broken"])
+      const writes = [
+        write("nothing", ""),
+        write("null", "null"),
+        write("number", '{ "kind": 5 }'),
+        { ...write("value", ""), value: new Value(Uint8Array.of(200)) },
+        { ...write("key", ""), key: `${key}\xff` },
+        { ...write("key", ""), key: key.slice(0, -1) }
+      ]
+      const { version } = yield* engine.backend.read({ keys: [], ranges: [] })
+      const id = { session: "raw", sequence: 1 }
+      yield* engine.backend.commit([
+        { id, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes }
+      ])
+      const found = (yield* Catalog.list).map(({ kind, name }) => [name, kind])
+      const corrupted = ["nothing", "null", "number", "value"].map((name) => [name, "unreadable"])
+      assert.deepStrictEqual(found, [...corrupted, ["visits", "DCounter"]])
+    }).pipe(run)
+  )
+})

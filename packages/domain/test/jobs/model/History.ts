@@ -1,0 +1,275 @@
+/** Plays one random history of two job queues against `Reference`: a caller, and workers that are killed and interrupted. */
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
+import * as Schedule from "effect/Schedule"
+import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
+import { DJobs, DMap, type Store, Tx } from "../../../src/index.ts"
+import type { StoreError } from "../../../src/backend/StoreError.ts"
+import { Prng } from "../../../testing/Prng.ts"
+import { makeProcesses, type Process } from "./processes.ts"
+import { backoffMillis, concurrencyOf, type Entry, type Planned, Reference, type Script } from "./Reference.ts"
+
+const scripts: ReadonlyArray<Script> = ["succeeds", "succeeds", "succeeds", "flaky", "postpones", "hangs", "fails"]
+const timeoutMillis = 80
+/** A job backs off for seconds after its second crash, and for minutes after its fourth. */
+const maxKills = 2
+
+const recorded = DMap.make("recorded", { key: Schema.Int, value: Schema.Int })
+
+const timesRecorded = (n: number) =>
+  Effect.map(
+    recorded.get(n),
+    Option.getOrElse(() => 0)
+  )
+
+const record = Tx.fn("record")(function* (n: number, run: DJobs.Run<number>) {
+  yield* recorded.set(n, (yield* timesRecorded(n)) + 1)
+  yield* run.complete(n)
+})
+
+/** With conflicts, `record` can take so long that the time limit of its job ends it. */
+const noteTimeout = (job: Entry, startMillis: number) =>
+  Effect.map(Clock.currentTimeMillis, (now) => {
+    job.wasTooSlow ||= job.script === "hangs" && now - startMillis >= timeoutMillis
+  })
+
+interface Worker {
+  readonly process: Process
+  readonly fiber: Fiber.Fiber<unknown, unknown>
+  /** Ends the runs of its handlers in the reference. */
+  readonly runs: Set<() => void>
+}
+
+export class History {
+  readonly log: Array<string> = []
+  readonly reference: Reference
+  readonly #random: Prng
+  readonly #queues: ReadonlyArray<DJobs.DJobs<number, number>>
+  readonly #processes = makeProcesses()
+  readonly #workers: Array<Worker> = []
+  #kills = 0
+
+  constructor(seed: number) {
+    const random = (this.#random = new Prng(seed))
+    const limits = [0, 1].map(() => ({
+      maxActive: random.pick([1, 2, Infinity, Infinity, Infinity]),
+      rateMillis: random.chance(0.1) ? 100 : 0
+    }))
+    this.reference = new Reference(limits)
+    this.log.push(JSON.stringify(limits))
+    this.#queues = limits.map(({ maxActive, rateMillis }, i) =>
+      DJobs.make(`q${i}`, {
+        value: Schema.Int,
+        result: Schema.Int,
+        retry: Schedule.upTo(Schedule.spaced(backoffMillis), { times: 1 }),
+        maxActive: maxActive === Infinity ? undefined : maxActive,
+        rateLimit: rateMillis === 0 ? undefined : { max: 2, per: rateMillis }
+      })
+    )
+  }
+
+  readonly play = Effect.gen({ self: this }, function* () {
+    const caller = yield* this.#processes.open
+    yield* Effect.replicateEffect(this.#startWorker(), this.#random.between(1, 2))
+    for (let steps = this.#random.between(6, 16); steps > 0; steps--) {
+      yield* caller.run(this.#step())
+      yield* Effect.sleep(this.#random.pick([0, 0, 2, 5, 20]))
+    }
+    yield* caller.run(Effect.andThen(this.#finish(), this.#checkEnds()))
+  }).pipe(Effect.ensuring(Effect.suspend(() => this.#processes.revive)), Effect.scoped)
+
+  #note(text: string): Effect.Effect<number> {
+    return Effect.tap(Clock.currentTimeMillis, (now) => Effect.sync(() => this.log.push(`${now % 100_000} ${text}`)))
+  }
+
+  // The caller ---------------------------------------------------------------------------------------------------------
+
+  #step(): Effect.Effect<unknown, StoreError, Store | Scope.Scope> {
+    const random = this.#random
+    const own = this.reference.jobs.filter(({ sharesId }) => !sharesId)
+    const draw = own.length === 0 ? 0 : random.below(100)
+    if (draw < 50) return this.#add(own)
+    if (draw < 62) return this.#addWithSharedId()
+    if (draw < 76) return this.#stop(random.pick(own), random.chance(0.5) ? "cancel" : "remove")
+    if (draw < 81) return this.#retry(random.pick(own))
+    if (draw < 89) return this.#togglePause(random.below(2))
+    return this.#replaceWorker(this.#kills < maxKills && random.chance(0.5))
+  }
+
+  #plan(rest: Pick<Planned, "children" | "needsChildren" | "sharesId">) {
+    const random = this.#random
+    const n = this.reference.jobs.length
+    const [group, delay] = [random.pick([undefined, "a", "a", "b", "pair"]), random.pick([0, 0, 0, 15, 60])]
+    const script = rest.sharesId ? "succeeds" : random.pick(scripts)
+    const id = rest.sharesId ? "shared" : `j${n}`
+    const planned = { ...rest, n, queue: rest.sharesId ? 0 : random.below(2), id, script, group, isDelayed: delay > 0 }
+    const options: DJobs.AddOptions = {
+      id,
+      delay,
+      priority: random.below(2),
+      group: group === undefined ? undefined : { key: group, concurrency: concurrencyOf(group) },
+      timeout: script === "hangs" ? timeoutMillis : undefined,
+      children: rest.children.map((child) => this.#queues[child.queue]!.ref(child.id)),
+      onChildFailure: rest.needsChildren ? "wait" : "continue"
+    }
+    return { planned, options, delay }
+  }
+
+  #add(others: ReadonlyArray<Entry>) {
+    return Effect.gen({ self: this }, function* () {
+      const random = this.#random
+      const candidates = random.shuffle(others.filter(({ mayBeStopped }) => !mayBeStopped))
+      const children = random.chance(0.3) ? candidates.slice(0, random.between(1, 3)) : []
+      const { delay, options, planned } = this.#plan({ children, needsChildren: random.chance(0.7), sharesId: false })
+      const now = yield* this.#note(`add ${planned.script} to q${planned.queue} ${JSON.stringify(options)}`)
+      this.reference.add(planned, now + delay)
+      yield* this.#queues[planned.queue]!.add(planned.n, options)
+    })
+  }
+
+  #addWithSharedId() {
+    return Effect.gen({ self: this }, function* () {
+      const { delay, options, planned } = this.#plan({ children: [], needsChildren: true, sharesId: true })
+      const onDuplicate = this.#random.pick(["keep", "replace", "debounce"] as const)
+      const before = this.reference.jobs.filter(({ sharesId }) => sharesId)
+      const now = yield* this.#note(`submit ${planned.n}, ${onDuplicate} ${JSON.stringify(options)}`)
+      // A job that is replaced keeps its time.
+      const job = this.reference.add(planned, onDuplicate === "replace" ? 0 : now + delay)
+      const { outcome } = yield* this.#queues[0]!.submit(planned.n, { ...options, onDuplicate })
+      const after = yield* this.#note(outcome)
+      if (outcome === "kept") job.droppedAt = Number.NEGATIVE_INFINITY
+      else if (outcome !== "next") for (const other of before) other.droppedAt ??= after
+    })
+  }
+
+  #stop(job: Entry, how: "cancel" | "remove") {
+    return Effect.gen({ self: this }, function* () {
+      job.mayBeStopped = true
+      yield* this.#note(`${how} ${job.id}`)
+      if (yield* this.#queues[job.queue]![how](job.id)) job.stoppedAt ??= yield* this.#note("stopped")
+    })
+  }
+
+  /** Retries a job that has failed permanently. It will do so again. */
+  #retry(job: Entry) {
+    const jobs = this.#queues[job.queue]!
+    const retry = Effect.gen({ self: this }, function* () {
+      if (Option.getOrUndefined(yield* jobs.get(job.id))?.state !== "dead" || job.failures < 2) return
+      Object.assign(job, { wasRetried: true, notBefore: 0 })
+      yield* this.#note(`retry ${job.id}`)
+      yield* jobs.retry(job.id)
+    })
+    return job.script === "fails" ? retry : Effect.void
+  }
+
+  #togglePause(queue: number) {
+    return Effect.gen({ self: this }, function* () {
+      const { pausedAt } = this.reference
+      const isPaused = pausedAt[queue] !== undefined
+      pausedAt[queue] = undefined
+      yield* this.#note(`${isPaused ? "resume" : "pause"} q${queue}`)
+      yield* this.#queues[queue]![isPaused ? "resume" : "pause"]
+      if (!isPaused) pausedAt[queue] = yield* Clock.currentTimeMillis
+    })
+  }
+
+  // Workers ------------------------------------------------------------------------------------------------------------
+
+  #startWorker() {
+    return Effect.gen({ self: this }, function* () {
+      const process = yield* this.#processes.open
+      const runs = new Set<() => void>()
+      const options = { concurrency: this.#random.between(1, 3), grace: this.#random.pick([0, 10]) }
+      const work = this.#queues.map((jobs) => jobs.worker((n, run) => this.#handle({ process, runs }, n, run), options))
+      const fiber = yield* Effect.forkScoped(process.run(Effect.all(work, { concurrency: 2 })))
+      this.#workers.push({ process, fiber, runs })
+    })
+  }
+
+  #replaceWorker(isKill: boolean) {
+    return Effect.gen({ self: this }, function* () {
+      const { fiber, process, runs } = this.#workers.splice(this.#random.below(this.#workers.length), 1)[0]!
+      yield* this.#note(isKill ? "kill a worker" : "interrupt a worker")
+      if (isKill) {
+        this.#kills++
+        process.state.isKilled = true
+        for (const end of runs) end()
+      } else yield* Effect.forkScoped(Fiber.interrupt(fiber))
+      yield* this.#startWorker()
+    })
+  }
+
+  #handle({ process, runs }: Omit<Worker, "fiber">, n: number, run: DJobs.Run<number>) {
+    const job = this.reference.jobs[n]!
+    const end = () => void (runs.delete(end) && job.running--)
+    const unlessKilled = Effect.suspend(() => (process.state.isKilled ? Effect.never : Effect.void))
+    return Effect.gen({ self: this }, function* () {
+      yield* unlessKilled
+      const startMillis = yield* this.#note(`start ${job.id} (${n})`)
+      this.reference.start(job, startMillis)
+      runs.add(end)
+      const script = job.starts === 1 || job.script === "fails" ? job.script : "succeeds"
+      yield* Effect.sleep(script === "hangs" ? 60_000 : this.#random.pick([0, 3, 10, 30]))
+      yield* unlessKilled
+      if (script === "postpones") return yield* Effect.as(this.#postpone(job, run), -1)
+      if (script !== "succeeds") return yield* Effect.suspend(() => (job.failures++, Effect.fail("no")))
+      const children = yield* Effect.forEach(job.children.length > 0 ? this.#queues : [], (jobs) =>
+        jobs.childrenOf(run)
+      )
+      for (const { id, result, state } of children.flat())
+        this.reference.require(
+          state === "completed" ? `j${Option.getOrThrow(result)}` === id : state !== "pending",
+          job,
+          `got no result of ${id}`
+        )
+      job.hasSucceeded = true
+      // The others are completed by their worker, together with its next take.
+      if (n % 2 === 0) yield* Effect.onInterrupt(record(n, run), () => noteTimeout(job, startMillis))
+      return n
+    }).pipe(Effect.onExit(() => Effect.map(this.#note(`end ${job.id}`), end)))
+  }
+
+  #postpone(job: Entry, run: DJobs.Run<number>) {
+    return Effect.gen(function* () {
+      const now = yield* Clock.currentTimeMillis
+      yield* run.postpone(backoffMillis)
+      job.notBefore = now + backoffMillis
+    })
+  }
+
+  // The end ------------------------------------------------------------------------------------------------------------
+
+  /** Lets the workers do all that they can. */
+  #finish() {
+    const counts = Tx.transact(Effect.forEach(this.#queues, (jobs) => jobs.counts))
+    return Effect.gen({ self: this }, function* () {
+      for (const queue of [0, 1]) if (this.reference.pausedAt[queue] !== undefined) yield* this.#togglePause(queue)
+      for (let millis = 50; millis < 60_000; millis *= 1.5) {
+        yield* Effect.sleep(millis)
+        if ((yield* counts).every(({ active, delayed, waiting }) => active + delayed + waiting === 0)) return
+      }
+      this.reference.faults.push(`the jobs never end: ${JSON.stringify(yield* counts)}`)
+    })
+  }
+
+  #checkEnds() {
+    const { reference } = this
+    const read = ({ id, queue }: Entry) => Effect.map(this.#queues[queue]!.get(id), Option.getOrUndefined)
+    const queues = this.#queues
+    const check = Effect.fnUntraced(function* (job: Entry) {
+      const stored = yield* read(job)
+      const seen = (yield* Effect.forEach(queues, (jobs) =>
+        jobs.childrenOf({ queue: `q${job.queue}`, id: job.id })
+      )).flat()
+      reference.checkEnd(job, stored?.state, job.n % 2 === 0 ? yield* timesRecorded(job.n) : undefined, seen)
+      for (const child of stored === undefined ? [] : job.children)
+        reference.checkChild(job, child, seen.find(({ id }) => id === child.id)!.state, (yield* read(child))?.state)
+    })
+    const newest = reference.jobs.findLast(({ droppedAt, sharesId }) => sharesId && droppedAt === undefined)
+    const jobs = reference.jobs.filter((job) => !job.sharesId || job === newest)
+    return Effect.forEach(jobs, check, { concurrency: "unbounded" })
+  }
+}

@@ -1,0 +1,162 @@
+/**
+ * A plain account of the jobs of one history: what the caller has asked for, and what handlers have done. It knows nothing
+ * of cells or slots. At each start of a handler it checks that the job may start.
+ */
+import type { Child, State } from "../../../src/jobs/DJobs.ts"
+
+/** How the handler of a job behaves. `flaky`, `postpones` and `hangs` (beyond its time limit) succeed from the second run on. */
+export type Script = "succeeds" | "flaky" | "postpones" | "hangs" | "fails"
+
+/** The time from a commit to what follows from it in another process, with a few conflicts. In milliseconds. */
+const slackMillis = 40
+
+/** The time between two attempts, and by which a handler postpones its job. In milliseconds. */
+export const backoffMillis = 25
+
+export interface Planned {
+  /** Its value, which no other job has. */
+  readonly n: number
+  readonly queue: number
+  readonly id: string
+  readonly script: Script
+  readonly group: string | undefined
+  readonly isDelayed: boolean
+  readonly children: ReadonlyArray<Entry>
+  readonly needsChildren: boolean
+  /** Whether other values are added with its id. */
+  readonly sharesId: boolean
+}
+
+export interface Entry extends Planned {
+  notBefore: number
+  starts: number
+  running: number
+  failures: number
+  hasSucceeded: boolean
+  /** Whether its time limit has ended a run that was about to complete it. */
+  wasTooSlow?: boolean
+  /** Whether `retry` may have put it behind later jobs of its group. */
+  wasRetried: boolean
+  /** Whether a cancel or a removal was sent, and when one has returned `true`. */
+  mayBeStopped: boolean
+  stoppedAt: number | undefined
+  /** When its value was dropped for another one. */
+  droppedAt: number | undefined
+}
+
+export interface Limits {
+  readonly maxActive: number
+  /** At most two starts within this time. 0: no limit. */
+  readonly rateMillis: number
+}
+
+export const concurrencyOf = (group: string): number => (group === "pair" ? 2 : 1)
+
+export class Reference {
+  readonly jobs: Array<Entry> = []
+  readonly faults: Array<string> = []
+  /** For each queue: since when it is paused, and when its handlers have started. */
+  readonly pausedAt: Array<number | undefined> = []
+  readonly #starts: ReadonlyArray<Array<number>> = [[], []]
+  readonly #limits: ReadonlyArray<Limits>
+
+  constructor(limits: ReadonlyArray<Limits>) {
+    this.#limits = limits
+  }
+
+  add(planned: Planned, notBefore: number): Entry {
+    const unset = { stoppedAt: undefined, droppedAt: undefined, mayBeStopped: false, wasRetried: false }
+    const job = { ...planned, ...unset, notBefore, starts: 0, running: 0, failures: 0, hasSucceeded: false }
+    this.jobs.push(job)
+    return job
+  }
+
+  require(condition: boolean, { id, n }: Entry, fault: string): void {
+    if (!condition) this.faults.push(`${id} (value ${n}) ${fault}`)
+  }
+
+  start(job: Entry, now: number): void {
+    const isAfter = (millis: number | undefined) => millis !== undefined && now > millis + slackMillis
+    const running = this.jobs.filter((other) => other.queue === job.queue && other.running > 0)
+    const { maxActive, rateMillis } = this.#limits[job.queue]!
+    const starts = this.#starts[job.queue]!
+    this.require(now >= Math.floor(job.notBefore), job, `started at ${now}, before ${job.notBefore}`)
+    this.require(!isAfter(job.stoppedAt), job, "started after it was cancelled or removed")
+    this.require(!isAfter(job.droppedAt), job, "started after its value was dropped")
+    this.require(!isAfter(this.pausedAt[job.queue]), job, "started while its queue was paused")
+    this.require(!running.some(({ id }) => id === job.id), job, "started beside a job with its id")
+    this.require(running.length < maxActive, job, "started beyond maxActive")
+    this.require(now - (starts.at(-2) ?? -Infinity) >= rateMillis - slackMillis, job, "started beyond the rate limit")
+    for (const child of job.children) {
+      // The retry of a dead child does not hold back a parent that has gone on without it.
+      const wasDead = child.wasRetried && child.failures >= 2
+      const isDone = job.needsChildren ? child.hasSucceeded : wasDead || mayHaveEnded(child)
+      this.require(isDone, job, `started before its child ${child.id}`)
+    }
+    if (job.group !== undefined) this.#checkGroup(job, running)
+    starts.push(now)
+    job.starts++
+    job.running++
+  }
+
+  #checkGroup(job: Entry, running: ReadonlyArray<Entry>): void {
+    const limit = concurrencyOf(job.group!)
+    this.require(
+      running.filter(({ group }) => group === job.group).length < limit,
+      job,
+      "started beyond its group's limit"
+    )
+    if (limit > 1 || job.sharesId) return
+    for (const other of this.jobs) {
+      if (other.queue !== job.queue || other.group !== job.group || other.n >= job.n || !keepsItsPlace(other)) continue
+      this.require(mayHaveEnded(other), job, `started before ${other.id} of its group was done`)
+      // From now on, the earlier one is over.
+      if (other.running === 0) other.notBefore = Number.POSITIVE_INFINITY
+    }
+  }
+
+  /** Checks a job after all work is done. `recorded`: how often its handler's transaction has committed. */
+  checkEnd(job: Entry, state: State | undefined, recorded: number | undefined, children: ReadonlyArray<Child>): void {
+    const expected = this.#expectedState(job, children)
+    this.require(expected.includes(state), job, `is ${state}, not ${expected.join(" or ")}`)
+    this.require((recorded ?? 0) <= 1, job, `recorded its result ${recorded} times`)
+    if (state === "completed") this.require(job.hasSucceeded, job, "is completed, but no handler has succeeded")
+    if (recorded !== undefined)
+      this.require(
+        recorded === Number(state === "completed") || state === undefined,
+        job,
+        `is ${state} with ${recorded} results`
+      )
+  }
+
+  #expectedState(job: Entry, children: ReadonlyArray<Child>): ReadonlyArray<State | undefined> {
+    if (job.stoppedAt !== undefined) return ["cancelled", undefined]
+    const isLost = children.some(({ state }) => state === "cancelled" || state === "removed")
+    if (job.needsChildren && isLost) return ["dead"]
+    if (children.some(({ state }) => state === "pending")) return ["blocked"]
+    if (job.wasTooSlow === true) return ["dead", "completed"]
+    return [job.script === "fails" ? "dead" : "completed"]
+  }
+
+  /** Checks what a parent knows of a child against the state of that child. */
+  checkChild(job: Entry, child: Entry, seen: Child["state"], state: State | undefined): void {
+    const possible: Record<Child["state"], boolean> = {
+      pending: state === "blocked" || (state === "dead" && job.needsChildren),
+      completed: child.hasSucceeded && (state === "completed" || state === undefined),
+      dead: !job.needsChildren && state !== "completed",
+      cancelled: child.stoppedAt !== undefined,
+      removed: child.stoppedAt !== undefined
+    }
+    this.require(possible[seen], job, `sees its child ${child.id} as ${seen}, which is ${state}`)
+  }
+}
+
+/** Whether a job joins its group when it is added, and never again. */
+const keepsItsPlace = ({ children, isDelayed, sharesId, wasRetried }: Entry): boolean =>
+  !isDelayed && !sharesId && !wasRetried && children.length === 0
+
+const mayHaveEnded = (job: Entry): boolean =>
+  job.running === 0
+    ? job.hasSucceeded || job.mayBeStopped || job.failures >= 2 || job.children.some(({ mayBeStopped }) => mayBeStopped)
+    : // A handler that has completed its job in a transaction may still be running.
+      job.hasSucceeded

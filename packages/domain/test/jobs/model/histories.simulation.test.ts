@@ -1,0 +1,31 @@
+/**
+ * Random histories of jobs with delays, priorities, groups, flows, shared ids, limits, time limits, cancels and pauses,
+ * while workers are killed and interrupted. The short form plays 100, `WEFT_SCALE=full` 20,000.
+ */
+import * as Effect from "effect/Effect"
+import * as Logger from "effect/Logger"
+import { expect, it } from "vitest"
+import * as Sessions from "../../../src/sessions/Sessions.ts"
+import { chooseSeed } from "../../../testing/Prng.ts"
+import { Sim } from "../../../testing/Sim.ts"
+import { History } from "./History.ts"
+
+const count = Number(process.env["WEFT_HISTORIES"] ?? (process.env["WEFT_SCALE"] === "full" ? 20_000 : 100))
+const first = chooseSeed()
+
+it(
+  `no job is lost, or runs early, out of its order, beyond a limit or before its children, in ${count} histories`,
+  { timeout: 7_200_000 },
+  async () => {
+    for (let seed = first; seed < first + count; seed++) {
+      const history = new History(seed)
+      const played = history.play.pipe(Effect.provideService(Sessions.Lease, 600), Effect.provide(Logger.layer([])))
+      const { faults } = history.reference
+      await new Sim({ seed }).run(played).catch((error: unknown) => faults.push(String(error)))
+      const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run jobs/model`
+      // A long run goes on, and reports all its faults.
+      expect.soft(faults, `${history.log.join("\n")}\nreplay: ${replay}`).toEqual([])
+      if ((seed - first) % 1000 === 999) console.log(`${seed - first + 1} of ${count} histories`)
+    }
+  }
+)
