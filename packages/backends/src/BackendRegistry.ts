@@ -12,7 +12,8 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as InprocBackend from "./InprocBackend.ts"
 import type * as CephBackend from "./CephBackend.ts"
 import type * as FileBackend from "./FileBackend.ts"
@@ -38,7 +39,7 @@ export interface Plugin<in out S> {
    */
   readonly fromText?: ((text: string) => unknown) | undefined
   /** Imports the packages that the store needs, and opens it. If an import fails, the error contains `install`. */
-  readonly open: (settings: S) => Promise<Layer.Layer<Backend, StoreError.StoreError>>
+  readonly open: (settings: S) => Promise<Layer.Layer<Backend, StoreError>>
   /** The command that installs these packages: `npm install redis`. */
   readonly install?: string | undefined
 }
@@ -71,7 +72,7 @@ export class BackendRegistry {
    * Opens a store by its settings, or by a string such as `memory` or `file:desk.weft`. Each call makes a separate
    * store.
    */
-  layer(store: Named | string): Layer.Layer<Backend, StoreError.StoreError> {
+  layer(store: Named | string): Layer.Layer<Backend, StoreError> {
     return Layer.unwrap(
       Effect.suspend(() => (typeof store === "string" ? this.openText(store) : this.open(store._tag, store)))
     )
@@ -90,7 +91,7 @@ export class BackendRegistry {
       return openWith(plugin, decodeAddress(text, plugin.settings, plugin.fromText(text.slice(colon + 1))))
     const shown = withoutPassword(text)
     return Effect.fail(
-      invalid(`The store "${name}" takes no settings after its name, but got "${shown}". Use "${name}".`)
+      invalidInput(`The store "${name}" takes no settings after its name, but got "${shown}". Use "${name}".`)
     )
   }
 
@@ -103,31 +104,27 @@ export class BackendRegistry {
     )
   }
 
-  private unknown(name: string): StoreError.StoreError {
-    return invalid(
+  private unknown(name: string): StoreError {
+    return invalidInput(
       `There is no store called "${name}". Use one of ${this.names.join(", ")}, or add a plugin. A file needs \`file:\` before its path.`
     )
   }
 }
 
-const invalid = (message: string): StoreError.StoreError => StoreError.make(new StoreError.InvalidInput({ message }))
-
 const invalidSettings = (name: string) => (why: string) =>
-  invalid(`The settings of the store "${name}" are invalid: ${why}`)
+  invalidInput(`The settings of the store "${name}" are invalid: ${why}`)
 
 const openWith = <S>(plugin: Plugin<S>, decoded: Effect.Effect<S, string>) =>
   Effect.flatMap(Effect.mapError(decoded, invalidSettings(plugin.name)), (settings) =>
     Effect.tryPromise({ try: () => plugin.open(settings), catch: (cause) => notInstalled(plugin, cause) })
   )
 
-const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError.StoreError => {
+const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError => {
   const isMissing =
     cause instanceof Error && "code" in cause && /^(ERR_MODULE_NOT_FOUND|MODULE_NOT_FOUND)$/.test(String(cause.code))
   const what = isMissing ? "needs a package that is not installed" : `could not be loaded (${String(cause)})`
   const how = plugin.install === undefined || !isMissing ? "" : ` Run: ${plugin.install}`
-  return StoreError.make(
-    new StoreError.Unavailable({ message: `The store "${plugin.name}" ${what}. Nothing was opened.${how}`, cause })
-  )
+  return unavailable(`The store "${plugin.name}" ${what}. Nothing was opened.${how}`, { cause })
 }
 
 const { Count, StoreLimits, Whole } = Settings
@@ -242,17 +239,17 @@ const raft: Plugin<typeof RaftSettings.Type> = {
 }
 
 /** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
-export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError.StoreError> =>
+export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError> =>
   address.startsWith("raft:")
     ? decodeAddress(address, RaftSettings, raftFromText(address.slice(5))).pipe(
         Effect.mapError(invalidSettings("raft")),
         Effect.map(raftOptions)
       )
-    : Effect.fail(invalid("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))
+    : Effect.fail(invalidInput("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))
 
 /** The part of `@weft/server/RemoteStore` that opens a store. */
 interface RemoteStore {
-  readonly layer: (options: { readonly url: string }) => Layer.Layer<Backend, StoreError.StoreError>
+  readonly layer: (options: { readonly url: string }) => Layer.Layer<Backend, StoreError>
 }
 
 /** Reads `weft://token@host:7411`. The client is in `@weft/server`, an optional peer that depends on this package. */

@@ -17,7 +17,8 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import { feed } from "@weft/domain/core/machine/MachineReads"
-import * as StoreError from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import { CephStore, type Settings } from "./internal/ceph/CephStore.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 
@@ -41,8 +42,7 @@ export const limitsDefault: Partial<Limits> = {
  *   what to do.
  * - Cost: a batch of commits is 1 write to one object. A read asks the cluster for new commits.
  */
-export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
-  Layer.effect(Backend, make(options))
+export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
 
 /**
  * Opens the store with settings from the configuration. They have the names of `Options`.
@@ -52,8 +52,7 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreEr
  */
 export const layerConfig = (
   config: Config.Config<Options> = options
-): Layer.Layer<Backend, StoreError.StoreError | Config.ConfigError> =>
-  Layer.effect(Backend, Effect.flatMap(config, make))
+): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.effect(Backend, Effect.flatMap(config, make))
 
 const options: Config.Config<Options> = Config.all({
   monitors: Config.String("monitors"),
@@ -112,12 +111,8 @@ const open = (options: Options) =>
     (store) => Effect.promise(() => store.close())
   )
 
-const asStoreError = (error: unknown): StoreError.StoreError =>
-  error instanceof StoreError.StoreError
-    ? error
-    : StoreError.make(
-        new StoreError.Unavailable({ message: "The Ceph store failed. Nothing was written.", cause: error })
-      )
+const asStoreError = (error: unknown): StoreError =>
+  error instanceof StoreError ? error : unavailable("The Ceph store failed. Nothing was written.", { cause: error })
 
 const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>
   store.localState.whileReading(async () => {
@@ -133,15 +128,15 @@ const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>
   })
 
 const commitBatch = (store: CephStore, requests: ReadonlyArray<CommitRequest>) =>
-  Effect.callback<ReadonlyArray<Reply>, StoreError.StoreError>((resume) => {
+  Effect.callback<ReadonlyArray<Reply>, StoreError>((resume) => {
     // A submitted commit cannot be withdrawn. If the caller is interrupted, the commit may still take effect.
     store.committer.submit(requests, (replies) =>
-      resume(replies instanceof StoreError.StoreError ? Effect.fail(replies) : Effect.succeed(replies))
+      resume(replies instanceof StoreError ? Effect.fail(replies) : Effect.succeed(replies))
     )
   })
 
 /** Streams the commits after a version. They are all in memory. */
-const changes = (store: CephStore, request: ChangesRequest): Stream.Stream<Change, StoreError.StoreError> =>
+const changes = (store: CephStore, request: ChangesRequest): Stream.Stream<Change, StoreError> =>
   changesAfter(request.from, (from) =>
     Effect.tryPromise({
       try: async (signal) => {

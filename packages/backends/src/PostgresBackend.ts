@@ -19,7 +19,8 @@ import { Backend, type Limits } from "@weft/domain/Backend"
 import { checkFormat, ReadBatcher } from "@weft/domain/BackendKit"
 import { rules } from "@weft/domain/core/commits/Apply"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as ChangeReader from "./internal/postgres/ChangeReader.ts"
 import { MakeBackoff } from "./internal/postgres/fastPath/Backoff.ts"
 import { install } from "./internal/postgres/install.ts"
@@ -119,8 +120,7 @@ const readCalls = { maxCalls: 2, shareMillis: 50 }
  * - Cost: connections that the stores of a process share. Each batch of commits holds the lock of its store for one
  *   sync.
  */
-export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
-  Layer.effect(Backend, make(options))
+export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
 
 /**
  * Opens the store with settings from the configuration: `url`, `schema` and `namespace`, as in `Options`.
@@ -134,8 +134,7 @@ export const layerConfig = (
     schema: Config.String("schema").pipe(Config.withDefault(undefined)),
     namespace: Config.String("namespace").pipe(Config.withDefault(undefined))
   })
-): Layer.Layer<Backend, StoreError.StoreError | Config.ConfigError> =>
-  Layer.effect(Backend, Effect.flatMap(config, make))
+): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.effect(Backend, Effect.flatMap(config, make))
 
 /**
  * Returns one SQL statement that creates or upgrades the schema, for teams that migrate by hand. It is safe to run again.
@@ -196,8 +195,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   })
 })
 
-const invalid = (problem: string) =>
-  StoreError.make(new StoreError.InvalidInput({ message: `${problem} Nothing was opened.` }))
+const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened.`)
 
 const defined = (options: object): object =>
   Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
@@ -222,7 +220,7 @@ type Resolved = Effect.Success<ReturnType<typeof resolve>>
 
 const schemas = new SharedResources<
   { readonly server: Server.Server; readonly notifier: Notifier.Notifier },
-  StoreError.StoreError
+  StoreError
 >()
 
 /** Opens what the stores of one schema share. */

@@ -30,7 +30,8 @@ import { read as readMachine } from "@weft/domain/core/machine/MachineReads"
 import * as Version from "@weft/domain/core/commits/Version"
 import { failoverProblem, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { changes as changesOf } from "@weft/domain/MemoryBackend"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { defaultLimits, isJoint, membersOf } from "@weft/raft"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
@@ -41,7 +42,7 @@ import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
 import * as TcpTransport from "@weft/raft/TcpTransport"
 import type { Transport } from "@weft/raft/Transport"
 import { Replica } from "./Replica.ts"
-import { commit, unavailable } from "./internal/raft/commit.ts"
+import { commit, fromRaftError } from "./internal/raft/commit.ts"
 import { outcome } from "./internal/shared/storeMethods.ts"
 import { codeVersion, encodeCreate, encodeRaiseEpoch, StoreMachine } from "./internal/raft/StoreMachine.ts"
 
@@ -103,7 +104,7 @@ const recentBytes = 8 * 1024 * 1024
  * - Cost: all data in the memory of each node. A batch of commits is a round trip from the leader to a majority, and a
  *   sync of their logs.
  */
-export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreError.StoreError> =>
+export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreError> =>
   Layer.effectContext(make(options))
 
 /**
@@ -114,17 +115,17 @@ export const layer = (options: Options): Layer.Layer<Backend | Replica, StoreErr
  */
 export const make = Effect.fnUntraced(function* (
   options: Options
-): Effect.fn.Return<Context.Context<Backend | Replica>, StoreError.StoreError, Scope.Scope> {
+): Effect.fn.Return<Context.Context<Backend | Replica>, StoreError, Scope.Scope> {
   yield* checkFormat
   const machine = new StoreMachine()
   const nodeOptions = yield* nodeOptionsOf(options, machine)
   const { transport } = nodeOptions
-  const node = yield* Effect.mapError(RaftNode.make(nodeOptions), unavailable)
+  const node = yield* Effect.mapError(RaftNode.make(nodeOptions), fromRaftError)
   // The only voter need not wait for others.
   if (votersOf(node).length === 1) node.driver.hint({ _tag: "Campaign" })
   yield* whileOpening(node, options, node.read())
   // For a short time, the leader also sends the log to a node that was removed.
-  if (!isMember(node)) return yield* unavailable(removedError(node))
+  if (!isMember(node)) return yield* fromRaftError(removedError(node))
   yield* Effect.ignore(Effect.retry(useLatestRules(node), { times: 3 }))
   yield* createStore(node, machine, options)
   const { join, members = {}, observer = false } = nodeOptions
@@ -147,20 +148,20 @@ const timesOf = ({ failoverMillis, raftLimits, ...given }: Options) => {
       : undefined)
   return message === undefined
     ? Effect.succeed({ founderWaitMillis, leaderWaitMillis, tickMillis })
-    : Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+    : Effect.fail(invalidInput(message))
 }
 
 const nodeOptionsOf = Effect.fnUntraced(function* (
   options: Options,
   machine: StoreMachine
-): Effect.fn.Return<RaftNode.Options, StoreError.StoreError, Scope.Scope> {
+): Effect.fn.Return<RaftNode.Options, StoreError, Scope.Scope> {
   const times = yield* timesOf(options)
   const { path, raftLimits = {}, ...rest } = options
   const join = rest.join ?? (rest.members === undefined && rest.tcp?.multicast !== undefined ? [] : undefined)
   const members = rest.members ?? (join === undefined ? { [rest.id]: rest.id } : undefined)
   if (rest.transport !== undefined && (rest.tcp?.password ?? rest.tcp?.certificates) !== undefined) {
     const message = `The password or certificates in \`tcp\` do not protect the \`transport\` of node "${rest.id}". Nothing was opened. Give them to that transport.`
-    return yield* Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+    return yield* Effect.fail(invalidInput(message))
   }
   const transport = rest.transport ?? (yield* openTransport(options))
   const storage =
@@ -200,12 +201,12 @@ export interface RecoveryReport extends Recovery.Report {
 export const recover: (
   options: Options,
   how?: Pick<Recovery.Options, "dryRun" | "allowIncomplete">
-) => Effect.Effect<RecoveryReport, StoreError.StoreError> = Effect.fnUntraced(function* (options, how = {}) {
+) => Effect.Effect<RecoveryReport, StoreError> = Effect.fnUntraced(function* (options, how = {}) {
   yield* checkFormat
   const { id, path, tcp } = options
   if (path === undefined || !existsSync(path)) {
     const message = `Node "${id}" has no log${path === undefined ? "" : ` at ${path}`}. Nothing was changed. Set \`path\` to the log of a node that is left.`
-    return yield* Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+    return yield* Effect.fail(invalidInput(message))
   }
   const machine = new StoreMachine()
   const lastCommand = () => encodeRaiseEpoch(Version.nextEpoch(machine.version, Date.now()))
@@ -214,7 +215,7 @@ export const recover: (
   const advertise = tcp?.advertise ?? tcp?.listen ?? options.members?.[id]
   const asking = listen === undefined || advertise === undefined ? tcp : { ...tcp, listen, advertise }
   const nodeOptions = yield* nodeOptionsOf({ ...options, tcp: asking }, machine)
-  const report = yield* Effect.mapError(Recovery.recover({ ...nodeOptions, ...how, lastCommand }), unavailable)
+  const report = yield* Effect.mapError(Recovery.recover({ ...nodeOptions, ...how, lastCommand }), fromRaftError)
   return { ...report, epoch: Version.epochOf(machine.version) }
 }, Effect.scoped)
 
@@ -230,7 +231,7 @@ const whileOpening = <A>(
         reason._tag === "OutcomeUnknown" || (reason._tag === "Refused" && reason.because !== "Removed"),
       schedule: Schedule.upTo(Schedule.spaced(10), { duration: openMillis })
     }),
-    (error) => (error.reason._tag === "Refused" ? withoutLeader(node, error) : Effect.fail(unavailable(error)))
+    (error) => (error.reason._tag === "Refused" ? withoutLeader(node, error) : Effect.fail(fromRaftError(error)))
   )
 
 /** The others do not talk to a node that they have removed. So it can't tell this from an outage. */
@@ -239,7 +240,7 @@ const withoutLeader = (node: RaftNode.RaftNode, cause: RaftError) =>
     const guess =
       "If the other nodes work without this one, it was removed or replaced. Then start a new node, with its own name and log. If the logs of a majority are lost, run `weft member recover`"
     const message = `${cause.message}. ${problems.length > 0 ? problems.join(". ") : guess}.`
-    return Effect.fail(StoreError.make(new StoreError.Unavailable({ message, cause })))
+    return Effect.fail(unavailable(message, { cause }))
   })
 
 /** Whoever sees the store open may stop an older node next. A learner could not stand in for that one. */
@@ -253,12 +254,12 @@ const awaitPromotion = (node: RaftNode.RaftNode, { openMillis = openMillisDefaul
     Stream.runHead,
     Effect.timeoutOrElse({
       duration: openMillis,
-      orElse: () => Effect.fail(StoreError.make(new StoreError.Unavailable({ message })))
+      orElse: () => Effect.fail(unavailable(message))
     }),
     Effect.flatMap((promotion) =>
       Option.isSome(promotion)
         ? Effect.void
-        : Effect.fail(unavailable(isMember(node) ? stoppedError(node) : removedError(node)))
+        : Effect.fail(fromRaftError(isMember(node) ? stoppedError(node) : removedError(node)))
     )
   )
 }
@@ -289,7 +290,7 @@ const useLatestRules = (node: RaftNode.RaftNode) =>
 
 /** Waits until this node has every commit that was acknowledged before. */
 const awaitLatest = (node: RaftNode.RaftNode, { leaseDriftBound }: Options) =>
-  Effect.mapError(node.read(leaseDriftBound === undefined ? "readIndex" : "lease"), unavailable)
+  Effect.mapError(node.read(leaseDriftBound === undefined ? "readIndex" : "lease"), fromRaftError)
 
 /** The command is idempotent, so it can be proposed again if the leader changes. */
 const raiseEpoch = (node: RaftNode.RaftNode, above: Version.Version) =>
@@ -299,7 +300,7 @@ const raiseEpoch = (node: RaftNode.RaftNode, above: Version.Version) =>
       .pipe(
         Effect.retry({ while: ({ reason }) => reason._tag === "OutcomeUnknown", times: 3 }),
         Effect.asVoid,
-        Effect.mapError(unavailable)
+        Effect.mapError(fromRaftError)
       )
   )
 
@@ -318,8 +319,8 @@ const backendOf = (
   const isLocal = consistency !== "linearizable"
   const commitBatch = (requests: ReadonlyArray<CommitRequest>) => commit(node, machine, commitOptions, requests)
   const stopped = Effect.andThen(
-    Effect.mapError(node.stopped, unavailable),
-    Effect.fail(unavailable(stoppedError(node)))
+    Effect.mapError(node.stopped, fromRaftError),
+    Effect.fail(fromRaftError(stoppedError(node)))
   )
   return {
     capabilities: {
@@ -357,18 +358,13 @@ const backendOf = (
 }
 
 /** Listens at the node's address. A single node needs none. */
-const openTransport = ({
-  id,
-  join,
-  members,
-  tcp
-}: Options): Effect.Effect<Transport, StoreError.StoreError, Scope.Scope> => {
+const openTransport = ({ id, join, members, tcp }: Options): Effect.Effect<Transport, StoreError, Scope.Scope> => {
   const listen = tcp?.listen ?? members?.[id]
-  if (listen !== undefined) return Effect.mapError(TcpTransport.make({ ...tcp, listen }), unavailable)
+  if (listen !== undefined) return Effect.mapError(TcpTransport.make({ ...tcp, listen }), fromRaftError)
   if (join === undefined && members === undefined && tcp?.multicast === undefined)
     return Effect.succeed(new LocalNetwork())
   const message = `Node "${id}" has no address, so the others could not reach it. Nothing was opened. Name it in \`members\`, or set \`tcp.listen\` (in an address: \`listen\`).`
-  return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+  return Effect.fail(invalidInput(message))
 }
 
 /**
@@ -381,7 +377,7 @@ const openTransport = ({
 export const makeCluster = (
   ids: ReadonlyArray<string>,
   at: (id: string) => Partial<Options> = () => ({})
-): Effect.Effect<ReadonlyArray<Context.Context<Backend | Replica>>, StoreError.StoreError, Scope.Scope> => {
+): Effect.Effect<ReadonlyArray<Context.Context<Backend | Replica>>, StoreError, Scope.Scope> => {
   const members = Object.fromEntries(ids.map((id) => [id, id]))
   const transport = new LocalNetwork()
   const nodes = Effect.forEach(ids, (id) => make({ transport, members, ...at(id), id }), { concurrency: "unbounded" })
@@ -408,5 +404,5 @@ const createStore = Effect.fnUntraced(function* (node: RaftNode.RaftNode, machin
   const other = Struct.keys(given).find((name) => given[name] !== undefined && given[name] !== limits[name])
   if (other === undefined) return
   const message = `The limit ${other} of this cluster is ${limits[other]}, but node "${node.id}" was given ${given[other]}. Nothing was opened. Give all nodes the limits that the cluster was created with, or none.`
-  return yield* Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+  return yield* Effect.fail(invalidInput(message))
 })

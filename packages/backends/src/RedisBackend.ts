@@ -21,7 +21,8 @@ import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadRequest, Refused, Reply } from "@weft/domain/core/commits/Commit"
 import { maxKeyBytes } from "@weft/domain/core/keys/Key"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
-import * as StoreError from "@weft/domain/StoreError"
+import { commitUnknown, denied, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { batchLength, endBytes, readReplies, stampType, writeBatch } from "./internal/redis/commitCodec.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 import { SharedResources } from "./internal/shared/SharedResources.ts"
@@ -75,8 +76,7 @@ const readScript = scriptOf(readScriptText)
  *   user, is older than Redis 7.0, or may evict keys, or if its certificate is not accepted.
  * - Cost: connections that the stores of a process share. A batch of commits is 1 round trip.
  */
-export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
-  Layer.effect(Backend, make(options))
+export const layer = (options: Options): Layer.Layer<Backend, StoreError> => Layer.effect(Backend, make(options))
 
 /**
  * Opens the store with settings from the configuration: `url` and `namespace`, as in `Options`.
@@ -86,8 +86,7 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreEr
  */
 export const layerConfig = (
   config: Config.Config<Options> = options
-): Layer.Layer<Backend, StoreError.StoreError | Config.ConfigError> =>
-  Layer.effect(Backend, Effect.flatMap(config, make))
+): Layer.Layer<Backend, StoreError | Config.ConfigError> => Layer.effect(Backend, Effect.flatMap(config, make))
 
 const options: Config.Config<Options> = Config.all({
   url: Config.String("url"),
@@ -211,12 +210,12 @@ const checkSettings = Effect.fnUntraced(function* (connection: Connection, store
   // Before 7.0, an error in a script has no code. So the store could not tell whether to send a commit again.
   if (Number.parseInt(settings.version ?? "7") < 7) {
     const message = `The server of ${storeLabel} is Redis ${settings.version}. Nothing was opened. Use Redis 7.0 or later, or Valkey.`
-    return yield* Effect.fail(StoreError.make(new StoreError.Denied({ message })))
+    return yield* Effect.fail(denied(message))
   }
   // The policies `volatile-*` evict only keys that expire, and no key of a store does.
   if (!/^(noeviction$|volatile-)/.test(settings.evictionPolicy ?? "noeviction")) {
     const message = `The Redis server of ${storeLabel} may evict keys (maxmemory-policy is ${settings.evictionPolicy}), which would destroy the data. Nothing was opened. Set maxmemory-policy to noeviction, or to one of volatile-*.`
-    return yield* Effect.fail(StoreError.make(new StoreError.Denied({ message })))
+    return yield* Effect.fail(denied(message))
   }
   for (const warning of settings.warnings) yield* warnOnce(warning, `${storeLabel}: `)
   return settings
@@ -246,15 +245,11 @@ const retryWhileUnreachable = <A>(work: () => Promise<A>): Effect.Effect<A, Caus
 
 const openingError =
   (storeLabel: string) =>
-  ({ cause }: Cause.UnknownError): StoreError.StoreError =>
+  ({ cause }: Cause.UnknownError): StoreError =>
     toStoreError(storeLabel, failureOf(cause), cause)
 
-const asStoreError = (error: unknown): StoreError.StoreError =>
-  error instanceof CallFailed
-    ? error.error
-    : StoreError.make(
-        new StoreError.Unavailable({ message: "The store is closed. Nothing was written.", cause: error })
-      )
+const asStoreError = (error: unknown): StoreError =>
+  error instanceof CallFailed ? error.error : unavailable("The store is closed. Nothing was written.", { cause: error })
 
 /** Reads in flight at once. Each call has a fixed cost in the server, which has one thread. */
 const maxReadCalls = 1
@@ -284,7 +279,7 @@ interface CommitContext {
 const commitBatch = (
   { cache, encodeBatch, limits, server, storeLabel }: CommitContext,
   requests: ReadonlyArray<CommitRequest>
-): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> =>
+): Effect.Effect<ReadonlyArray<Reply>, StoreError> =>
   Effect.suspend(() => {
     const { length } = requests
     if (length > limits.batchRequests)
@@ -306,34 +301,25 @@ const commitBatch = (
     })
   })
 
-const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): StoreError.StoreError => {
+const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): StoreError => {
   const id = requests.find((request) => request.id !== undefined)?.id
   const cause = error instanceof CallFailed ? error.error : error
   // After any other error, such as a response that this process cannot read, the script may have run.
   if (id === undefined || (error instanceof CallFailed && !error.mayHaveRun)) return asStoreError(error)
-  return StoreError.make(
-    new StoreError.CommitUnknown({
-      message:
-        "The commit was sent, and Redis gave no response in time or none that this process can read. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.",
-      session: id.session,
-      sequence: id.sequence,
-      cause
-    })
+  return commitUnknown(
+    "The commit was sent, and Redis gave no response in time or none that this process can read. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.",
+    { session: id.session, sequence: id.sequence, cause }
   )
 }
 
-const outcomeForgotten = (storeLabel: string): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `${storeLabel} no longer knows the outcome of a commit whose first response was lost.`
-    })
-  )
+const outcomeForgotten = (storeLabel: string): StoreError =>
+  unavailable(`${storeLabel} no longer knows the outcome of a commit whose first response was lost.`)
 
 const changes = (
   changeReader: ChangeReader,
   storeLabel: string,
   request: ChangesRequest
-): Stream.Stream<Change, StoreError.StoreError> =>
+): Stream.Stream<Change, StoreError> =>
   changesAfter(request.from, (from) =>
     Effect.tryPromise({
       try: (signal) => changeReader.next(request, from, signal),

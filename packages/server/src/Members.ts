@@ -10,7 +10,8 @@
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as RpcClient from "effect/rpc/RpcClient"
-import * as StoreError from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Cluster } from "./protocol/AdminRpcs.ts"
 import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { protocolError } from "./protocol/protocolError.ts"
@@ -28,27 +29,27 @@ export interface Members {
    *
    * - Cost: 1 call.
    */
-  readonly list: Effect.Effect<Cluster, StoreError.StoreError>
+  readonly list: Effect.Effect<Cluster, StoreError>
   /**
    * Removes a server permanently. Stop its process, and never use its name again.
    *
    * - Errors: `InvalidInput` if there is no such member.
    * - Cost: 2 calls, and a change of the cluster's membership.
    */
-  readonly remove: (id: string) => Effect.Effect<void, StoreError.StoreError>
+  readonly remove: (id: string) => Effect.Effect<void, StoreError>
   /**
    * Lets that server lead, or the most up-to-date one. Returns the new leader.
    *
    * - Errors: `InvalidInput` if there is no such member, or it can't lead.
    * - Cost: 1 call, and an election during which commits wait.
    */
-  readonly transfer: (to?: string) => Effect.Effect<string | undefined, StoreError.StoreError>
+  readonly transfer: (to?: string) => Effect.Effect<string | undefined, StoreError>
   /**
    * Lets the server make a snapshot, and shorten its log. Does not wait for the end.
    *
    * - Cost: 1 call. The server then writes all its data.
    */
-  readonly snapshot: Effect.Effect<void, StoreError.StoreError>
+  readonly snapshot: Effect.Effect<void, StoreError>
 }
 
 /**
@@ -80,8 +81,4 @@ export const make: Effect.Effect<Members, never, RpcClient.Protocol | Scope.Scop
 const answerMillis = 20_000
 
 const unknown = (loss: string) =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `The server did not answer: ${loss}. Perhaps it has done what you asked for. List the members to see it`
-    })
-  )
+  unavailable(`The server did not answer: ${loss}. Perhaps it has done what you asked for. List the members to see it`)

@@ -12,7 +12,8 @@ import * as Redacted from "effect/Redacted"
 import type * as RpcClient from "effect/rpc/RpcClient"
 import * as Settings from "@weft/backends/Settings"
 import type { Backend } from "@weft/domain/Backend"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { layerProtocol } from "./client/failover.ts"
 import { type Certificates, checkCertificates, nodeWebSocketTransport, tcpTransport } from "./client/nodeTransports.ts"
 import * as RemoteBackend from "./client/RemoteBackend.ts"
@@ -42,7 +43,7 @@ export interface Options extends RemoteBackend.Options {
  *   token or the protocol.
  * - Cost: one connection. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
  */
-export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
+export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(withAddress(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))
 
 interface ConnectionOptions extends Pick<Options, "token" | "tls" | "failoverMillis"> {
@@ -56,7 +57,7 @@ interface ConnectionOptions extends Pick<Options, "token" | "tls" | "failoverMil
  * - Errors: `InvalidInput` if the address is wrong.
  * - Cost: one connection.
  */
-export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
+export const layerConnection = (options: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> =>
   typeof options.url === "string"
     ? Layer.unwrap(Effect.map(withAddress({ ...options, url: options.url }), connect))
     : connect(options)
@@ -69,7 +70,7 @@ export const AddressSettings = Settings.group({
 } satisfies Settings.FieldsFor<Options, "url" | "token" | "retry" | "headers">)
 
 /** Returns the options with the settings of their address. */
-const withAddress = (given: Options): Effect.Effect<Options, StoreError.StoreError> => {
+const withAddress = (given: Options): Effect.Effect<Options, StoreError> => {
   const { query } = Settings.splitAddress(given.url)
   if (query === undefined) return Effect.succeed(given)
   const url = given.url.slice(0, -query.length - 1)
@@ -77,7 +78,7 @@ const withAddress = (given: Options): Effect.Effect<Options, StoreError.StoreErr
     Effect.mapBoth({
       onFailure: (why) => {
         const message = `The settings after the address of the server are invalid. Nothing was opened. ${why}`
-        return StoreError.make(new StoreError.InvalidInput({ message }))
+        return invalidInput(message)
       },
       onSuccess: ({ failoverMillis, timeout, tls }) => ({
         ...given,
@@ -102,7 +103,7 @@ const connect = ({
   tls,
   token: given,
   url
-}: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError.StoreError> =>
+}: ConnectionOptions): Layer.Layer<RpcClient.Protocol, StoreError> =>
   Layer.unwrap(
     Effect.gen(function* () {
       yield* checkFailover(failoverMillis)

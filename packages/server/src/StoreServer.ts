@@ -18,7 +18,8 @@ import * as SocketServer from "effect/socket/SocketServer"
 import { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Store } from "@weft/domain/Store"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Identity } from "./auth/Authenticator.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions } from "./serve/listen.ts"
@@ -104,7 +105,7 @@ export const layerWith = <const C extends Readonly<Record<string, unknown>>>(
       const taken = [...raw.requests.keys()].find((tag) => group.requests.has(tag))
       if (taken !== undefined) {
         const message = `The server itself has the call ${taken}. It was not started. Rename that member of the record`
-        return yield* storeError(new InvalidInput({ message }))
+        return yield* invalidInput(message)
       }
       const storeOf = yield* transactionStoresOf(options)
       const typed = collectionHandlers.layerHandlers<C>(collections, options)

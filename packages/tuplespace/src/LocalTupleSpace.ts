@@ -13,7 +13,8 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { inMillis } from "@weft/domain/extension"
 import { isPauseNear, withoutYield } from "@weft/domain/internal"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import { SpaceTable } from "./core/SpaceTable.ts"
 import type { Entry } from "./core/SpaceTable.ts"
 import * as Template from "./core/Template.ts"
@@ -71,10 +72,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     this.takeDeadLetters = Effect.sync(() => this.deadLetters.splice(0))
   }
 
-  readonly out = (
-    tuple: T,
-    options?: { readonly timeToLive?: Duration.Input }
-  ): Effect.Effect<void, StoreError.StoreError> => {
+  readonly out = (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError> => {
     return Effect.suspend(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
       if (options?.timeToLive === undefined) {
@@ -91,45 +89,39 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     })
   }
 
-  readonly take = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError.StoreError> => {
+  readonly take = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError> => {
     return this.match(template, true, tupleOf<T, P>)
   }
 
-  readonly read = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError.StoreError> => {
+  readonly read = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError> => {
     return this.match(template, false, tupleOf<T, P>)
   }
 
-  readonly takeIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError.StoreError> => {
+  readonly takeIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError> => {
     return this.matchAll(template, true, 1, firstTuple<T, P>)
   }
 
-  readonly readIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError.StoreError> => {
+  readonly readIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError> => {
     return this.matchAll(template, false, 1, firstTuple<T, P>)
   }
 
-  readonly takeAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError.StoreError> => {
+  readonly takeAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError> => {
     return this.matchAll(template, true, undefined, (found) => found.map(tupleOf<T, P>))
   }
 
-  readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError.StoreError> => {
+  readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError> => {
     return this.matchAll(template, false, undefined, (found) => found.map(tupleOf<T, P>))
   }
 
-  readonly count = <const P>(template: P): Effect.Effect<number, StoreError.StoreError> => {
+  readonly count = <const P>(template: P): Effect.Effect<number, StoreError> => {
     return this.matchAll(template, false, undefined, (found) => found.length)
   }
 
-  readonly collect = <const P>(
-    template: P,
-    into: TupleSpace<T, any, any>
-  ): Effect.Effect<number, StoreError.StoreError> => {
+  readonly collect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> => {
     return this.move(template, into, true)
   }
 
-  readonly copyCollect = <const P>(
-    template: P,
-    into: TupleSpace<T, any, any>
-  ): Effect.Effect<number, StoreError.StoreError> => {
+  readonly copyCollect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError> => {
     return this.move(template, into, false)
   }
 
@@ -154,11 +146,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     )
   }
 
-  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError.StoreError> => {
+  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError> => {
     return Stream.unwrap(
       Effect.gen({ self: this }, function* () {
         const compiled = this.compileOrError(template)
-        if (compiled instanceof StoreError.StoreError) return yield* Effect.fail(compiled)
+        if (compiled instanceof StoreError) return yield* Effect.fail(compiled)
         const listener = yield* makeListener<T>(compiled, this.limits.listenerBuffer)
         yield* Effect.acquireRelease(
           Effect.sync(() => this.listeners.add(listener)),
@@ -175,7 +167,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     template: unknown,
     max: number | undefined,
     taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
-  ): Effect.Effect<A, StoreError.StoreError> => {
+  ): Effect.Effect<A, StoreError> => {
     const toResult = (found: ReadonlyArray<Entry<T>>): A =>
       taken(
         found.map(({ tuple }) => tuple),
@@ -197,7 +189,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   /** If the space is full, removes expired tuples first. */
-  private putIfRoom(tuple: T, expiresAtMillis: number, now: number): Effect.Effect<void, StoreError.StoreError> {
+  private putIfRoom(tuple: T, expiresAtMillis: number, now: number): Effect.Effect<void, StoreError> {
     if (!this.hasRoom(1) && (this.table.expire(now) === 0 || !this.hasRoom(1))) {
       return Effect.fail(this.limitExceeded("maxTuples"))
     }
@@ -230,11 +222,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return this.expiringTuples === 0 ? Effect.succeed(0) : Clock.currentTimeMillis
   }
 
-  private match<A>(
-    template: unknown,
-    isTake: boolean,
-    toResult: (entry: Entry<T>) => A
-  ): Effect.Effect<A, StoreError.StoreError> {
+  private match<A>(template: unknown, isTake: boolean, toResult: (entry: Entry<T>) => A): Effect.Effect<A, StoreError> {
     const search = (now: number) => this.matchNow(template, isTake, now, toResult)
     return Effect.withFiber((fiber) => {
       if (this.expiringTuples === 0 && !isPauseNear(fiber)) return search(0)
@@ -248,22 +236,22 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     isTake: boolean,
     now: number,
     toResult: (entry: Entry<T>) => A
-  ): Effect.Effect<A, StoreError.StoreError> {
+  ): Effect.Effect<A, StoreError> {
     const found = this.takeOldest(template, isTake, now)
-    if (found instanceof StoreError.StoreError) return Effect.fail(found)
+    if (found instanceof StoreError) return Effect.fail(found)
     if (found !== undefined) return Effect.succeed(toResult(found))
     const compiled = this.compileOrError(template)
-    if (compiled instanceof StoreError.StoreError) return Effect.fail(compiled)
+    if (compiled instanceof StoreError) return Effect.fail(compiled)
     if (this.table.waitingCount >= this.limits.maxWaiters) return Effect.fail(this.limitExceeded("maxWaiters"))
     return Effect.map(this.waitInQueue(compiled, template as ReadonlyArray<unknown>, isTake), toResult)
   }
 
   /** Returns the oldest match, and removes it if `isTake`. */
-  private takeOldest(template: unknown, isTake: boolean, now: number): Entry<T> | StoreError.StoreError | undefined {
+  private takeOldest(template: unknown, isTake: boolean, now: number): Entry<T> | StoreError | undefined {
     const compiled = this.compileOrError(template)
-    if (compiled instanceof StoreError.StoreError) return compiled
+    if (compiled instanceof StoreError) return compiled
     const found = this.catchTemplateErrors(() => this.table.find(compiled, now))
-    if (isTake && found !== undefined && !(found instanceof StoreError.StoreError)) this.table.remove(found)
+    if (isTake && found !== undefined && !(found instanceof StoreError)) this.table.remove(found)
     return found
   }
 
@@ -272,11 +260,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     template: Compiled,
     givenTemplate: ReadonlyArray<unknown>,
     isTake: boolean
-  ): Effect.Effect<Entry<T>, StoreError.StoreError> {
-    let result: Effect.Effect<Entry<T>, StoreError.StoreError> | undefined
+  ): Effect.Effect<Entry<T>, StoreError> {
+    let result: Effect.Effect<Entry<T>, StoreError> | undefined
     let delivered: Entry<T> | undefined
     let resume: (() => void) | undefined
-    const settle = (outcome: Effect.Effect<Entry<T>, StoreError.StoreError>): void => {
+    const settle = (outcome: Effect.Effect<Entry<T>, StoreError>): void => {
       result = outcome
       this.pendingCallbacks.push(() => resume?.())
     }
@@ -287,7 +275,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       deliver: (entry) => settle(Effect.succeed((delivered = entry))),
       fail: (error) => settle(Effect.fail(this.predicateFailed(error)))
     })
-    const wait = Effect.callback<Entry<T>, StoreError.StoreError>((done) => {
+    const wait = Effect.callback<Entry<T>, StoreError>((done) => {
       if (result !== undefined) done(result)
       else resume = () => done(result!)
     })
@@ -305,26 +293,22 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     isTake: boolean,
     limit: number | undefined,
     toResult: (found: ReadonlyArray<Entry<T>>) => A
-  ): Effect.Effect<A, StoreError.StoreError> {
-    const search = (now: number): Effect.Effect<A, StoreError.StoreError> => {
+  ): Effect.Effect<A, StoreError> {
+    const search = (now: number): Effect.Effect<A, StoreError> => {
       const compiled = this.compileOrError(template)
-      if (compiled instanceof StoreError.StoreError) return Effect.fail(compiled)
+      if (compiled instanceof StoreError) return Effect.fail(compiled)
       const found = this.catchTemplateErrors(() => this.table.findAll(compiled, now, limit))
-      if (found instanceof StoreError.StoreError) return Effect.fail(found)
+      if (found instanceof StoreError) return Effect.fail(found)
       if (isTake) for (const entry of found) this.table.remove(entry)
       return Effect.succeed(toResult(found))
     }
     return Effect.flatMap(this.now(), (now) => withoutYield(Effect.suspend(() => search(now))))
   }
 
-  private move(
-    template: unknown,
-    into: TupleSpace<T, any, any>,
-    isTake: boolean
-  ): Effect.Effect<number, StoreError.StoreError> {
+  private move(template: unknown, into: TupleSpace<T, any, any>, isTake: boolean): Effect.Effect<number, StoreError> {
     if (!(into instanceof Space)) {
       const message = `Tuples of the local space "${this.name}" can't go to "${into.name}", which is not local. Nothing was moved or copied. Take or read them, then use out`
-      return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+      return Effect.fail(invalidInput(message))
     }
     return Effect.flatMap(this.matchAll(template, false, undefined, identity), (found) => {
       const invalid = found.find(({ tuple }) => !into.isTuple(tuple))
@@ -340,14 +324,14 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     })
   }
 
-  private compileOrError(template: unknown): Compiled | StoreError.StoreError {
+  private compileOrError(template: unknown): Compiled | StoreError {
     if (!Array.isArray(template)) return this.badTemplate("a template must be an array")
     const mismatch = arityMismatch(this.arities, template.length)
     if (mismatch !== undefined) return this.badTemplate(mismatch)
     return this.catchTemplateErrors(() => Template.compile(template, this.predicates))
   }
 
-  private catchTemplateErrors<A>(search: () => A): A | StoreError.StoreError {
+  private catchTemplateErrors<A>(search: () => A): A | StoreError {
     try {
       return search()
     } catch (error) {
@@ -369,24 +353,24 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     this.isRunningCallbacks = false
   }
 
-  private predicateFailed(error: Template.PredicateFailed): StoreError.StoreError {
+  private predicateFailed(error: Template.PredicateFailed): StoreError {
     return this.badTemplate(`${error.message}. No tuple was taken`)
   }
 
-  private badTemplate(detail: string): StoreError.StoreError {
-    return StoreError.make(new StoreError.InvalidInput({ message: `Invalid template for "${this.name}": ${detail}` }))
+  private badTemplate(detail: string): StoreError {
+    return invalidInput(`Invalid template for "${this.name}": ${detail}`)
   }
 
-  private invalidTuple(tuple: unknown): StoreError.StoreError {
+  private invalidTuple(tuple: unknown): StoreError {
     const message = `This value is no tuple of space "${this.name}", and was not added: ${this.describe(tuple)}`
-    return StoreError.make(new StoreError.InvalidInput({ message }))
+    return invalidInput(message)
   }
 
-  private limitExceeded(limit: "maxWaiters" | "maxTuples"): StoreError.StoreError {
+  private limitExceeded(limit: "maxWaiters" | "maxTuples"): StoreError {
     const max = this.limits[limit]
     const what = limit === "maxWaiters" ? "waiting takes and reads" : "tuples, including leased ones and dead letters"
     const message = `Space "${this.name}" is at its limit of ${max} ${what} (${limit}). This one was refused. Retry later, or raise ${limit}`
-    return StoreError.make(new StoreError.LimitExceeded({ message, limit, max, actual: max + 1 }))
+    return limitExceeded(message, { limit, max, actual: max + 1 })
   }
 }
 

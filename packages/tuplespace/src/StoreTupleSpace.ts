@@ -31,7 +31,8 @@ import { decodePart } from "@weft/domain/core/keys/KeyDecode"
 import { isInTransaction, outsideTransactions, recoverAbandoned } from "@weft/domain/internal"
 import { transactWith } from "@weft/domain/Tx"
 import { Store } from "@weft/domain/Store"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import * as Template from "./core/Template.ts"
 import type { Compiled, Match, Predicates } from "./core/Template.ts"
 import * as SpaceWatcher from "./internal/SpaceWatcher.ts"
@@ -119,10 +120,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
 
   // Adding tuples ----------------------------------------------------------------------------------------------------
 
-  readonly out = (
-    tuple: T,
-    options?: { readonly timeToLive?: Duration.Input }
-  ): Effect.Effect<void, StoreError.StoreError, Id> =>
+  readonly out = (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError, Id> =>
     Effect.suspend(() => {
       if (!this.isTuple(tuple)) return Effect.fail(this.invalidTuple(tuple))
       const put = this.base.operation("out", (tx) =>
@@ -132,16 +130,14 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     })
 
   /** Lets expired tuples of a full space be removed. Otherwise that happens only while a process waits. */
-  private removeExpired({ reason }: StoreError.StoreError): Effect.Effect<void, never, any> {
+  private removeExpired({ reason }: StoreError): Effect.Effect<void, never, any> {
     const isFull = reason._tag === "LimitExceeded" && reason.limit === "maxTuples"
     return isFull ? Effect.map(this.watcher, (watcher) => watcher.removeExpiredSoon()) : Effect.void
   }
 
   // Operations that never wait ---------------------------------------------------------------------------------------
 
-  readonly takeIfPresent = <const P>(
-    template: P
-  ): Effect.Effect<Option.Option<Match<T, P>>, StoreError.StoreError, Id> => {
+  readonly takeIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError, Id> => {
     const found = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) => {
       const search = (tx: TxView) => {
         const first = this.cells.oldestUnawaited(tx, compiled, watcher.templates, "removeExpired")
@@ -160,14 +156,12 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return Effect.map(found, ([first]) => Option.map(Option.fromUndefinedOr(first), tupleOf<T, P>))
   }
 
-  readonly readIfPresent = <const P>(
-    template: P
-  ): Effect.Effect<Option.Option<Match<T, P>>, StoreError.StoreError, Id> =>
+  readonly readIfPresent = <const P>(template: P): Effect.Effect<Option.Option<Match<T, P>>, StoreError, Id> =>
     this.readOperation("readIfPresent", template, (tx, compiled) =>
       Option.map(Option.fromUndefinedOr(this.firstMatch(tx, compiled)), tupleOf<T, P>)
     )
 
-  readonly takeAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError.StoreError, Id> => {
+  readonly takeAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError, Id> => {
     const found = Effect.flatMap(this.prepare(template), ({ compiled, watcher }) => {
       const search = (tx: TxView) => this.cells.allUnawaited(tx, compiled, watcher.templates, "removeExpired")
       const taking = this.base.operation("takeAll", (tx) => this.takeFound(tx, search))
@@ -182,32 +176,28 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return blockingTakes.catchPredicateErrors(this.name, () => search(tx).map((found) => this.cells.take(tx, found)))
   }
 
-  readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError.StoreError, Id> =>
+  readonly readAll = <const P>(template: P): Effect.Effect<ReadonlyArray<Match<T, P>>, StoreError, Id> =>
     this.readOperation("readAll", template, (tx, compiled) =>
       Array.from(this.cells.matches(tx, compiled), tupleOf<T, P>)
     )
 
-  readonly count = <const P>(template: P): Effect.Effect<number, StoreError.StoreError, Id> =>
+  readonly count = <const P>(template: P): Effect.Effect<number, StoreError, Id> =>
     this.readOperation("count", template, (tx, compiled) => Array.from(this.cells.matches(tx, compiled)).length)
 
-  readonly collect = <const P>(
-    template: P,
-    into: TupleSpace<T, any, any>
-  ): Effect.Effect<number, StoreError.StoreError, Id> => this.move(template, into, true)
+  readonly collect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError, Id> =>
+    this.move(template, into, true)
 
-  readonly copyCollect = <const P>(
-    template: P,
-    into: TupleSpace<T, any, any>
-  ): Effect.Effect<number, StoreError.StoreError, Id> => this.move(template, into, false)
+  readonly copyCollect = <const P>(template: P, into: TupleSpace<T, any, any>): Effect.Effect<number, StoreError, Id> =>
+    this.move(template, into, false)
 
   private move(
     template: unknown,
     into: TupleSpace<T, any, any>,
     isTake: boolean
-  ): Effect.Effect<number, StoreError.StoreError, any> {
+  ): Effect.Effect<number, StoreError, any> {
     if (!(into instanceof StoreTupleSpace) || into.base.store !== this.base.store) {
       const message = `Tuples of space "${this.name}" can't go to "${into.name}", which is not in the same store. Nothing was moved or copied. Take or read them, then use out`
-      return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+      return Effect.fail(invalidInput(message))
     }
     const target: StoreTupleSpace<T, any, any> = into
     const found = this.readOperation("collect", template, (tx, compiled, watcher) => {
@@ -233,7 +223,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
 
   // Operations that wait for a tuple ---------------------------------------------------------------------------------
 
-  readonly take = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError.StoreError, Id> =>
+  readonly take = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError, Id> =>
     this.waitForMatch(
       template,
       (compiled, watcher) => Effect.map(blockingTakes.take(this.takeContext(compiled, watcher)), tupleOf<T, P>),
@@ -245,7 +235,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       }
     )
 
-  readonly read = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError.StoreError, Id> =>
+  readonly read = <const P>(template: P): Effect.Effect<Match<T, P>, StoreError, Id> =>
     this.waitForMatch(
       template,
       (compiled, watcher) => Effect.map(blockingTakes.read(this.takeContext(compiled, watcher)), tupleOf<T, P>),
@@ -256,9 +246,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       }
     )
 
-  readonly takeLeased = <const P>(
-    template: P
-  ): Effect.Effect<Leased<Match<T, P>>, StoreError.StoreError, Id | Scope.Scope> =>
+  readonly takeLeased = <const P>(template: P): Effect.Effect<Leased<Match<T, P>>, StoreError, Id | Scope.Scope> =>
     Effect.flatMap(Effect.context<never>(), (context) => {
       if (isInTransaction(context)) {
         return Effect.die(
@@ -277,7 +265,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
       }))
     })
 
-  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError.StoreError, Id> =>
+  readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError, Id> =>
     // Notices carry tuples that matched the template.
     Stream.map(this.notices(template, undefined), ({ notice }) => notice as Notice<Match<T, P>>)
 
@@ -309,7 +297,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
 
   // State of the space -----------------------------------------------------------------------------------------------
 
-  get interests(): Effect.Effect<ReadonlyArray<Interest>, StoreError.StoreError, Id> {
+  get interests(): Effect.Effect<ReadonlyArray<Interest>, StoreError, Id> {
     const storedTickets = this.base.operation("interests", (tx) => this.cells.tickets(tx))
     return Effect.flatMap(this.watcher, ({ readers }) =>
       Effect.map(storedTickets, (tickets) => {
@@ -320,7 +308,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     )
   }
 
-  get takeDeadLetters(): Effect.Effect<ReadonlyArray<T>, StoreError.StoreError, Id> {
+  get takeDeadLetters(): Effect.Effect<ReadonlyArray<T>, StoreError, Id> {
     return inSmallSteps(maxDeadLetters, (limit) =>
       this.base.operation("takeDeadLetters", (tx) => this.cells.takeDead(tx, limit()))
     )
@@ -376,7 +364,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     label: string,
     template: unknown,
     search: (tx: TxView, compiled: Compiled, watcher: SpaceWatcher.SpaceWatcher<T>) => A
-  ): Effect.Effect<A, StoreError.StoreError, any> {
+  ): Effect.Effect<A, StoreError, any> {
     return Effect.flatMap(this.prepare(template), ({ compiled, watcher }) =>
       this.base.operation(label, (tx) =>
         blockingTakes.catchPredicateErrors(this.name, () => search(tx, compiled, watcher))
@@ -390,13 +378,13 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     outsideTransaction: (
       compiled: Compiled,
       watcher: SpaceWatcher.SpaceWatcher<T>
-    ) => Effect.Effect<A, StoreError.StoreError, any>,
+    ) => Effect.Effect<A, StoreError, any>,
     withinTransaction: (tx: TxView, compiled: Compiled, watcher: SpaceWatcher.SpaceWatcher<T>) => A
-  ): Effect.Effect<A, StoreError.StoreError, any> {
+  ): Effect.Effect<A, StoreError, any> {
     return Effect.withFiber((fiber) => {
       if (isInTransaction(fiber.context)) return this.readOperation("waiting", template, withinTransaction)
       const compiled = this.compileOrError(template)
-      if (compiled instanceof StoreError.StoreError) return Effect.fail(compiled)
+      if (compiled instanceof StoreError) return Effect.fail(compiled)
       const store: StoreShape = Context.getUnsafe(fiber.context, this.base.store)
       if (this.indexes.isKnown(compiled, store)) return outsideTransaction(compiled, this.watcherOf(store))
       return Effect.flatMap(this.registerIndex(compiled, store), ({ watcher }) => outsideTransaction(compiled, watcher))
@@ -404,15 +392,15 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   }
 
   /** Compiles a template. Outside of transactions, also registers an index for it. */
-  private prepare(template: unknown): Effect.Effect<Prepared<T>, StoreError.StoreError, any> {
+  private prepare(template: unknown): Effect.Effect<Prepared<T>, StoreError, any> {
     return Effect.suspend(() => {
       const compiled = this.compileOrError(template)
-      if (compiled instanceof StoreError.StoreError) return Effect.fail(compiled)
+      if (compiled instanceof StoreError) return Effect.fail(compiled)
       return Effect.flatMap(this.base.store, (store: StoreShape) => this.registerIndex(compiled, store))
     })
   }
 
-  private registerIndex(compiled: Compiled, store: StoreShape): Effect.Effect<Prepared<T>, StoreError.StoreError, any> {
+  private registerIndex(compiled: Compiled, store: StoreShape): Effect.Effect<Prepared<T>, StoreError, any> {
     const ready = { compiled, watcher: this.watcherOf(store) }
     if (this.indexes.isKnown(compiled, store)) return Effect.succeed(ready)
     return Effect.as(this.indexes.register(compiled, store), ready)
@@ -431,7 +419,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return Effect.map(this.base.store, (store: StoreShape) => this.watcherOf(store))
   }
 
-  private compileOrError(template: unknown): Compiled | StoreError.StoreError {
+  private compileOrError(template: unknown): Compiled | StoreError {
     if (!Array.isArray(template)) return this.invalidTemplate("a template must be an array")
     const mismatch = arityMismatch(this.arities, template.length)
     if (mismatch !== undefined) return this.invalidTemplate(mismatch)
@@ -443,12 +431,12 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     }
   }
 
-  private invalidTemplate(detail: string): StoreError.StoreError {
-    return StoreError.make(new StoreError.InvalidInput({ message: `Invalid template for "${this.name}": ${detail}` }))
+  private invalidTemplate(detail: string): StoreError {
+    return invalidInput(`Invalid template for "${this.name}": ${detail}`)
   }
 
-  private invalidTuple(tuple: unknown): StoreError.StoreError {
+  private invalidTuple(tuple: unknown): StoreError {
     const message = `This value is no tuple of space "${this.name}", and was not added: ${this.describe(tuple)}`
-    return StoreError.make(new StoreError.InvalidInput({ message }))
+    return invalidInput(message)
   }
 }

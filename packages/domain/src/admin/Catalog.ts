@@ -33,7 +33,7 @@ import { JobCells } from "../jobs/stored/JobCells.ts"
 import { countsOf, oldestAge } from "../jobs/operations/backlog.ts"
 import { StoredJson } from "../jobs/stored/reportCodec.ts"
 import { toJsonBy } from "../schema/json/toJson.ts"
-import { Codec, undecodable } from "../schema/Codec.ts"
+import { Codec, undecodableValue } from "../schema/Codec.ts"
 import type { Part } from "../schema/Key.ts"
 import * as Registry from "../schema/SchemaRegistry.ts"
 import { type Checks, type RestoredSchema, restoreSchema } from "../schema/restoreSchema.ts"
@@ -260,7 +260,7 @@ const readerOf = ({ value }: Registry.Description): Registry.ValueReader => {
     try {
       codec ??= new Codec(restoreSchema(value!, "bounded").schema)
     } catch (error) {
-      throw undecodable(key, String(error))
+      throw undecodableValue(key, String(error))
     }
     return codec.decode(stored, key)
   }

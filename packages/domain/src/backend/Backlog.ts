@@ -7,7 +7,8 @@
  *
  * All times are in milliseconds of a monotonic clock. The owner of the queue reports them.
  */
-import { make as storeError, Overloaded, type StoreError } from "./StoreError.ts"
+import { overloaded } from "./errors.ts"
+import type { StoreError } from "./StoreError.ts"
 
 export const defaultMaxQueueMillis = 500
 
@@ -102,12 +103,9 @@ export class Backlog {
   tooLate(what: string): StoreError {
     const known = this.#errors.get(what)
     if (known !== undefined) return known
-    const error = storeError(
-      new Overloaded({
-        message: `${what} has waited too long, because the store gets more work than it can do (maxQueueMillis is ${this.maxQueueMillis}). Nothing was changed. Retry later with a backoff, or send less`,
-        limit: "maxQueueMillis",
-        max: this.maxQueueMillis
-      })
+    const error = overloaded(
+      `${what} has waited too long, because the store gets more work than it can do (maxQueueMillis is ${this.maxQueueMillis}). Nothing was changed. Retry later with a backoff, or send less`,
+      { limit: "maxQueueMillis", max: this.maxQueueMillis }
     )
     this.#errors.set(what, error)
     return error

@@ -16,7 +16,8 @@ import { type Wanted, WaitingStreams } from "../core/machine/WaitingStreams.ts"
 import type { ChangesRequest, Change } from "../core/commits/Commit.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
 import { epochAfter } from "./epochAfter.ts"
-import { closedError, type StoreError } from "./StoreError.ts"
+import { closedError } from "./errors.ts"
+import type { StoreError } from "./StoreError.ts"
 
 export interface Options {
   readonly limits?: Partial<Limits> | undefined

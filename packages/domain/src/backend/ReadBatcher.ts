@@ -16,7 +16,8 @@ import type { Key } from "../core/keys/Key.ts"
 import { isUpkeepRead } from "../core/sessions/upkeep.ts"
 import { BatchThrottle } from "./BatchThrottle.ts"
 import type { CacheUpdate, ReadCache } from "./ReadCache.ts"
-import { closedError, InvalidInput, make as storeError, type StoreError } from "./StoreError.ts"
+import { closedError, invalidInput } from "./errors.ts"
+import type { StoreError } from "./StoreError.ts"
 
 export interface Options {
   readonly cache: ReadCache
@@ -227,6 +228,4 @@ const split = (reads: ReadonlyArray<QueuedRead>, all: ReadReply, cache: ReadCach
 const hasInvalidLimit = ({ limit = 0 }: Range): boolean => !(limit >= 0 && Math.floor(limit) === limit)
 
 const invalidLimit = ({ limit }: Range): StoreError =>
-  storeError(
-    new InvalidInput({ message: `A range has the limit ${limit}. Nothing was read. Use a whole number of at least 0` })
-  )
+  invalidInput(`A range has the limit ${limit}. Nothing was read. Use a whole number of at least 0`)

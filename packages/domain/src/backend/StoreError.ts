@@ -122,14 +122,5 @@ export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", {
   }
 }
 
-/** Wraps a reason: `fail(new Unavailable({ ... }))`. */
+/** Returns the error with this reason, for example `StoreError.make(new StoreError.Unavailable({ message }))`. */
 export const make = (reason: Reason): StoreError => new StoreError({ reason })
-
-/** The error of a call after the store was closed. */
-export const closedError = (): StoreError =>
-  make(
-    new Unavailable({
-      message:
-        "The store was closed while this process still used it. Nothing was written. Keep its Layer open until all fibers have ended."
-    })
-  )

@@ -2,7 +2,8 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Version from "../core/commits/Version.ts"
-import { LimitExceeded, make as storeError, type StoreError } from "./StoreError.ts"
+import { limitExceeded } from "./errors.ts"
+import type { StoreError } from "./StoreError.ts"
 
 /**
  * Returns the first version of the epoch after that of `version`. Its number depends on the time, so compare epochs to see
@@ -12,5 +13,5 @@ export const epochAfter = (version: Version.Version): Effect.Effect<Version.Vers
   const [actual, max] = [Version.epochOf(version) + 1, Version.maxEpoch]
   if (actual <= max) return Effect.map(Clock.currentTimeMillis, (now) => Version.nextEpoch(version, now))
   const message = `The store can't begin epoch ${actual}, because the last one is ${max} (maxEpoch). Nothing was changed. Use a file store, or move the collections by export and import`
-  return Effect.fail(storeError(new LimitExceeded({ message, limit: "maxEpoch", max, actual })))
+  return Effect.fail(limitExceeded(message, { limit: "maxEpoch", max, actual }))
 }

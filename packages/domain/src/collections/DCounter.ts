@@ -13,7 +13,8 @@ import { fromCounter } from "../core/values/Value.ts"
 import { withDescription } from "./base/Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
-import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 
 /**
  * A whole number in a store. Each method is a transaction, or joins the one that it runs in.
@@ -108,10 +109,8 @@ class Impl implements DCounter<any> {
 
   #checkInteger(value: number): number {
     if (Number.isSafeInteger(value)) return value
-    throw storeError(
-      new InvalidInput({
-        message: `counter ${JSON.stringify(this.name)} holds whole numbers of at most 2^53 - 1, not ${value}. Nothing was written`
-      })
+    throw invalidInput(
+      `counter ${JSON.stringify(this.name)} holds whole numbers of at most 2^53 - 1, not ${value}. Nothing was written`
     )
   }
 

@@ -17,7 +17,8 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
-import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { type Key, prefixEnd, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { decodePart } from "../core/keys/KeyDecode.ts"
@@ -314,10 +315,8 @@ class Impl<A> implements DList<A, any> {
   /** Moves the items of a range of positions by one position, up or down. */
   #move(tx: TxView, from: number, until: number, by: 1 | -1): void {
     if (until - from > maxMovedItems) {
-      throw storeError(
-        new InvalidInput({
-          message: `This would move ${until - from} items of list ${JSON.stringify(this.name)}, more than ${maxMovedItems}. Nothing was written. Change long lists near their ends`
-        })
+      throw invalidInput(
+        `This would move ${until - from} items of list ${JSON.stringify(this.name)}, more than ${maxMovedItems}. Nothing was written. Change long lists near their ends`
       )
     }
     if (from === until) return
@@ -364,7 +363,7 @@ class Impl<A> implements DList<A, any> {
     const base = this.#base
     if (!Schema.is(this.#schema)(value)) {
       const message = `The value does not fit the Schema of list ${JSON.stringify(this.name)}, so no item can equal it. Nothing was written. Correct the value`
-      throw storeError(new InvalidInput({ message }))
+      throw invalidInput(message)
     }
     const isEqual = Schema.toEquivalence(this.#schema)
     for (let start = base.items, limit = firstPageItems; ;) {

@@ -21,7 +21,8 @@ import { deepFreeze } from "../core/values/Sharing.ts"
 import { withDescription } from "./base/Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { Store } from "../transaction/Store.ts"
-import { InvalidInput, make as storeError, type StoreError, Undecodable } from "../backend/StoreError.ts"
+import { invalidInput, undecodable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import type { Item, TxView } from "../transaction/run/TxView.ts"
 
 /**
@@ -186,11 +187,9 @@ const replacementOf = (items: Key, from: Schema.Constraint, fields: Fields): Rep
 }
 
 const replacedFieldWasSet = (key: Key, added: ReadonlyArray<string>): StoreError =>
-  storeError(
-    new Undecodable({
-      message: `An old process has set ${format(key)} after the record was migrated, so ${added.join(", ")} may be out of date. Nothing was changed. Stop that process, then set these fields in one patch`,
-      key: format(key)
-    })
+  undecodable(
+    `An old process has set ${format(key)} after the record was migrated, so ${added.join(", ")} may be out of date. Nothing was changed. Stop that process, then set these fields in one patch`,
+    { key: format(key) }
   )
 
 class Impl<A extends object> implements DStruct<A, any> {
@@ -221,10 +220,8 @@ class Impl<A extends object> implements DStruct<A, any> {
   #cell(field: string): FieldCell {
     const cell = this.#byName.get(field)
     if (cell !== undefined) return cell
-    throw storeError(
-      new InvalidInput({
-        message: `${JSON.stringify(this.name)} has no field ${JSON.stringify(field)}, only ${[...this.#byName.keys()].join(", ")}. Nothing was written`
-      })
+    throw invalidInput(
+      `${JSON.stringify(this.name)} has no field ${JSON.stringify(field)}, only ${[...this.#byName.keys()].join(", ")}. Nothing was written`
     )
   }
 

@@ -50,7 +50,7 @@ import {
 } from "./types/JobTypes.ts"
 import type { JobRecord } from "./stored/JobValue.ts"
 import { decodeProgress, encodeProgress, type ResultCodec } from "./stored/reportCodec.ts"
-import { finiteMillis, invalidInput, startMillis } from "./stored/newJob.ts"
+import { finiteMillis, invalidJobInput, startMillis } from "./stored/newJob.ts"
 import { addJob, addJobs, checkRef } from "./operations/addJobs.ts"
 import type { AddOptions, NewJob } from "./types/AddTypes.ts"
 import { removeAll, retryAll } from "./operations/allFinished.ts"
@@ -530,7 +530,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     return this.#base.operation("list", (tx): ReadonlyArray<Job<A, B>> => {
       const cells = this.#cells
       wholeNumber("The limit", limit, 1, maxPageJobs)
-      if (!states.includes(state)) throw invalidInput(`Jobs have no state ${JSON.stringify(state)}`)
+      if (!states.includes(state)) throw invalidJobInput(`Jobs have no state ${JSON.stringify(state)}`)
       const start =
         after === undefined ? cells.lists[state] : successor(cells.listKey(after.id, listPositionOf(after, state)))
       const jobs = cells.listJobs(tx, state, { start, limit })
@@ -578,7 +578,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       const job = findJob(this.#queue, tx, id)
       if (job === undefined || isDone(job.record)) return false
       if (job.record.schedule !== undefined)
-        throw invalidInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
+        throw invalidJobInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`remove\` ends a schedule`)
       this.#cells.cancel(tx, job)
       return true
     })

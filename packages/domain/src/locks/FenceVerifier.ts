@@ -9,7 +9,8 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { admit, type Maxima, none, type Use } from "../core/locks/FenceRules.ts"
-import * as StoreError from "../backend/StoreError.ts"
+import { invalidInput, limitExceeded } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 
 export type { Maxima, Use } from "../core/locks/FenceRules.ts"
 
@@ -32,7 +33,7 @@ export interface FenceVerifier {
    * - Conflicts: refuses a writer after a later writer or reader, and a reader after a later writer.
    * - Cost: 1 look-up in a map.
    */
-  readonly admit: (resource: string, use: Use, token: number) => Effect.Effect<void, StaleToken | StoreError.StoreError>
+  readonly admit: (resource: string, use: Use, token: number) => Effect.Effect<void, StaleToken | StoreError>
   /**
    * Returns the greatest tokens seen, by resource.
    *
@@ -57,10 +58,10 @@ export const make = ({ maxResources = 1_000_000, seen }: Options = {}): FenceVer
   const maxima = new Map<string, Maxima>(seen)
   return {
     admit: (resource, use, token) =>
-      Effect.suspend((): Effect.Effect<void, StaleToken | StoreError.StoreError> => {
+      Effect.suspend((): Effect.Effect<void, StaleToken | StoreError> => {
         if (!Number.isSafeInteger(token) || token < 0) {
           const message = `A fencing token must be a whole number, not ${token}. The use was refused. Pass the token of the lock that is held`
-          return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+          return Effect.fail(invalidInput(message))
         }
         const known = maxima.get(resource)
         const next = admit(known ?? none, use, token)
@@ -68,9 +69,7 @@ export const make = ({ maxResources = 1_000_000, seen }: Options = {}): FenceVer
         if (known === undefined && maxima.size >= maxResources) {
           const message = `The use of "${resource}" was refused, because the verifier already remembers ${maxResources} resources (maxResources). Raise maxResources`
           const actual = maxima.size + 1
-          return Effect.fail(
-            StoreError.make(new StoreError.LimitExceeded({ message, limit: "maxResources", max: maxResources, actual }))
-          )
+          return Effect.fail(limitExceeded(message, { limit: "maxResources", max: maxResources, actual }))
         }
         if (next !== known) maxima.set(resource, next)
         return Effect.void

@@ -21,7 +21,8 @@ import { wholeOption } from "../transaction/run/numbers.ts"
 import { type Caller, heldLocksOf, holdInScope, type Restore } from "./internal/heldLocks.ts"
 import * as lockErrors from "./internal/lockErrors.ts"
 import * as Lock from "./LockTree.ts"
-import * as StoreError from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import { StoreError } from "../backend/StoreError.ts"
 
 export interface Options<P> {
   /** Schema of the paths. Default: strings split at `/`, and tuples of key parts. */
@@ -79,11 +80,11 @@ class LocalTree<P> implements Lock.Tree<P> {
   }
 
   /** Expands claims to nodes. Returns `InvalidInput` for an invalid path, or if there is none. */
-  nodes(claims: Lock.Claims<P>): ReadonlyArray<NodeMode> | StoreError.StoreError {
+  nodes(claims: Lock.Claims<P>): ReadonlyArray<NodeMode> | StoreError {
     try {
       return this.expand(claims)
     } catch (error) {
-      if (error instanceof StoreError.StoreError) return error
+      if (error instanceof StoreError) return error
       throw error
     }
   }
@@ -92,7 +93,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     const { read = [], write = [] } = claims
     if (read.length + write.length === 0) {
       const message = `A request for the lock tree "${this.name}" has no path. Nothing was locked`
-      throw StoreError.make(new StoreError.InvalidInput({ message }))
+      throw invalidInput(message)
     }
     const nodes = Rules.expand(
       read.map((path) => this.nodesOfPath(path)),
@@ -115,7 +116,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     } catch (cause) {
       if (!(cause instanceof KeyError || cause instanceof Error)) throw cause
       const message = `A path for the lock tree "${this.name}" is invalid: ${cause.message}. Nothing was locked`
-      throw StoreError.make(new StoreError.InvalidInput({ message }))
+      throw invalidInput(message)
     }
   }
 
@@ -126,7 +127,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     options: Lock.RequestOptions | undefined,
     owner: string,
     restore: Restore
-  ): Effect.Effect<Request, Lock.LockError | StoreError.StoreError> {
+  ): Effect.Effect<Request, Lock.LockError | StoreError> {
     const free = this.table.requestIfFree(nodes, owner)
     if (free !== undefined) return Effect.succeed(free)
     const holding = heldBy(caller)
@@ -156,11 +157,11 @@ class LocalTree<P> implements Lock.Tree<P> {
     request: Request,
     claims: Lock.Claims<P>,
     holding: ReadonlyArray<Request>
-  ): Effect.Effect<void, Lock.LockError | StoreError.StoreError> {
-    return Effect.uninterruptibleMask((restore): Effect.Effect<void, Lock.LockError | StoreError.StoreError> => {
+  ): Effect.Effect<void, Lock.LockError | StoreError> {
+    return Effect.uninterruptibleMask((restore): Effect.Effect<void, Lock.LockError | StoreError> => {
       if (request.state !== "granted") return Effect.fail(lockErrors.notHeld(this.label))
       const target = this.nodes(claims)
-      if (target instanceof StoreError.StoreError) return Effect.fail(target)
+      if (target instanceof StoreError) return Effect.fail(target)
       const others = holding.filter((held) => held !== request)
       const conflict = this.table.ownConflict(others, target)
       if (conflict !== undefined) return Effect.fail(lockErrors.alreadyHeld(this.label, conflict.nodes))
@@ -194,11 +195,11 @@ class LocalTree<P> implements Lock.Tree<P> {
     })
   }
 
-  downgrade(request: Request, claims: Lock.Claims<P>): Effect.Effect<void, Lock.LockError | StoreError.StoreError> {
-    return Effect.suspend((): Effect.Effect<void, Lock.LockError | StoreError.StoreError> => {
+  downgrade(request: Request, claims: Lock.Claims<P>): Effect.Effect<void, Lock.LockError | StoreError> {
+    return Effect.suspend((): Effect.Effect<void, Lock.LockError | StoreError> => {
       if (request.state !== "granted") return Effect.fail(lockErrors.notHeld(this.label))
       const nodes = this.nodes(claims)
-      if (nodes instanceof StoreError.StoreError) return Effect.fail(nodes)
+      if (nodes instanceof StoreError) return Effect.fail(nodes)
       const uncovered = Rules.uncovered(request.nodes, nodes).at(-1)
       if (uncovered !== undefined) return Effect.fail(lockErrors.notCovered(this.label, uncovered.node))
       this.table.downgrade(request, nodes)
@@ -279,7 +280,7 @@ class LocalLock<P> implements Lock.Lock<P> {
 
   readonly withLock = <A, E, R2>(
     self: Effect.Effect<A, E, R2>
-  ): Effect.Effect<A, E | Lock.LockError | StoreError.StoreError, R2> => {
+  ): Effect.Effect<A, E | Lock.LockError | StoreError, R2> => {
     return Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(this.take(restore), (request) => this.runThenRelease(request, restore(self)))
     )
@@ -287,28 +288,28 @@ class LocalLock<P> implements Lock.Lock<P> {
 
   readonly withLockIfFree = <A, E, R2>(
     self: Effect.Effect<A, E, R2>
-  ): Effect.Effect<Option.Option<A>, E | Lock.LockError | StoreError.StoreError, R2> => {
+  ): Effect.Effect<Option.Option<A>, E | Lock.LockError | StoreError, R2> => {
     return Effect.uninterruptibleMask((restore) =>
-      Effect.withFiber((fiber): Effect.Effect<Option.Option<A>, E | StoreError.StoreError, R2> => {
+      Effect.withFiber((fiber): Effect.Effect<Option.Option<A>, E | StoreError, R2> => {
         const nodes = this.nodesToLock()
-        if (nodes instanceof StoreError.StoreError) return Effect.fail(nodes)
+        if (nodes instanceof StoreError) return Effect.fail(nodes)
         const request = this.tree.acquireIfFree(nodes, this.options?.owner ?? `fiber ${fiber.id}`)
         return request === undefined ? Effect.succeedNone : Effect.asSome(this.runThenRelease(request, restore(self)))
       })
     )
   }
 
-  private nodesToLock(): ReadonlyArray<NodeMode> | StoreError.StoreError {
+  private nodesToLock(): ReadonlyArray<NodeMode> | StoreError {
     if (this.nodes !== undefined) return this.nodes
     const nodes = this.tree.nodes(this.claims)
-    if (!(nodes instanceof StoreError.StoreError)) this.nodes = nodes
+    if (!(nodes instanceof StoreError)) this.nodes = nodes
     return nodes
   }
 
-  private take(restore: Restore): Effect.Effect<Request, Lock.LockError | StoreError.StoreError> {
+  private take(restore: Restore): Effect.Effect<Request, Lock.LockError | StoreError> {
     return Effect.withFiber((fiber) => {
       const nodes = this.nodesToLock()
-      if (nodes instanceof StoreError.StoreError) return Effect.fail(nodes)
+      if (nodes instanceof StoreError) return Effect.fail(nodes)
       return this.tree.acquire(nodes, fiber, this.options, this.options?.owner ?? `fiber ${fiber.id}`, restore)
     })
   }

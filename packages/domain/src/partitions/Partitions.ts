@@ -19,7 +19,8 @@ import * as Layer from "effect/Layer"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../backend/Backend.ts"
-import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import type { DJobs, Run, WorkerOptions } from "../jobs/DJobs.ts"
 import { SharedSlots } from "../jobs/worker/SharedSlots.ts"
 import { type SharingOptions, storeBackoff } from "../jobs/worker/runWorker.ts"
@@ -135,7 +136,7 @@ export const indexOf = (key: PartitionKey, count: number): number => {
   if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key))
     return murmur3(utf8.encode(String(key))) % count
   const message = `The key of a partition must be a string, a whole number or a bigint, but is ${typeof key === "number" ? key : typeof key}. Nothing was read or written`
-  throw storeError(new InvalidInput({ message }))
+  throw invalidInput(message)
 }
 
 /** For functions that throw nothing but `StoreError`. */

@@ -4,7 +4,8 @@
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import * as Description from "../collections/base/Description.ts"
 import type { DJobs } from "../jobs/DJobs.ts"
 import { outsideLocks } from "../transaction/run/eventually.ts"
@@ -16,7 +17,7 @@ import type { PartitionStores } from "./PartitionStores.ts"
 /** Time between two looks of a worker into an outbox, and between two attempts to reach a partition. */
 const interval = "5 seconds"
 
-const invalid = (message: string) => Effect.fail(storeError(new InvalidInput({ message })))
+const invalid = (message: string) => Effect.fail(invalidInput(message))
 
 const outboxes = new WeakMap<object, Outbox<any>>()
 

@@ -6,7 +6,8 @@
  * on, a store without a marker is a mistake. Processes may do this at the same time, and may die at any step.
  */
 import * as Effect from "effect/Effect"
-import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { hasData } from "../admin/backup/Restore.ts"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
 import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
@@ -35,7 +36,7 @@ export interface Partition {
 }
 
 const refusal = ({ label }: Partition, problem: string, advice: string): StoreError =>
-  storeError(new InvalidInput({ message: `The store for ${label} ${problem}. Its data was not used. ${advice}` }))
+  invalidInput(`The store for ${label} ${problem}. Its data was not used. ${advice}`)
 
 const markerIn = (tx: TxView): Marker | undefined => {
   tx.prefetch([restoreMarker, partitionMarker], [])

@@ -26,7 +26,8 @@ import { type LateEncoder, Value } from "../core/values/Value.ts"
 import * as Bytes from "../core/values/ValueCodec.ts"
 import { type Copier, copierOf, deepFreeze, isShareable } from "../core/values/Sharing.ts"
 import { hasReplacementCharacter, findLoneSurrogate } from "../core/values/WellFormed.ts"
-import { InvalidInput, make as storeError, StoreError, Undecodable } from "../backend/StoreError.ts"
+import { invalidInput, undecodable } from "../backend/errors.ts"
+import { StoreError } from "../backend/StoreError.ts"
 
 /** Encodes or decodes a value. The message of its error says why the value does not fit. */
 type Conversion = Effect.Effect<unknown, Error, unknown>
@@ -109,7 +110,7 @@ export class Codec<A> implements LateEncoder {
   checkMigrated(migrated: unknown, key: Key): void {
     this.#isValid ??= Schema.is(this.#schema)
     if (this.#isValid(migrated)) return
-    throw undecodable(key, `the migration returned ${formatInput(migrated)}, which does not fit`)
+    throw undecodableValue(key, `the migration returned ${formatInput(migrated)}, which does not fit`)
   }
 
   /** Validates and encodes. Throws `StoreError` (`InvalidInput`) or `NeedsEffect`. */
@@ -182,11 +183,11 @@ export class Codec<A> implements LateEncoder {
     try {
       raw = this.#format.fromBytes(hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes)
     } catch (error) {
-      throw undecodable(key, error instanceof Error ? error.message : String(error))
+      throw undecodableValue(key, error instanceof Error ? error.message : String(error))
     }
     if (this.#hasRightType !== undefined) return this.finishDecode(value, raw)
     const exit = this.#runSync(this.#decode!(raw))
-    if (Exit.isFailure(exit)) throw undecodable(key, reasonOf(exit))
+    if (Exit.isFailure(exit)) throw undecodableValue(key, reasonOf(exit))
     return this.finishDecode(value, exit.value)
   }
 
@@ -263,7 +264,7 @@ const binaryOf = (schema: Schema.Constraint): Schema.Constraint => {
   } catch (error) {
     const advice = "In a union, give each struct a tag (`Schema.TaggedStruct`). Give each class of your own a codec"
     const message = `Values of this Schema cannot be stored: ${(error as Error).message}. ${advice}`
-    throw storeError(new InvalidInput({ message }))
+    throw invalidInput(message)
   }
 }
 
@@ -367,20 +368,15 @@ const formatInput = (input: unknown): string => {
 }
 
 const invalid = (key: Key, why: string, input: unknown): StoreError =>
-  storeError(
-    new InvalidInput({
-      message: `The value for ${format(key)} does not fit its Schema: ${why} (given: ${formatInput(input)}). Nothing was written`,
-      key: format(key)
-    })
+  invalidInput(
+    `The value for ${format(key)} does not fit its Schema: ${why} (given: ${formatInput(input)}). Nothing was written`,
+    { key: format(key) }
   )
 
 /** The error for stored bytes that do not decode. */
-export const undecodable = (key: Key, why: string): StoreError =>
-  storeError(
-    new Undecodable({
-      message:
-        `The value of ${format(key)} does not decode with the collection's Schema: ${why}. It is unchanged. ` +
-        "Read it with the Schema that it was written under, or add a migration",
-      key: format(key)
-    })
+export const undecodableValue = (key: Key, why: string): StoreError =>
+  undecodable(
+    `The value of ${format(key)} does not decode with the collection's Schema: ${why}. It is unchanged. ` +
+      "Read it with the Schema that it was written under, or add a migration",
+    { key: format(key) }
   )

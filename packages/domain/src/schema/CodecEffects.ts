@@ -14,7 +14,7 @@ import type { Opening } from "../transaction/run/OperationSpec.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { transactWith } from "../transaction/Tx.ts"
-import { type Codec, NeedsEffect, undecodable } from "./Codec.ts"
+import { type Codec, NeedsEffect, undecodableValue } from "./Codec.ts"
 
 /** What a codec returned when it ran as an effect. */
 class CodecResults {
@@ -112,7 +112,7 @@ export class CodecEffects {
     const decoded = this.#kept?.of(codec).decoded
     const bytes = fromBytes(value.bytes)
     const known = decoded?.get(bytes)
-    if (known?._tag === "Failure") throw undecodable(key, known.failure)
+    if (known?._tag === "Failure") throw undecodableValue(key, known.failure)
     if (known !== undefined) return known.success
     try {
       return decodeNow()

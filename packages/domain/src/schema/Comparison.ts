@@ -10,7 +10,8 @@
  *    that this process writes, or if it was registered after this application's own.
  * 6. Anything else is a mismatch.
  */
-import { make as storeError, SchemaMismatch, type StoreError, Undecodable } from "../backend/StoreError.ts"
+import { schemaMismatch, undecodable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format } from "../core/keys/KeyDecode.ts"
 import * as Lineage from "../core/values/Lineage.ts"
@@ -65,8 +66,7 @@ export const incompatibilities = (old: Shape | undefined, next: Shape | undefine
 
 const listOf = (lines: ReadonlyArray<string>): string => lines.map((line) => `  - ${line}\n`).join("")
 
-export const mismatchOf = (collection: string, message: string): StoreError =>
-  storeError(new SchemaMismatch({ collection, message }))
+export const mismatchOf = (collection: string, message: string): StoreError => schemaMismatch(message, { collection })
 
 const descriptions = new WeakMap<SchemaRecord, Description>()
 
@@ -312,36 +312,26 @@ const isSuccessor = (own: Description, stored: Description): boolean =>
   0
 
 const newerValue = (key: Key, number: number, why: ReadonlyArray<string>): StoreError =>
-  storeError(
-    new Undecodable({
-      message:
-        `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
-        "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema. You can still overwrite or remove it",
-      key: format(key),
-      newerSchema: number
-    })
+  undecodable(
+    `The value of ${format(key)} was written under another schema (number ${number}), and this process cannot read it:\n${listOf(why)}` +
+      "It is unchanged. Read it with the application that wrote it, or add a Migrations.migrationBack from its Schema. You can still overwrite or remove it",
+    { key: format(key), newerSchema: number }
   )
 
 const leftBehind = (key: Key, number: number, why: ReadonlyArray<string>, details: string): StoreError =>
-  storeError(
-    new Undecodable({
-      message:
-        `An old process wrote the value of ${format(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
-        "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite or remove the value",
-      key: format(key)
-    })
+  undecodable(
+    `An old process wrote the value of ${format(key)} after the others were migrated (schema number ${number}):\n${listOf(why)}${details}` +
+      "It is unchanged. Stop the old process, put the migration back, and run Migrations.migrate again. Or overwrite or remove the value",
+    { key: format(key) }
   )
 
 const droppedReading: Reading = {
   how: "refuse",
   isNewer: false,
   error: (key) =>
-    storeError(
-      new Undecodable({
-        message:
-          `The value of ${format(key)} belongs to a dropped collection of the same name, which a process still had open. ` +
-          "It is unchanged. Stop that process, then overwrite or remove the value, or add a migration from its Schema",
-        key: format(key)
-      })
+    undecodable(
+      `The value of ${format(key)} belongs to a dropped collection of the same name, which a process still had open. ` +
+        "It is unchanged. Stop that process, then overwrite or remove the value, or add a migration from its Schema",
+      { key: format(key) }
     )
 }

@@ -11,14 +11,8 @@ import { decodePart, format } from "../core/keys/KeyDecode.ts"
 import { type Key, KeyError, type Part, Stamp } from "../core/keys/Key.ts"
 import { quickKeyOf } from "../core/values/PlainCodec.ts"
 import * as Shape from "../core/values/Shape.ts"
-import {
-  Corrupt,
-  InvalidInput,
-  LimitExceeded,
-  make as storeError,
-  type StoreError,
-  Undecodable
-} from "../backend/StoreError.ts"
+import { corrupt, invalidInput, limitExceeded, undecodable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { findLoss, formatLoss, mayLose } from "./readBack.ts"
 
 export { type Part, Stamp } from "../core/keys/Key.ts"
@@ -118,7 +112,7 @@ export class KeyOf<K> {
     const problem = problemOfPrefix(this.#ast, beginning)
     if (problem !== undefined) {
       const message = `This prefix can't select keys of ${this.#label}: ${problem}. Nothing was read or written`
-      throw storeError(new InvalidInput({ message }))
+      throw invalidInput(message)
     }
     try {
       // Without its end byte. No character or escape is the beginning of another one.
@@ -139,11 +133,7 @@ export class KeyOf<K> {
   }
 
   #invalid(why: string): StoreError {
-    return storeError(
-      new InvalidInput({
-        message: `A key of ${this.#label} does not fit its Schema: ${why}. Nothing was read or written`
-      })
-    )
+    return invalidInput(`A key of ${this.#label} does not fit its Schema: ${why}. Nothing was read or written`)
   }
 
   /** Decodes the key that begins at `offset` of a stored key. Throws `StoreError` (`Corrupt`, `Undecodable`). */
@@ -159,11 +149,9 @@ export class KeyOf<K> {
     if (exit !== undefined && Exit.isSuccess(exit)) return exit.value as K
     const why =
       exit === undefined ? `a ${this.#primitiveType} was expected` : messageOf(exit as Exit.Failure<unknown, unknown>)
-    throw storeError(
-      new Undecodable({
-        message: `A stored key of ${this.#label} does not decode: ${why}. It is unchanged. Perhaps a newer version of the application wrote it`,
-        key: format(key)
-      })
+    throw undecodable(
+      `A stored key of ${this.#label} does not decode: ${why}. It is unchanged. Perhaps a newer version of the application wrote it`,
+      { key: format(key) }
     )
   }
 }
@@ -233,14 +221,10 @@ export const fromKeyError = (error: unknown, label: string, key?: Key): StoreErr
   if (!(error instanceof KeyError)) throw error
   if (error.limit !== undefined) {
     const { actual, max, name } = error.limit
-    return storeError(
-      new LimitExceeded({ message: `${label}: ${error.message}. Nothing was written`, limit: name, max, actual })
-    )
+    return limitExceeded(`${label}: ${error.message}. Nothing was written`, { limit: name, max, actual })
   }
   if (error.reason === "BadBytes") {
-    return storeError(
-      new Corrupt({ message: `${label}: ${error.message}`, ...(key === undefined ? {} : { key: format(key) }) })
-    )
+    return corrupt(`${label}: ${error.message}`, key === undefined ? {} : { key: format(key) })
   }
-  return storeError(new InvalidInput({ message: `${label}: ${error.message}. Nothing was read or written` }))
+  return invalidInput(`${label}: ${error.message}. Nothing was read or written`)
 }

@@ -5,7 +5,7 @@
  * never removed, because a running process may still write under that number. What can change is in one more cell per
  * collection, its `History`.
  */
-import { Corrupt, make as storeError } from "../backend/StoreError.ts"
+import { corrupt } from "../backend/errors.ts"
 import { readUnlessRestoring } from "../transaction/restoreMarker.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { checkLength, encode, encodePart } from "../core/keys/KeyCodec.ts"
@@ -159,11 +159,8 @@ const parse = <A>(value: Value, key: Key, fromText: (text: string) => A): A => {
   try {
     return fromText(Bytes.decodeString(value.bytes, Bytes.codecBytes.json))
   } catch (error) {
-    throw storeError(
-      new Corrupt({
-        message: `A stored schema is corrupted: ${String(error)}. The collection cannot be used. Restore a backup`,
-        key: format(key)
-      })
-    )
+    throw corrupt(`A stored schema is corrupted: ${String(error)}. The collection cannot be used. Restore a backup`, {
+      key: format(key)
+    })
   }
 }

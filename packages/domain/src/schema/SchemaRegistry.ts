@@ -6,7 +6,8 @@
  * an older version finds only schemas under which something was written. Later writes read no schema.
  */
 import * as Effect from "effect/Effect"
-import { Corrupt, LimitExceeded, make as storeError, type StoreError, Undecodable } from "../backend/StoreError.ts"
+import { corrupt, limitExceeded, undecodable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format } from "../core/keys/KeyDecode.ts"
@@ -334,27 +335,19 @@ const beingDropped = (name: string): StoreError =>
   )
 
 const fromBeforeRestore = (key: Key): StoreError =>
-  storeError(
-    new Undecodable({
-      message: `This value of ${format(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
-      key: format(key)
-    })
+  undecodable(
+    `This value of ${format(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
+    { key: format(key) }
   )
 
 const missingSchema = (name: string, number: number): StoreError =>
-  storeError(
-    new Corrupt({
-      message: `A value of ${JSON.stringify(name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
-      key: format(Records.recordKey(name, number))
-    })
+  corrupt(
+    `A value of ${JSON.stringify(name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
+    { key: format(Records.recordKey(name, number)) }
   )
 
 const tooManySchemas = (name: string, actual: number): StoreError =>
-  storeError(
-    new LimitExceeded({
-      message: `Collection ${JSON.stringify(name)} already has ${maxSchemaNumber} schemas, the most that are possible. Nothing was written. Copy its values to a new collection`,
-      limit: "schemasPerCollection",
-      max: maxSchemaNumber,
-      actual
-    })
+  limitExceeded(
+    `Collection ${JSON.stringify(name)} already has ${maxSchemaNumber} schemas, the most that are possible. Nothing was written. Copy its values to a new collection`,
+    { limit: "schemasPerCollection", max: maxSchemaNumber, actual }
   )

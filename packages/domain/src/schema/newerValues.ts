@@ -2,7 +2,8 @@
  * Lets an application read the values of a newer one, which may have optional fields that it does not know. It reads
  * them without these fields, and remembers that. So `Collection.encode` can keep the fields or refuse an update.
  */
-import { make as storeError, type StoreError, Undecodable } from "../backend/StoreError.ts"
+import { undecodable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { format } from "../core/keys/KeyDecode.ts"
 import { fits, type Numbered, withoutNewFields } from "../core/values/Lineage.ts"
@@ -92,12 +93,8 @@ class NewerReads {
 export const newerReads = new NewerReads()
 
 export const wouldLoseFields = (key: Key, number: number): StoreError =>
-  storeError(
-    new Undecodable({
-      message:
-        `The value of ${format(key)} has a field of a newer version of the application (schema number ${number}), which this update would lose. ` +
-        "Nothing was written. Update it with the newer version. To discard the field, remove the value, or set it without reading it first",
-      key: format(key),
-      newerSchema: number
-    })
+  undecodable(
+    `The value of ${format(key)} has a field of a newer version of the application (schema number ${number}), which this update would lose. ` +
+      "Nothing was written. Update it with the newer version. To discard the field, remove the value, or set it without reading it first",
+    { key: format(key), newerSchema: number }
   )

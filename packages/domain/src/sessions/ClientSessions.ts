@@ -9,7 +9,8 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import { Denied, InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { denied, invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
 import { epochOf, type Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
@@ -46,12 +47,7 @@ export type State = "open" | "gone" | "outdated"
 
 /** Clients recognize it by its key. */
 const ended = (): StoreError =>
-  storeError(
-    new Denied({
-      message: "The session of this call has ended. Nothing was done. Open another one",
-      key: "weft-session"
-    })
-  )
+  denied("The session of this call has ended. Nothing was done. Open another one", { key: "weft-session" })
 
 /** What one server knows of the clients' sessions in one store. */
 interface Known {
@@ -98,7 +94,7 @@ const write = Effect.fnUntraced(function* <Id>(
   const leaseMillis = yield* leaseOf(givenMillis, shape.capabilities.failoverMillis)
   if (leaseMillis > maxLeaseMillis) {
     const message = `The lease of a client must be at most ${maxLeaseMillis} ms, not ${leaseMillis}. The session was not opened`
-    return yield* storeError(new InvalidInput({ message }))
+    return yield* invalidInput(message)
   }
   const clock = yield* Clock.Clock
   const { value: earlier, version } = yield* versioned(store, "session.open", (tx) => {
@@ -159,11 +155,7 @@ export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Sessions.Session
     ofClient?.store.key === store.key
       ? Sessions.current(store)
       : Effect.fail(
-          storeError(
-            new InvalidInput({
-              message: "This call needs a session of its client. Nothing was done. Use the client of @weft/server"
-            })
-          )
+          invalidInput("This call needs a session of its client. Nothing was done. Use the client of @weft/server")
         )
   )
 

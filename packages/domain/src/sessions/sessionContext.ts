@@ -2,7 +2,8 @@
 import * as Context from "effect/Context"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import { InvalidInput, make as storeError, type StoreError } from "../backend/StoreError.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { Key } from "../core/keys/Key.ts"
 import { leaseProblem, timeoutsOf } from "../core/sessions/Timeouts.ts"
@@ -58,5 +59,5 @@ export const leaseOf = (
       millis > 0 && millis < Number.POSITIVE_INFINITY
         ? leaseProblem(millis, failoverMillis)
         : `A lease must be longer than 0 and must end, not ${millis} ms. The session was not opened`
-    return message === undefined ? Effect.succeed(millis) : Effect.fail(storeError(new InvalidInput({ message })))
+    return message === undefined ? Effect.succeed(millis) : Effect.fail(invalidInput(message))
   })

@@ -2,18 +2,16 @@
  * Keeps processes away from a store that is being restored, or whose restore was killed. Such a store has the cell
  * `restoreMarker`. A process reads it before it uses a collection or opens a session, and again in each new epoch.
  */
-import { make as storeError, type StoreError, Unavailable } from "../backend/StoreError.ts"
+import { unavailable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import type { Range } from "../core/commits/Commit.ts"
 import { restoreMarker } from "../core/SystemKeys.ts"
 import type { Item, TxView } from "./run/TxView.ts"
 
 export const restoreNotComplete = (): StoreError =>
-  storeError(
-    new Unavailable({
-      message:
-        "The store is being restored from a backup, so it has only a part of its data. Nothing was read or written. " +
-        "Try again when the restore has ended. If it was stopped, run it again"
-    })
+  unavailable(
+    "The store is being restored from a backup, so it has only a part of its data. Nothing was read or written. " +
+      "Try again when the restore has ended. If it was stopped, run it again"
   )
 
 /** Throws `StoreError` (`Unavailable`) unless the store is complete. */

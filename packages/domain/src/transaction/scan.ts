@@ -10,7 +10,8 @@ import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend, ReadReply } from "../backend/Backend.ts"
-import { make as storeError, type StoreError, Unavailable } from "../backend/StoreError.ts"
+import { unavailable } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
 import { restoreNotComplete } from "./restoreMarker.ts"
 import type { Cell, Change, Entry } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"
@@ -220,9 +221,6 @@ class PastContent {
   }
 }
 
-const tooSlow = storeError(
-  new Unavailable({
-    message:
-      "The store has forgotten what this range contained when the scan began, because others wrote too much meanwhile. Nothing was changed. Try again, or read smaller ranges"
-  })
+const tooSlow = unavailable(
+  "The store has forgotten what this range contained when the scan began, because others wrote too much meanwhile. Nothing was changed. Try again, or read smaller ranges"
 )

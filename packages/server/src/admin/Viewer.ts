@@ -3,7 +3,8 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Catalog from "@weft/domain/Catalog"
 import type { Store } from "@weft/domain/Store"
-import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { covers, missingRight, type Need, type Rights } from "../auth/needs.ts"
 
 export type Read<A> = Effect.Effect<A, StoreError, Store>
@@ -25,10 +26,6 @@ export const mayRead = (viewer: Viewer, name: string): boolean =>
 export const mayWrite = (viewer: Viewer, name: string): boolean =>
   !viewer.isReadOnly && may(viewer, { kind: "collection", name, isWrite: true })
 
-export const invalid = (message: string): StoreError => storeError(new InvalidInput({ message }))
-
-export const denied = (message: string): StoreError => storeError(new Denied({ message }))
-
 /** A user may have stored a pattern that would block the server. So collections with patterns are only read. */
 export const withoutPatterns = Effect.provideService(Catalog.StoredChecks, "bounded")
 
@@ -40,9 +37,9 @@ export const open = Effect.fnUntraced(function* (viewer: Viewer, name: string, a
   if (viewer.user !== undefined && !may(viewer, need)) return yield* denied(missingRight(viewer.user.name, need))
   if (need.isWrite && viewer.isReadOnly) return yield* denied("This page only reads. Nothing was changed")
   const entry = Option.getOrUndefined(yield* withoutPatterns(Catalog.get(name)))
-  if (entry === undefined) return yield* invalid(`The store has no collection ${JSON.stringify(name)}`)
+  if (entry === undefined) return yield* invalidInput(`The store has no collection ${JSON.stringify(name)}`)
   if (entry.kind !== "unreadable") return entry
-  return yield* invalid(`Only its applications can read ${JSON.stringify(name)}: ${entry.reason}`)
+  return yield* invalidInput(`Only its applications can read ${JSON.stringify(name)}: ${entry.reason}`)
 })
 
 /** Fails unless a collection is of this kind. */
@@ -52,5 +49,5 @@ export const ofKind =
     const isOfKind = (each: Catalog.Entry): each is EntryOf<K> => each.kind === kind
     return isOfKind(entry)
       ? Effect.succeed(entry)
-      : Effect.fail(invalid(`${JSON.stringify(entry.name)} is a ${entry.kind}, not a ${kind}`))
+      : Effect.fail(invalidInput(`${JSON.stringify(entry.name)} is a ${entry.kind}, not a ${kind}`))
   }

@@ -6,9 +6,9 @@ import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import type { Shape } from "@weft/domain/core/values/Shape"
 import { Description, JsonCodec } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Row } from "../protocol/AdminAnswers.ts"
-import { invalid } from "./Viewer.ts"
 
 /** Characters of a value that a table gets. */
 const maxCellLength = 200
@@ -65,5 +65,5 @@ export const fieldsBy = (entry: Catalog.Entry) => {
 /** Decodes the id of a row, or a cursor: the JSON of a value. */
 export const fromId = <A>(schema: Schema.Codec<A, unknown>, id: string): Effect.Effect<A, StoreError> =>
   Effect.mapError(Schema.decodeEffect(Schema.fromJsonString(JsonCodec.of(schema)))(id), () =>
-    invalid(`${JSON.stringify(id)} names no row. Nothing was read or changed`)
+    invalidInput(`${JSON.stringify(id)} names no row. Nothing was read or changed`)
   )

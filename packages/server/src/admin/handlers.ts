@@ -23,7 +23,8 @@ import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, lockRequests, processNames, spaces } from "./processes.ts"
 import { statusOf, subscriptionsOf } from "./status.ts"
 import { makeThroughput } from "./throughput.ts"
-import { denied, invalid, mayRead, mayWrite, ofKind, open, type Read, type Viewer, withoutPatterns } from "./Viewer.ts"
+import { mayRead, mayWrite, ofKind, open, type Read, type Viewer, withoutPatterns } from "./Viewer.ts"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
 
 /** Makes what all users share. The context has the server's own store. `file` is where it keeps its data. */
 export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
@@ -57,7 +58,7 @@ const hiddenProblem = "The store has a problem. An administrator can see what it
 
 const partOf = Effect.fnUntraced(function* (entry: Catalog.Entry, part: string) {
   const found = partsOf(entry).find(({ name }) => name === part)
-  return found ?? (yield* invalid(`${JSON.stringify(entry.name)} has no part called ${JSON.stringify(part)}`))
+  return found ?? (yield* invalidInput(`${JSON.stringify(entry.name)} has no part called ${JSON.stringify(part)}`))
 })
 
 /** The page leaves out the marks on the paths above a lock. */
@@ -107,7 +108,9 @@ export const handlersFor = (shared: Shared, identity: Identity, isReadOnly: bool
     }),
     "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, part }) {
       const change = (yield* partOf(yield* any(collection, "write"), part))[action]
-      return yield* change?.(id) ?? invalid(`Rows of ${JSON.stringify(part)} have no ${action}. Nothing was changed`)
+      return yield* (
+        change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(part)} have no ${action}. Nothing was changed`)
+      )
     }),
     "Admin.entry": Effect.fnUntraced(function* ({ collection, id }) {
       const entry = yield* entryOf(yield* map(collection), id)

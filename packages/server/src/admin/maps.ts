@@ -13,11 +13,12 @@ import type * as DMap from "@weft/domain/DMap"
 import { Description, InspectMaps, JsonCodec, toJsonBy } from "@weft/domain/internal"
 import type { Part } from "@weft/domain/Key"
 import type { Bounds } from "@weft/domain/KeyRange"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { type By, type Entry, pageRows, type Row, type Rows } from "../protocol/AdminAnswers.ts"
 import { cellOf, fieldsBy, fromId, isTime, timeFieldsOf } from "./columns.ts"
-import { type EntryOf, invalid, type Read } from "./Viewer.ts"
+import { type EntryOf, type Read } from "./Viewer.ts"
 
 type AnySchema = Schema.Codec<any, unknown>
 type Indexes = Readonly<Record<string, DMap.MapIndex<unknown, Part, unknown>>>
@@ -151,7 +152,7 @@ export const findEntries = Effect.fnUntraced(function* (
   const names = finders.flatMap(({ by }) => (by === "key" ? [] : [by.index]))
   const tried = finders.filter((each) => (by === undefined ? search !== "" || each.by === "key" : isSame(each.by, by)))
   if (tried.length === 0)
-    return yield* invalid(`${JSON.stringify(entry.name)} has no such index. It has: ${names.join(", ") || "none"}`)
+    return yield* invalidInput(`${JSON.stringify(entry.name)} has no such index. It has: ${names.join(", ") || "none"}`)
   const [keyJson, fields] = [toJsonBy(entry.key), fieldsBy(entry)]
   const isTimeKey = isTime(Shape.of(entry.key!))
   const warning = tried.find((each) => each.warning !== undefined)?.warning
@@ -202,14 +203,14 @@ export const entryOf = (stored: StoredMap, id: string): Read<Entry | null> =>
 export const editEntry = (stored: StoredMap, id: string, version: number, json: Schema.Json): Read<void> =>
   Effect.gen(function* () {
     const { entry, found, key, readOnly } = yield* withEntry(stored, id)
-    if (readOnly !== undefined) return yield* invalid(`Nothing was saved. ${readOnly}`)
+    if (readOnly !== undefined) return yield* invalidInput(`Nothing was saved. ${readOnly}`)
     if (found?.version !== version) {
       const what = found === undefined ? "removed" : "changed"
-      return yield* invalid(`The entry was ${what} since you opened it. Nothing was saved. Look at it again`)
+      return yield* invalidInput(`The entry was ${what} since you opened it. Nothing was saved. Look at it again`)
     }
     const decoded = Schema.decodeEffect(JsonCodec.of(entry.value!))(json, { onExcessProperty: "error" })
     const value = yield* Effect.mapError(decoded, ({ message }) =>
-      invalid(`The value does not fit its Schema: ${message}. Nothing was saved`)
+      invalidInput(`The value does not fit its Schema: ${message}. Nothing was saved`)
     )
     yield* entry.handle.modify(key, () => value)
   }).pipe(Tx.transactWith({ label: "edit on the web page" }))

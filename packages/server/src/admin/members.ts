@@ -6,6 +6,7 @@ import * as Option from "effect/Option"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { Replica } from "@weft/backends/Replica"
+import { unavailable } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import type { RaftError } from "@weft/raft/RaftError"
 import { checkMember, MemberRpcs, refuse } from "../protocol/MemberRpcs.ts"
@@ -32,11 +33,11 @@ export const layerMemberHandlers: Layer.Layer<Rpc.ToHandler<RpcGroup.Rpcs<typeof
     )
     return MemberRpcs.of({
       "Members.list": () => list,
-      "Members.remove": ({ id }) => Effect.flatMap(node, ({ remove }) => Effect.mapError(remove(id), unavailable)),
+      "Members.remove": ({ id }) => Effect.flatMap(node, ({ remove }) => Effect.mapError(remove(id), clusterFailed)),
       "Members.transfer": ({ to }) =>
         Effect.andThen(
           to === undefined ? Effect.void : checkMember(list, to, true),
-          Effect.flatMap(node, ({ transfer }) => Effect.mapError(transfer(to), unavailable))
+          Effect.flatMap(node, ({ transfer }) => Effect.mapError(transfer(to), clusterFailed))
         ),
       "Members.snapshot": () => Effect.flatMap(node, ({ compact }) => compact)
     })
@@ -47,7 +48,5 @@ const onlyAdministrators = "Only administrators may see and change the members. 
 
 const noCluster = "The store of this server is not a Raft cluster, so it has no members. Nothing was changed"
 
-const unavailable = ({ reason }: RaftError) =>
-  StoreError.make(
-    new StoreError.Unavailable({ message: `The cluster did not do it: ${reason.message}`, cause: reason })
-  )
+const clusterFailed = ({ reason }: RaftError) =>
+  unavailable(`The cluster did not do it: ${reason.message}`, { cause: reason })

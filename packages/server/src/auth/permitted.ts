@@ -6,7 +6,8 @@ import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import { outsideLocks, type StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
-import { Denied, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { denied } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { outsideTransactions } from "@weft/domain/internal"
 import { covers, mayHaveSessions, missingRight, type Need, type Rights } from "./needs.ts"
@@ -47,9 +48,7 @@ export const rightsOf = (user: string): Effect.Effect<Option.Option<Rights>, Sto
 const check = (user: string, needs: ReadonlyArray<Need>): Effect.Effect<void, StoreError> =>
   Effect.flatMap(rightsOf(user), (found) => {
     const missing = needs.find((need) => Option.isNone(found) || !covers(found.value, need))
-    return missing === undefined
-      ? Effect.void
-      : Effect.fail(storeError(new Denied({ message: missingRight(user, missing) })))
+    return missing === undefined ? Effect.void : Effect.fail(denied(missingRight(user, missing)))
   })
 
 /** Fails with `Denied` if `Rights.User` has no right for which it would need a session. */
@@ -58,7 +57,7 @@ export const requireAnyRight: Effect.Effect<void, StoreError> = Effect.flatMap(U
   return Effect.flatMap(rightsOf(user), (found) => {
     if (Option.exists(found, mayHaveSessions)) return Effect.void
     const message = `User ${JSON.stringify(user)} may neither write nor lock, and so can't have a session. Ask an administrator for the right`
-    return Effect.fail(storeError(new Denied({ message })))
+    return Effect.fail(denied(message))
   })
 })
 

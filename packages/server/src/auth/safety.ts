@@ -1,7 +1,8 @@
 /** Finds the settings of a server that would let the wrong client in, or that would have no effect. */
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
-import * as StoreError from "@weft/domain/StoreError"
+import { denied } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { isLoopback } from "@weft/raft/internal"
 import { type Identities, nameOf, tokensOf } from "./Authenticator.ts"
 import * as Tokens from "./Tokens.ts"
@@ -72,12 +73,11 @@ const problemOf = (options: Options): Problem | undefined => {
 }
 
 /** Fails with `Denied` if anyone could use a server with these options, guess a token, or act as another user. */
-export const checkSafety = (options: Options): Effect.Effect<void, StoreError.StoreError> =>
-  refuseFor(problemOf(options))
+export const checkSafety = (options: Options): Effect.Effect<void, StoreError> => refuseFor(problemOf(options))
 
 /** Fails with `Denied` if there is a problem. */
-export const refuseFor = (problem: Problem | undefined): Effect.Effect<void, StoreError.StoreError> => {
+export const refuseFor = (problem: Problem | undefined): Effect.Effect<void, StoreError> => {
   if (problem === undefined) return Effect.void
   const message = `${problem.danger}. The server was not started. ${problem.advice}`
-  return Effect.fail(StoreError.make(new StoreError.Denied({ message })))
+  return Effect.fail(denied(message))
 }

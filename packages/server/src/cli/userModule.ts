@@ -4,11 +4,10 @@ import { pathToFileURL } from "node:url"
 import * as Effect from "effect/Effect"
 import * as Predicate from "effect/Predicate"
 import { Store } from "@weft/domain/Store"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
 import { kinds } from "../collections/kinds.ts"
 
-const invalid = (why: string, advice: string) =>
-  StoreError.make(new StoreError.InvalidInput({ message: `${why}. The server was not started. ${advice}` }))
+const invalid = (why: string, advice: string) => invalidInput(`${why}. The server was not started. ${advice}`)
 
 const memberOf = (handle: unknown) => kinds.map((kind) => kind.memberOf(handle)).find(Predicate.isNotUndefined)
 

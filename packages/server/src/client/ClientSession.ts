@@ -14,7 +14,8 @@ import * as Schedule from "effect/Schedule"
 import * as Scope from "effect/Scope"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { inMillis, Lease, SessionEnd, SessionLost } from "@weft/domain/internal/client"
-import { make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import { hasNoSession, type SessionName, sessionsTag } from "../protocol/sessionHeaders.ts"
 import { CallIds, randomName } from "./CallIds.ts"
 import { steadyMillis } from "./callTimeouts.ts"
@@ -178,7 +179,7 @@ export class ClientSession extends SessionEnd {
   }
 }
 
-const unanswered = (message: string): StoreError => storeError(new Unavailable({ message }))
+const unanswered = (message: string): StoreError => unavailable(message)
 
 /** Waits for what `settle` has started, but not for long. So a program can end while its server does not answer. */
 export const withinGrace = (fiber: Fiber.Fiber<unknown, unknown>): Effect.Effect<void> =>

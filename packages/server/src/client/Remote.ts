@@ -18,7 +18,8 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
-import { CommitUnknown, make as storeError, StoreError, Unavailable } from "@weft/domain/StoreError"
+import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import { CallIds } from "./CallIds.ts"
 import { type Client, make as makeClient, noHeaders } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
@@ -84,7 +85,7 @@ export const make = (
     const open = new Open("maxCalls", wholeOption("maxCalls", options.maxCalls ?? defaultMaxCalls), "client")
 
     const { connection, session } = yield* makeSessions({
-      call: (tag, payload) => ask(tag, payload, noHeaders, (loss) => unavailable(tag, loss)),
+      call: (tag, payload) => ask(tag, payload, noHeaders, (loss) => notAnswered(tag, loss)),
       retry
     })
 
@@ -95,7 +96,7 @@ export const make = (
       if (defect !== undefined) return Effect.die(defect)
       if (mode !== "read" && mode !== "wait") return write(tag, payload, mode, fiber)
       return withSessionHeaders(fiber, connection, noHeaders, (headers) =>
-        ask(tag, payload, headers, (loss) => unavailable(tag, loss))
+        ask(tag, payload, headers, (loss) => notAnswered(tag, loss))
       )
     }
 
@@ -106,7 +107,7 @@ export const make = (
 
     const leaveServer = yield* LeaveServer
     const stream = (tag: string, payload: unknown, resume: Resume<any, any> | undefined, headers = noHeaders) => {
-      const opened = (next: unknown) => listen(tag, next, (loss) => unavailable(tag, loss), headers)
+      const opened = (next: unknown) => listen(tag, next, (loss) => notAnswered(tag, loss), headers)
       return resume === undefined
         ? opened(payload)
         : resuming(opened, payload, resume, { leaveServer, retry, timeoutMillis })
@@ -174,16 +175,12 @@ const isTooLong = (error: unknown): boolean =>
 const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>
   isInTransaction(context) ? new NamespaceMismatch(tag, Remote.key) : undefined
 
-const unavailable = (tag: string, loss: string): StoreError =>
-  storeError(new Unavailable({ message: `${tag} was not answered: ${loss}. Nothing was changed; try again later` }))
+const notAnswered = (tag: string, loss: string): StoreError =>
+  unavailable(`${tag} was not answered: ${loss}. Nothing was changed; try again later`)
 
 const unknownOutcome = (tag: string, { sequence, series }: CallId, loss: string): StoreError =>
-  storeError(
-    new CommitUnknown({
-      message:
-        `${tag} was sent and not answered: ${loss}. It has taken effect once or not at all; ` +
-        `look at what it should have changed before you do it again`,
-      session: series,
-      sequence
-    })
+  commitUnknown(
+    `${tag} was sent and not answered: ${loss}. It has taken effect once or not at all; ` +
+      `look at what it should have changed before you do it again`,
+    { session: series, sequence }
   )

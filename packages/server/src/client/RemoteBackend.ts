@@ -24,7 +24,8 @@ import { Backend, type ChangesRequest } from "@weft/domain/Backend"
 import { checkFormat, ReadBatcher, ReadCache } from "@weft/domain/BackendKit"
 import type { Change, CommitRequest, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
-import * as StoreError from "@weft/domain/StoreError"
+import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { LeaveServer, ServerFailoverMillis } from "./leaveServer.ts"
 import { checkFailover } from "../protocol/pings.ts"
 import { bytesOfCommit, maxFrameBytes } from "../protocol/messageSize.ts"
@@ -62,7 +63,7 @@ export interface Options {
  *   no protocol in common with it.
  * - Cost: 1 round trip to open. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
  */
-export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError.StoreError, RpcClient.Protocol> =>
+export const layer = (options: Options = {}): Layer.Layer<Backend, StoreError, RpcClient.Protocol> =>
   Layer.effect(Backend, make(options))
 
 /**
@@ -86,7 +87,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
   const leaveServer = yield* LeaveServer
   const ask = <A, E>(call: Effect.Effect<A, E>) =>
     Effect.mapError(untilAnswered(call, retry, millis, false, leaveServer), orUnavailable)
-  const orProtocolError = <A>(name: string, asked: Effect.Effect<A, StoreError.StoreError>) =>
+  const orProtocolError = <A>(name: string, asked: Effect.Effect<A, StoreError>) =>
     Effect.catchDefect(asked, (defect) => Effect.fail(protocolError(name, defect)))
 
   const {
@@ -105,7 +106,7 @@ export const make = Effect.fnUntraced(function* (options: Options = {}) {
 
   const { sendCommits, sendRead } = callsOf(client, cache, headers)
 
-  const commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> =>
+  const commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> =>
     Effect.suspend(() => {
       const bytes = requests.reduce((sum, request) => sum + bytesOfCommit(request), 0)
       if (bytes > maxBatchBytes) return batchTooLarge(requests.length, bytes)
@@ -205,7 +206,7 @@ const continuing = <E>(
   open: (request: ChangesRequest) => Stream.Stream<Change, E>,
   request: ChangesRequest,
   { leaveServer, millis, retry }: Repetition
-): Stream.Stream<Change, StoreError.StoreError> =>
+): Stream.Stream<Change, StoreError> =>
   Stream.suspend(() => {
     let from = request.from
     let wasOpen = false
@@ -216,7 +217,7 @@ const continuing = <E>(
       // This stream resumes from a `Progress`, even if its caller needs none.
       return open({ ...request, from, progress: request.progress || undefined }).pipe(
         Stream.tap((change) => Effect.sync(() => void (from = change._tag === "Gap" ? change.to : change.version))),
-        Stream.catchCause((cause): Stream.Stream<never, StoreError.StoreError | string> => {
+        Stream.catchCause((cause): Stream.Stream<never, StoreError | string> => {
           const died = defectOf(cause)
           if (died !== undefined) return Stream.fail(protocolError("Store.changes", died.defect))
           wasOpen = !wasNotSent(cause)
@@ -274,39 +275,31 @@ const maxBatchBytes = maxFrameBytes / 2
  * The result of a batch that is too large for one message. A single request is refused. Several requests fail together,
  * and the engine then sends each one alone.
  */
-const batchTooLarge = (count: number, bytes: number): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> => {
+const batchTooLarge = (count: number, bytes: number): Effect.Effect<ReadonlyArray<Reply>, StoreError> => {
   const message = `The commits of this batch have ${bytes} bytes together, more than the ${maxBatchBytes} of one message. Nothing was written. Commit less at once`
   const exceeded = { limit: "requestBytes", max: maxBatchBytes, actual: bytes }
   return count === 1
     ? Effect.succeed([{ _tag: "Refused", reason: "LimitExceeded", message, exceeded }])
-    : Effect.fail(StoreError.make(new StoreError.LimitExceeded({ message, ...exceeded })))
+    : Effect.fail(limitExceeded(message, exceeded))
 }
 
-const orUnavailable = (error: StoreError.StoreError | string): StoreError.StoreError =>
-  typeof error === "string" ? unavailable(error) : error
+const orUnavailable = (error: StoreError | string): StoreError =>
+  typeof error === "string" ? notAnswered(error) : error
 
-const unavailable = (why: string): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `The remote store did not answer: ${why}. Nothing was written. Check that the server runs, and try again`
-    })
+const notAnswered = (why: string): StoreError =>
+  unavailable(`The remote store did not answer: ${why}. Nothing was written. Check that the server runs, and try again`)
+
+const notAStore = (cause: unknown): StoreError =>
+  unavailable(
+    `The server does not serve a store, or has another version of @weft/server: ${Cause.pretty(Cause.die(cause))}. Nothing was read or written`,
+    { cause }
   )
 
-const notAStore = (cause: unknown): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `The server does not serve a store, or has another version of @weft/server: ${Cause.pretty(Cause.die(cause))}. Nothing was read or written`,
-      cause
-    })
-  )
-
-const unknownOutcome = (requests: ReadonlyArray<CommitRequest>, why: string): StoreError.StoreError => {
+const unknownOutcome = (requests: ReadonlyArray<CommitRequest>, why: string): StoreError => {
   const id = requests.find((request) => request.id !== undefined)?.id
-  if (id === undefined) return unavailable(why)
-  return StoreError.make(
-    new StoreError.CommitUnknown({
-      message: `The remote store did not confirm a commit: ${why}. It took effect whole, or not at all. Ask Store.outcome`,
-      ...id
-    })
+  if (id === undefined) return notAnswered(why)
+  return commitUnknown(
+    `The remote store did not confirm a commit: ${why}. It took effect whole, or not at all. Ask Store.outcome`,
+    id
   )
 }

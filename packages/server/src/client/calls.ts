@@ -11,7 +11,8 @@ import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import * as RpcClient from "effect/rpc/RpcClient"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
-import { InvalidInput, make as storeError, StoreError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import { hasCallId } from "../protocol/callId.ts"
 import { defectOf, isUnknownCall, misunderstanding, protocolError } from "../protocol/protocolError.ts"
 import { steadyMillis, withCallTimeouts } from "./callTimeouts.ts"
@@ -127,10 +128,8 @@ export const make = ({
 
 /** The handle comes from another record than the connection. */
 const notInLayer = (tag: string): StoreError =>
-  storeError(
-    new InvalidInput({
-      message: `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same record as the remote handles`
-    })
+  invalidInput(
+    `${tag} was not sent: the client's Layer has no such member. Nothing was changed. Give the Layer the same record as the remote handles`
   )
 
 const formatIssue = SchemaIssue.makeFormatterDefault()
@@ -139,5 +138,5 @@ const formatIssue = SchemaIssue.makeFormatterDefault()
 const invalidPayload = (tag: string, error: unknown): StoreError => {
   const issue = error instanceof Error ? error.cause : undefined
   const detail = SchemaIssue.isIssue(issue) ? formatIssue(issue) : String(error)
-  return storeError(new InvalidInput({ message: `${tag} was not sent: ${detail}. Nothing was changed` }))
+  return invalidInput(`${tag} was not sent: ${detail}. Nothing was changed`)
 }

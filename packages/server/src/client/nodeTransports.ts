@@ -5,7 +5,8 @@ import * as NodeSocket from "@effect/platform-node/NodeSocket"
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Server } from "../protocol/address.ts"
 import { batchWrites } from "../protocol/batchWrites.ts"
 import { introduce } from "../protocol/handshake.ts"
@@ -32,8 +33,7 @@ export const checkCertificates = (certificates: Certificates | undefined): Effec
         throw new Error("`cert` and `key` go together")
       tls.createSecureContext({ ca, cert, key })
     },
-    catch: (cause) =>
-      storeError(new InvalidInput({ message: `The option tls can't be used: ${String(cause)}. Nothing was opened` }))
+    catch: (cause) => invalidInput(`The option tls can't be used: ${String(cause)}. Nothing was opened`)
   })
 
 interface Credentials {

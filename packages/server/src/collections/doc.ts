@@ -9,7 +9,8 @@ import * as Stream from "effect/Stream"
 import type { Change } from "@weft/domain/Changes"
 import type { DDoc } from "@weft/domain/DDoc"
 import { DocNode, JsonCodec } from "@weft/domain/internal"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -26,8 +27,6 @@ interface PartJson {
 
 const path = { path: Schema.Array(Schema.String) }
 const part = { value: Schema.optionalKey(Schema.Json) }
-
-const invalid = (message: string): StoreError => storeError(new InvalidInput({ message }))
 
 /** Converts the parts of a document to JSON and back. */
 class PartCodec {
@@ -46,17 +45,19 @@ class PartCodec {
     const codec = this.#codec(keys)
     if (value === undefined || codec === undefined) return Effect.succeed({})
     return Effect.mapBoth(Schema.encodeUnknownEffect(codec)(value), {
-      onFailure: ({ message }) => invalid(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`),
+      onFailure: ({ message }) =>
+        invalidInput(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`),
       onSuccess: (json) => ({ value: json })
     })
   }
 
   fromJson(keys: Path, { value }: PartJson): Effect.Effect<unknown, StoreError, any> {
     const codec = this.#codec(keys)
-    if (codec === undefined) return Effect.fail(invalid(`The document has no part ${keys.join(".")}. Nothing was done`))
+    if (codec === undefined)
+      return Effect.fail(invalidInput(`The document has no part ${keys.join(".")}. Nothing was done`))
     if (value === undefined) return Effect.undefined
     return Effect.mapError(Schema.decodeUnknownEffect(codec)(value), ({ message }) =>
-      invalid(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`)
+      invalidInput(`${keys.join(".")} does not fit its Schema: ${message}. Nothing was written`)
     )
   }
 

@@ -4,7 +4,8 @@
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 
 /** Maximum number of attempts of one operation. */
@@ -20,13 +21,9 @@ export const retryUntilWritten = <A>(
       const won = yield* attempt
       if (Option.isSome(won)) return won.value
     }
-    return yield* storeError(
-      new LimitExceeded({
-        message: `${name} changed under each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
-        limit: "maxSwapAttempts",
-        max: maxSwapAttempts,
-        actual: maxSwapAttempts + 1
-      })
+    return yield* limitExceeded(
+      `${name} changed under each of ${maxSwapAttempts} attempts to replace it. Nothing was written; do this in a transaction on the server`,
+      { limit: "maxSwapAttempts", max: maxSwapAttempts, actual: maxSwapAttempts + 1 }
     )
   })
 

@@ -9,6 +9,7 @@ import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCel
 import { KeyError } from "@weft/domain/core/keys/Key"
 import { ClientLocks, outsideTransactions } from "@weft/domain/internal"
 import { type CoordinationDescription, lockErrors, type Tool } from "@weft/domain/internal/client"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as StoreLock from "@weft/domain/StoreLock"
 import { requireRights, whileAllowed } from "../auth/permitted.ts"
@@ -42,15 +43,13 @@ const callsOf =
     const call = Effect.suspend((): Effect.Effect<A, E | StoreError, any> => {
       if (tool !== undefined && !isOwn(tool)) {
         const message = `The server has another tool under this member than the ${kinds[0]} ${JSON.stringify(name)}. Nothing was done. Use the same record on both sides`
-        return Effect.fail(lockErrors.invalid(message))
+        return Effect.fail(invalidInput(message))
       }
       try {
         return use(tool)
       } catch (cause) {
         if (!(cause instanceof KeyError)) throw cause
-        return Effect.fail(
-          lockErrors.invalid(`The name of a ${kinds[0]} is invalid: ${cause.message}. Nothing was done`)
-        )
+        return Effect.fail(invalidInput(`The name of a ${kinds[0]} is invalid: ${cause.message}. Nothing was done`))
       }
     })
     const needs = [{ kind: "coordination", name }] as const
@@ -74,7 +73,7 @@ const lockHandlers = (description: CoordinationDescription, all: Coordination.Co
       call(["semaphore"], p, false, (own) => {
         const { permits } = own ?? p
         const refused = lockErrors.whyInvalidCount(`The permits of the semaphore "${p.name}"`, permits)
-        return refused === "" ? all.semaphore(p.name, { permits }).available : Effect.fail(lockErrors.invalid(refused))
+        return refused === "" ? all.semaphore(p.name, { permits }).available : Effect.fail(invalidInput(refused))
       }),
     lockMode: (
       p: Modes &

@@ -11,7 +11,8 @@ import { encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
 import { cleanupPrefix, existsKey, heldFor, prefixes } from "@weft/domain/core/sessions/SessionCells"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { ClientLocks, ClientSessions, type Fence, Fences } from "@weft/domain/internal"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { mayHold } from "../auth/heldNeeds.ts"
 import { noRights } from "../auth/needs.ts"
 import { maxSessions, tooManySessions } from "../auth/ownCells.ts"
@@ -81,11 +82,7 @@ const decodeFences = Schema.decodeOption(Header.FencesHeader)
 
 const malformed = (header: string): Effect.Effect<never, StoreError> =>
   Effect.fail(
-    storeError(
-      new InvalidInput({
-        message: `The header ${header} is malformed, or names a store that this server does not have. Nothing was done`
-      })
-    )
+    invalidInput(`The header ${header} is malformed, or names a store that this server does not have. Nothing was done`)
   )
 
 /** Returns the context in which `Sessions.current` is the session of a header. */

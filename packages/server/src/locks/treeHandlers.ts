@@ -7,7 +7,8 @@ import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { ClientLocks } from "@weft/domain/internal"
 import { mapClaims, type TreeDescription } from "@weft/domain/internal/client"
 import { parts } from "@weft/domain/LockTree"
-import { Denied, LimitExceeded, make as storeError, StoreError } from "@weft/domain/StoreError"
+import { denied, limitExceeded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import * as StoreLock from "@weft/domain/StoreLock"
 import { covers, missingRight, type Need } from "../auth/needs.ts"
 import { rightsOf, whileAllowed } from "../auth/permitted.ts"
@@ -36,13 +37,9 @@ const maxTicketBytes = 2 ** 22
 const bytesPerTicket = 400
 
 const tooDeep = (actual: number): StoreError =>
-  storeError(
-    new LimitExceeded({
-      message: `The paths of this request are too many or too deep: their tickets would have ${actual} bytes (maxTicketBytes is ${maxTicketBytes}). Nothing was locked. Lock a common ancestor`,
-      limit: "maxTicketBytes",
-      max: maxTicketBytes,
-      actual
-    })
+  limitExceeded(
+    `The paths of this request are too many or too deep: their tickets would have ${actual} bytes (maxTicketBytes is ${maxTicketBytes}). Nothing was locked. Lock a common ancestor`,
+    { limit: "maxTicketBytes", max: maxTicketBytes, actual }
   )
 
 const partsOf = (key: Key): ReadonlyArray<Part> => {
@@ -81,7 +78,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
     const rights = Option.getOrUndefined(yield* rightsOf(user))
     const mayLock = (path: ReadonlyArray<Part>) => rights !== undefined && covers(rights, needOf(path))
     if (rights?.locks?.some(({ path }) => mayLock(parts(path)))) return mayLock
-    return yield* storeError(new Denied({ message: missingRight(user, needOf([])) }))
+    return yield* denied(missingRight(user, needOf([])))
   })
 
   return {

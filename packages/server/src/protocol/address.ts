@@ -2,7 +2,8 @@
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 
 /** The port of a server, unless it is given. */
 export const defaultPort = 7411
@@ -48,11 +49,11 @@ const parseOne = (text: string): Addresses | undefined => {
   }
 }
 
-export const invalidAddress = (why: string, advice: string): Effect.Effect<never, StoreError.StoreError> =>
-  Effect.fail(StoreError.make(new StoreError.InvalidInput({ message: `${why}. Nothing was opened. ${advice}` })))
+export const invalidAddress = (why: string, advice: string): Effect.Effect<never, StoreError> =>
+  Effect.fail(invalidInput(`${why}. Nothing was opened. ${advice}`))
 
 /** Fails with `InvalidInput`, which never repeats the address, because that may have a token. */
-export const parseAddress = (url: string | ReadonlyArray<string>): Effect.Effect<Addresses, StoreError.StoreError> => {
+export const parseAddress = (url: string | ReadonlyArray<string>): Effect.Effect<Addresses, StoreError> => {
   const all = [url].flat().map(parseOne)
   const [first] = all
   if (first === undefined || !all.every((each) => each !== undefined))

@@ -7,7 +7,8 @@
  */
 import * as Effect from "effect/Effect"
 import type { Headers } from "effect/http/Headers"
-import { CommitUnknown, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { commitUnknown, invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 
 export interface CallId {
   readonly series: string
@@ -33,17 +34,14 @@ export const fromHeaders = (headers: Headers): CallId | undefined | StoreError =
   const match = /^([\w-]{1,64}):(\d{1,15})$/.exec(text)
   if (match !== null) return { series: match[1]!, sequence: Number(match[2]) }
   const message = `The header ${header} must be series:number, not ${JSON.stringify(text.slice(0, 100))}. Nothing was done`
-  return storeError(new InvalidInput({ message }))
+  return invalidInput(message)
 }
 
 /** The error for a copy of a call that arrives when its caller has the result, or has given up. */
 export const late = ({ sequence, series }: CallId): Effect.Effect<never, StoreError> =>
   Effect.fail(
-    storeError(
-      new CommitUnknown({
-        message: `Call ${sequence} came after its client had its response or had given it up. This copy did nothing`,
-        session: series,
-        sequence
-      })
-    )
+    commitUnknown(`Call ${sequence} came after its client had its response or had given it up. This copy did nothing`, {
+      session: series,
+      sequence
+    })
   )

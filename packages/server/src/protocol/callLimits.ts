@@ -2,12 +2,13 @@
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
-import * as StoreError from "@weft/domain/StoreError"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 
 /** Calls that one connection may have in flight, if nothing else is said. */
 export const defaultMaxCalls = 10_000
 
-type Refuse = (error: StoreError.StoreError) => Effect.Effect<never, StoreError.StoreError>
+type Refuse = (error: StoreError) => Effect.Effect<never, StoreError>
 
 /** Counts the calls or streams of one connection. Beyond `max`, the next one fails with `LimitExceeded`. */
 export class Open {
@@ -33,8 +34,8 @@ export class Open {
   /** Runs a call, and counts it until it ends. */
   call<A, R>(
     name: string,
-    start: (fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A, StoreError.StoreError, R>
-  ): Effect.Effect<A, StoreError.StoreError, R> {
+    start: (fiber: Fiber.Fiber<unknown, unknown>) => Effect.Effect<A, StoreError, R>
+  ): Effect.Effect<A, StoreError, R> {
     return Effect.suspend(() => {
       let isCounted = false
       const counted = Effect.withFiber((fiber) => {
@@ -50,10 +51,7 @@ export class Open {
     })
   }
 
-  stream<A, R>(
-    name: string,
-    self: Stream.Stream<A, StoreError.StoreError, R>
-  ): Stream.Stream<A, StoreError.StoreError, R> {
+  stream<A, R>(name: string, self: Stream.Stream<A, StoreError, R>): Stream.Stream<A, StoreError, R> {
     const opened = Effect.acquireRelease(
       Effect.suspend(() => {
         const refused = this.#enter(name)
@@ -65,7 +63,7 @@ export class Open {
   }
 
   /** Counts one more, or returns why it may not start. */
-  #enter(name: string): StoreError.StoreError | undefined {
+  #enter(name: string): StoreError | undefined {
     if (this.#count >= this.#max) return tooManyCalls(name, this.#limit, this.#max, this.#side)
     this.#count++
     return undefined
@@ -77,12 +75,8 @@ export class Open {
 }
 
 /** The error of a call beyond a limit. `side`: who has this option. */
-export const tooManyCalls = (name: string, limit: string, max: number, side: string): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.LimitExceeded({
-      message: `${name} was not started: this connection has ${max} calls or streams in flight already (${limit}). Nothing was read or written. Wait until some have ended, or raise ${limit} of the ${side}`,
-      limit,
-      max,
-      actual: max + 1
-    })
+export const tooManyCalls = (name: string, limit: string, max: number, side: string): StoreError =>
+  limitExceeded(
+    `${name} was not started: this connection has ${max} calls or streams in flight already (${limit}). Nothing was read or written. Wait until some have ended, or raise ${limit} of the ${side}`,
+    { limit, max, actual: max + 1 }
   )

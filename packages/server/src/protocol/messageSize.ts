@@ -10,7 +10,8 @@ import * as Rpc from "effect/rpc/Rpc"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
 import type { Cell, Change, CommitRequest, Range, Reply } from "@weft/domain/core/commits/Commit"
 import { sizeOf as bytesOfWrite } from "@weft/domain/core/commits/Writes"
-import { LimitExceeded, make as storeError, StoreError } from "@weft/domain/StoreError"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 
 /** Longest message in bytes. A batch of commits is one message. */
 export const maxFrameBytes = 128 * 1024 * 1024
@@ -44,13 +45,9 @@ export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArra
 }
 
 const tooLong = (bytes: number): StoreError =>
-  storeError(
-    new LimitExceeded({
-      message: `The call or its response would have ${bytes} bytes, more than the ${maxFrameBytes} of one message. It was not sent. Write or take less at once, or read with a limit`,
-      limit: "maxFrameBytes",
-      max: maxFrameBytes,
-      actual: bytes
-    })
+  limitExceeded(
+    `The call or its response would have ${bytes} bytes, more than the ${maxFrameBytes} of one message. It was not sent. Write or take less at once, or read with a limit`,
+    { limit: "maxFrameBytes", max: maxFrameBytes, actual: bytes }
   )
 
 /**

@@ -4,7 +4,8 @@ import type * as Layer from "effect/Layer"
 import type { Ping, Pong } from "effect/rpc/RpcMessage"
 import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import { failoverProblem } from "@weft/domain/core/sessions/Timeouts"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 
 /** A ping or its response in a format. Other messages are written whole, so this can be written at any time. */
 export const frameOf = (
@@ -17,7 +18,7 @@ export const frameOf = (
   )
 
 /** Fails with `InvalidInput` if this is no failover time. */
-export const checkFailover = (millis: number | undefined): Effect.Effect<void, StoreError.StoreError> => {
+export const checkFailover = (millis: number | undefined): Effect.Effect<void, StoreError> => {
   const message = failoverProblem(millis)
-  return message === undefined ? Effect.void : Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+  return message === undefined ? Effect.void : Effect.fail(invalidInput(message))
 }

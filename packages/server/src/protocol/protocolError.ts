@@ -3,7 +3,8 @@
  * an unknown call, a wrong payload or an unreadable response as a defect. Callers get a typed error instead.
  */
 import type * as Cause from "effect/Cause"
-import { Denied, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { denied } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 
 /** Returns the defect that came instead of a response, if any. */
 export const defectOf = (cause: Cause.Cause<unknown>): { readonly defect: unknown } | undefined => {
@@ -19,7 +20,7 @@ export const misunderstanding = (call: string, defect: unknown): string =>
 
 /** The error of a call that changed nothing. */
 export const protocolError = (call: string, defect: unknown): StoreError =>
-  storeError(new Denied({ message: `${misunderstanding(call, defect)}. Nothing was changed` }))
+  denied(`${misunderstanding(call, defect)}. Nothing was changed`)
 
 /** Whether the server has refused a call that it does not know. */
 export const isUnknownCall = (defect: unknown): boolean => textOf(defect).startsWith("Unknown request tag")

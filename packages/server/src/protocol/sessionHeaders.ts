@@ -3,7 +3,8 @@
  * The server puts the user before it, so nobody can name the session or a lock of another user.
  */
 import * as Schema from "effect/Schema"
-import { Denied, make as storeError, StoreError } from "@weft/domain/StoreError"
+import { denied } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 
 export const sessionHeader = "weft-session"
 export const fencesHeader = "weft-fences"
@@ -38,12 +39,9 @@ export const hasNoSession = (error: unknown): boolean => keyOf(error) === sessio
 
 /** The error of a call whose lock is gone. `index` is its place in the header. */
 export const fenceLost = (index: number): StoreError =>
-  storeError(
-    new Denied({
-      message: "The lock under which this call ran is lost. Nothing was read or written. Take the lock again",
-      key: `${fencesHeader} ${index}`
-    })
-  )
+  denied("The lock under which this call ran is lost. Nothing was read or written. Take the lock again", {
+    key: `${fencesHeader} ${index}`
+  })
 
 /** Returns the `index` of `fenceLost`, or `undefined` for other errors. */
 export const lostFenceOf = (error: unknown): number | undefined => {

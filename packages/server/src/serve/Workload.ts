@@ -8,7 +8,8 @@ import type * as Fiber from "effect/Fiber"
 import * as Stream from "effect/Stream"
 import { wholeOption } from "@weft/domain/extension"
 import { defaultMaxQueueMillis } from "@weft/domain/internal"
-import { make as storeError, Overloaded, type StoreError } from "@weft/domain/StoreError"
+import { overloaded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { defaultMaxCalls, tooManyCalls } from "../protocol/callLimits.ts"
 import { Lane, type Policy, type Turn } from "./Lane.ts"
 import { refusals } from "./refusals.ts"
@@ -187,10 +188,7 @@ const add = (work: Work, lane: Lane, sign: 1 | -1): void => {
 }
 
 const tooManyBytes = (name: string, owner: string, limit: string, max: number): StoreError =>
-  storeError(
-    new Overloaded({
-      message: `${name} was not started: the calls of this ${owner} would have more than ${max} bytes in flight (${limit}). Nothing was changed. Retry later with a backoff, or raise ${limit} of the server`,
-      limit,
-      max
-    })
+  overloaded(
+    `${name} was not started: the calls of this ${owner} would have more than ${max} bytes in flight (${limit}). Nothing was changed. Retry later with a backoff, or raise ${limit} of the server`,
+    { limit, max }
   )

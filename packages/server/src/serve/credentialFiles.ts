@@ -5,7 +5,7 @@ import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import { type Contents, followFiles } from "@weft/backends/Settings"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
 import { parseTokenFile, type TokenLine } from "../auth/tokenFile.ts"
 import * as Tokens from "../auth/Tokens.ts"
 import { type Credentials, reportUnusable } from "./credentials.ts"
@@ -58,7 +58,7 @@ export const readCredentials = Effect.fnUntraced(function* (paths: Paths, token:
     if (info?.type === "File") followed.set(path, first.get(path))
   }
   const credentials = yield* Effect.mapError(Effect.fromResult(credentialsOf(paths, token, first)), (problem) =>
-    StoreError.make(new StoreError.InvalidInput({ message: `${problem}. The server was not started` }))
+    invalidInput(`${problem}. The server was not started`)
   )
   for (const path of [paths.users, paths.adminTokens]) yield* warnOfPlainTokens(path, first)
   const updates = Stream.flatMap(followFiles(followed), (changed) =>

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Metric from "effect/Metric"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
 import { Authenticator } from "../auth/Authenticator.ts"
 import { tokenProblem } from "../auth/safety.ts"
 import type * as Tokens from "../auth/Tokens.ts"
@@ -55,8 +55,7 @@ export const openCredentials = Effect.fnUntraced(function* (options: CredentialO
   const authenticator = new Authenticator(options)
   const terminator = yield* Effect.try({
     try: () => options.tls && new TlsTerminator(options.tls, handshakeMillis),
-    catch: (cause) =>
-      StoreError.make(new StoreError.InvalidInput({ message: `${unusable(cause)}. The server was not started` }))
+    catch: (cause) => invalidInput(`${unusable(cause)}. The server was not started`)
   })
   let current = options
   const apply = (update: Credentials): Effect.Effect<void> => {

@@ -23,7 +23,8 @@ import { Value } from "@weft/domain/core/values/Value"
 import { Operation, type StoreKey } from "@weft/domain/extension"
 import { attemptOf, JsonCodec } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
-import { CommitUnknown, LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { commitUnknown, limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { reserved } from "../auth/needs.ts"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
@@ -163,7 +164,7 @@ const takenOf = (text: string): Effect.Effect<TakenItems> =>
 const canBeRequeued = (bytes: number, max: number): Effect.Effect<void, StoreError> => {
   if (bytes <= max) return Effect.void
   const message = `The items have ${bytes} bytes, more than the ${max} that one call may take. Nothing was taken. Take less at once`
-  return Effect.fail(storeError(new LimitExceeded({ message, limit: "requestBytes", max, actual: bytes })))
+  return Effect.fail(limitExceeded(message, { limit: "requestBytes", max, actual: bytes }))
 }
 
 /** The recent calls of each store in the memory of this process, by its capabilities. */
@@ -255,12 +256,9 @@ interface Options<A> {
 
 /** A server with another Schema has stored the result. Any other error would tell the caller that nothing was done. */
 const unreadable = ({ sequence, series }: CallId, why: string): StoreError =>
-  storeError(
-    new CommitUnknown({
-      message: `Call ${sequence} has taken effect, but its response does not fit this server's Schema: ${why}. Do not repeat it`,
-      session: series,
-      sequence
-    })
+  commitUnknown(
+    `Call ${sequence} has taken effect, but its response does not fit this server's Schema: ${why}. Do not repeat it`,
+    { session: series, sequence }
   )
 
 /**

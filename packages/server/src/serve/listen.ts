@@ -5,7 +5,8 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as SocketServer from "effect/socket/SocketServer"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { ServerState } from "../protocol/handshake.ts"
 import { admitClients } from "./admission.ts"
 import {
@@ -33,7 +34,7 @@ export const listen = Effect.fnUntraced(function* (
   options: ListenOptions & { readonly port: number; readonly webSockets?: WebSocketOptions | undefined },
   contextOf: (identity: Identity) => Context.Context<never>,
   state: () => ServerState = () => ({})
-): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError.StoreError, Scope.Scope> {
+): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError, Scope.Scope> {
   const {
     handshakeMillis = defaultHandshakeMillis,
     host = "127.0.0.1",
@@ -46,12 +47,7 @@ export const listen = Effect.fnUntraced(function* (
   const at = { host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay: 30_000 }
   const { authenticator, terminator } = yield* openCredentials(options, handshakeMillis)
   const plain = yield* Effect.mapError(NodeSocketServer.make(at), ({ cause }) =>
-    StoreError.make(
-      new StoreError.Unavailable({
-        message: portProblem("server", host, port, cause),
-        cause
-      })
-    )
+    unavailable(portProblem("server", host, port, cause), { cause })
   )
   const refused = refusals()
   // Its time is a little longer, so that a client is told why it has to leave.
@@ -81,10 +77,10 @@ export const listen = Effect.fnUntraced(function* (
 })
 
 /** Fails with `InvalidInput` if there is no such port. */
-export const checkPort = (port: number): Effect.Effect<void, StoreError.StoreError> => {
+export const checkPort = (port: number): Effect.Effect<void, StoreError> => {
   if (Number.isInteger(port) && port >= 0 && port <= 65_535) return Effect.void
   const message = `A port is a whole number from 0 to 65535, not ${port}. The server was not started`
-  return Effect.fail(StoreError.make(new StoreError.InvalidInput({ message })))
+  return Effect.fail(invalidInput(message))
 }
 
 /** Says why a port can't be used. `what` wants to listen on it. */

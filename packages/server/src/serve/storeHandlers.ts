@@ -10,7 +10,8 @@ import { Backend } from "@weft/domain/Backend"
 import type { CommitRequest, ReadRequest, RecentKeys } from "@weft/domain/core/commits/Commit"
 import type { Version } from "@weft/domain/core/commits/Version"
 import { contendedOn, type ContendedTransaction } from "@weft/domain/internal"
-import { Denied, InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
+import { make as storeError, type StoreError } from "@weft/domain/StoreError"
 import { inMessages, repliesInOneMessage } from "../protocol/messageSize.ts"
 import { agree } from "../protocol/protocols.ts"
 import { chunksOf, fitsOneChunk, type ReadResponse } from "../protocol/readChunks.ts"
@@ -132,24 +133,15 @@ const commit = (store: Backend["Service"], requests: ReadonlyArray<CommitRequest
     return { replies: sent, version, recentKeys: recentKeysOf(store, since, version) }
   })
 
-const malformed = storeError(
-  new InvalidInput({
-    message:
-      "The request has a character that is no byte, or a number that is no version or limit. Nothing was read or written. Use the client of @weft/server"
-  })
+const malformed = invalidInput(
+  "The request has a character that is no byte, or a number that is no version or limit. Nothing was read or written. Use the client of @weft/server"
 )
 
-const noNewEpoch = storeError(
-  new Denied({
-    message:
-      "Only an administrator may begin a new epoch, and only on a store that supports it. Nothing was changed. Use the administrator's token"
-  })
+const noNewEpoch = denied(
+  "Only an administrator may begin a new epoch, and only on a store that supports it. Nothing was changed. Use the administrator's token"
 )
 
-const otherStore = storeError(
-  new Denied({
-    message:
-      "The store that this process has opened is not the one that this server has. If it was in the memory of a server that has ended, the data is lost. If it is a Raft cluster, these nodes have begun another one. " +
-      "Nothing was read or written here. Open the store again"
-  })
+const otherStore = denied(
+  "The store that this process has opened is not the one that this server has. If it was in the memory of a server that has ended, the data is lost. If it is a Raft cluster, these nodes have begun another one. " +
+    "Nothing was read or written here. Open the store again"
 )

@@ -9,7 +9,8 @@ import * as Option from "effect/Option"
 import { Replica } from "@weft/backends/Replica"
 import { Backend } from "@weft/domain/Backend"
 import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Timeouts"
-import * as StoreError from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { lostStoreName } from "../protocol/protocolError.ts"
 
 export interface StoreWatch {
@@ -60,10 +61,10 @@ export const watchStore = Effect.fnUntraced(function* ({ checkMillis, silenceMil
   } satisfies StoreWatch as StoreWatch
 })
 
-const lostStore = (isRaft: boolean, millis: number): Effect.Effect<never, StoreError.StoreError> => {
+const lostStore = (isRaft: boolean, millis: number): Effect.Effect<never, StoreError> => {
   const message = isRaft
     ? `The server has had no leader for more than ${millis} ms. Nothing was read or written. Check that it reaches a majority of its cluster`
     : `The store of the server has not answered for more than ${millis} ms. Nothing was read or written. Check that the store runs, and that the server reaches it`
   const cause = Object.assign(new Error(message), { name: lostStoreName })
-  return Effect.fail(StoreError.make(new StoreError.Unavailable({ message, cause })))
+  return Effect.fail(unavailable(message, { cause }))
 }

@@ -18,7 +18,8 @@ import {
 } from "@weft/domain/core/sessions/SessionCells"
 import { settleTake, type Settlement, type TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import type { Range } from "@weft/domain/core/commits/Commit"
-import { LimitExceeded, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as matchTakers from "../core/matchTakers.ts"
 import { type Compiled, doesMatch } from "../core/Template.ts"
 import { classesOf, classOf, maskPrefix, rangeOf, SpaceKeys, stampOf, takesPrefix, templateClass } from "./SpaceKeys.ts"
@@ -434,7 +435,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
 const spaceIsFull = (name: string, max: number): StoreError => {
   const message = `Space "${name}" is at its limit of ${max} tuples, including leased ones and dead letters (maxTuples). The tuple was not added. Take some, or raise maxTuples`
-  return storeError(new LimitExceeded({ message, limit: "maxTuples", max, actual: max + 1 }))
+  return limitExceeded(message, { limit: "maxTuples", max, actual: max + 1 })
 }
 
 const noStamps: ReadonlySet<Key> = new Set()

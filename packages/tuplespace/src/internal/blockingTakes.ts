@@ -12,7 +12,8 @@ import { isInTransaction, withoutYield } from "@weft/domain/internal"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Sessions from "@weft/domain/Sessions"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { isNewFor } from "../core/matchTakers.ts"
 import { type Compiled, doesMatch, keyOfPlainTemplate, fieldToText, PredicateFailed } from "../core/Template.ts"
 import type { SpaceWatcher, Reader } from "./SpaceWatcher.ts"
@@ -31,7 +32,7 @@ export interface TakeContext<T extends ReadonlyArray<unknown>> {
   readonly maxWaiters: number
 }
 
-type Failure = StoreError.StoreError
+type Failure = StoreError
 type StoreEffect<A> = Effect.Effect<A, Failure, any>
 type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
@@ -177,7 +178,7 @@ const waitForDelivery = <T extends ReadonlyArray<unknown>>(
     const { cells, compiled, watcher } = context
     const { base } = cells
     // Check and count in one step, so that the limit is exact.
-    if (watcher.waiting >= context.maxWaiters) return Effect.fail(limitExceeded(context))
+    if (watcher.waiting >= context.maxWaiters) return Effect.fail(tooManyWaiters(context))
     const failed = Deferred.makeUnsafe<never, Failure>()
     const onPredicateFailed = (error: PredicateFailed) =>
       Deferred.doneUnsafe(failed, Effect.fail(predicateFailed(context.name, error)))
@@ -297,7 +298,7 @@ const takeUnderLease = <T extends ReadonlyArray<unknown>>(
 export const read = <T extends ReadonlyArray<unknown>>(context: TakeContext<T>): StoreEffect<{ readonly tuple: T }> =>
   Effect.gen(function* () {
     const { name, cells, compiled, watcher } = context
-    if (watcher.waiting >= context.maxWaiters) return yield* Effect.fail(limitExceeded(context))
+    if (watcher.waiting >= context.maxWaiters) return yield* Effect.fail(tooManyWaiters(context))
     const look = versionedOf(
       cells.base.store,
       `${cells.base.name}.look`,
@@ -370,14 +371,10 @@ const doesTupleMatch = <T extends ReadonlyArray<unknown>>(
 
 // Errors ---------------------------------------------------------------------------------------------------------------
 
-export const limitExceeded = ({ name, maxWaiters }: TakeContext<any>): Failure =>
-  StoreError.make(
-    new StoreError.LimitExceeded({
-      message: `Space "${name}" is at its limit of ${maxWaiters} waiting takes and reads in this process (maxWaiters). This one was refused. Retry later, or raise maxWaiters`,
-      limit: "maxWaiters",
-      max: maxWaiters,
-      actual: maxWaiters + 1
-    })
+export const tooManyWaiters = ({ name, maxWaiters }: TakeContext<any>): Failure =>
+  limitExceeded(
+    `Space "${name}" is at its limit of ${maxWaiters} waiting takes and reads in this process (maxWaiters). This one was refused. Retry later, or raise maxWaiters`,
+    { limit: "maxWaiters", max: maxWaiters, actual: maxWaiters + 1 }
   )
 
 /** Runs a look-up. If a predicate throws, the caller gets an error. */
@@ -390,15 +387,9 @@ export const catchPredicateErrors = <A>(space: string, look: () => A): A => {
 }
 
 export const predicateFailed = (space: string, error: PredicateFailed): Failure =>
-  StoreError.make(
-    new StoreError.InvalidInput({
-      message: `Invalid template for "${space}": ${error.message}. No tuple was taken`
-    })
-  )
+  invalidInput(`Invalid template for "${space}": ${error.message}. No tuple was taken`)
 
 const leaseLost = ({ name }: TakeContext<any>): Failure =>
-  StoreError.make(
-    new StoreError.InvalidInput({
-      message: `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
-    })
+  invalidInput(
+    `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
   )

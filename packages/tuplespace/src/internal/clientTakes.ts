@@ -16,8 +16,9 @@ import { deliveriesOf } from "@weft/domain/core/values/ValueMetadata"
 import { outsideLocks, retry, type TxView, versionedOf } from "@weft/domain/extension"
 import { ClientSessions, ClientRequests } from "@weft/domain/internal"
 import * as Sessions from "@weft/domain/Sessions"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
-import { catchPredicateErrors, limitExceeded, predicateFailed, type TakeContext } from "./blockingTakes.ts"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
+import { catchPredicateErrors, tooManyWaiters, predicateFailed, type TakeContext } from "./blockingTakes.ts"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { stampOf, takesPrefix } from "./SpaceKeys.ts"
 import type { Taken } from "./SpaceTypes.ts"
@@ -69,7 +70,7 @@ const isOfSpace = ({ keys }: SpaceCells<any>, cleanup: CleanupAction): boolean =
 
 const ofOtherSpace = (): StoreError =>
   // The caller may have no right to this space, so the message does not name it.
-  storeError(new InvalidInput({ message: "This id belongs to a take in another tuple space. Nothing was done" }))
+  invalidInput("This id belongs to a take in another tuple space. Nothing was done")
 
 /** A take that its client has not ended. */
 interface OpenTake {
@@ -153,7 +154,7 @@ const waitInQueue = <T extends Tuple>(context: TakeContext<T>, session: Sessions
   })
   // Check and count in one step, so that the limit is exact.
   const register = Effect.suspend(() => {
-    if (watcher.waiting >= context.maxWaiters && !watcher.hasTake(nonce)) return Effect.fail(limitExceeded(context))
+    if (watcher.waiting >= context.maxWaiters && !watcher.hasTake(nonce)) return Effect.fail(tooManyWaiters(context))
     watcher.addTake(compiled, (error) => Deferred.doneUnsafe(failed, Effect.fail(predicateFailed(name, error))), nonce)
     return Effect.void
   })

@@ -4,7 +4,7 @@ import { format } from "@weft/domain/core/keys/KeyDecode"
 import { schemaNumberOf } from "@weft/domain/core/values/ValueCodec"
 import type { Item, TxView } from "@weft/domain/extension"
 import { entryValue } from "@weft/domain/internal"
-import * as StoreError from "@weft/domain/StoreError"
+import { undecodable } from "@weft/domain/internal/errors"
 import type { SpaceCells } from "./SpaceCells.ts"
 import { classesOf, stampOf } from "./SpaceKeys.ts"
 
@@ -37,9 +37,7 @@ export const prepareRewrite = (cells: SpaceCells<any>, tx: TxView, items: Readon
 }
 
 const leased = (key: Key) =>
-  StoreError.make(
-    new StoreError.Undecodable({
-      message: `The tuple ${format(key)} is leased, and the migration changes its indexed fields. It is unchanged. Wait until the lease has ended`,
-      key: format(key)
-    })
+  undecodable(
+    `The tuple ${format(key)} is leased, and the migration changes its indexed fields. It is unchanged. Wait until the lease has ended`,
+    { key: format(key) }
   )

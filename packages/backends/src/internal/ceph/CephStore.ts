@@ -4,7 +4,8 @@
  */
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import * as StoreError from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { Cluster } from "./Cluster.ts"
 import { Committer } from "./Committer.ts"
 import { Flusher } from "./Flusher.ts"
@@ -63,7 +64,7 @@ export class CephStore {
   readonly shards: Shards
   readonly committer: Committer
   private readonly flusher: Flusher
-  private readonly closed: StoreError.StoreError
+  private readonly closed: StoreError
   private readonly turn: WriteTurn
   /** What an acknowledged commit survives, as the pool was set when the store was opened. */
   durability: "disk" | "quorum" = "disk"
@@ -93,7 +94,7 @@ export class CephStore {
       this.flusher.flushIfDue()
     }
     const message = `${storeLabel} is closed. Nothing was read or written. Open it again.`
-    this.closed = StoreError.make(new StoreError.Unavailable({ message }))
+    this.closed = unavailable(message)
   }
 
   /** Connects and reads the log. Rejects with a `StoreError`. */

@@ -9,7 +9,8 @@ import { setTimeout as sleep } from "node:timers/promises"
 import * as Apply from "@weft/domain/core/commits/Apply"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { sealRequest } from "@weft/domain/core/machine/Machine"
-import * as StoreError from "@weft/domain/StoreError"
+import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import { LogWriter } from "../shared/logCodec.ts"
 import type { Cluster } from "./Cluster.ts"
 import type { LogReader } from "./LogReader.ts"
@@ -39,7 +40,7 @@ export interface Layout extends Pick<Head, "flushedTo" | "shards"> {
   readonly shardState: object
 }
 
-export type Respond = (replies: ReadonlyArray<Reply> | StoreError.StoreError) => void
+export type Respond = (replies: ReadonlyArray<Reply> | StoreError) => void
 
 interface QueuedBatch {
   readonly requests: ReadonlyArray<CommitRequest>
@@ -67,7 +68,7 @@ export class Committer {
   private readonly writer = new LogWriter()
   private queue: Array<QueuedBatch> = []
   private isRunning = false
-  private ended: StoreError.StoreError | undefined
+  private ended: StoreError | undefined
   /** The change of the shards that the next commit records. */
   nextLayout: Layout | undefined
   /** Called after each commit. */
@@ -97,7 +98,7 @@ export class Committer {
   }
 
   /** Waits for the write in flight, and refuses all others. */
-  async close(why: StoreError.StoreError): Promise<void> {
+  async close(why: StoreError): Promise<void> {
     this.ended = why
     while (this.isRunning) await sleep(1)
   }
@@ -310,18 +311,18 @@ const joinBatches = (batches: ReadonlyArray<QueuedBatch>): ReadonlyArray<CommitR
 const rejectForgotten = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeLabel: string): ReadonlyArray<Reply> => {
   if (!isRetry || !replies.some(({ _tag }) => _tag === "TooOld")) return replies
   const message = `${storeLabel} no longer knows a commit whose first response was lost.`
-  throw StoreError.make(new StoreError.Unavailable({ message }))
+  throw unavailable(message)
 }
 
-const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreError.StoreError => {
-  if (error instanceof StoreError.StoreError) return error
+const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreError => {
+  if (error instanceof StoreError) return error
   const id = requests.find((request) => request.id !== undefined)?.id
   const message = "The commit was sent to Ceph, and its outcome is unknown. It took effect once, or not at all."
   const cause = error instanceof OutcomeUnknown ? error.cause : error
-  if (id === undefined) return StoreError.make(new StoreError.Unavailable({ message, cause }))
+  if (id === undefined) return unavailable(message, { cause })
   const { sequence, session } = id
   const advice = "Send it again under the same id, or ask Store.outcome."
-  return StoreError.make(new StoreError.CommitUnknown({ message: `${message} ${advice}`, session, sequence, cause }))
+  return commitUnknown(`${message} ${advice}`, { session, sequence, cause })
 }
 
 /**

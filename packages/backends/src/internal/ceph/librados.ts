@@ -5,7 +5,8 @@
  * Pointers are bigints. The declarations have no named types: koffi keeps those for the whole process, and a second
  * copy of this module could not declare them again.
  */
-import * as StoreError from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 
 /** The part of koffi that is used. It has no types of its own here, because the package is optional. */
 interface Koffi {
@@ -161,7 +162,5 @@ const importKoffi = async (): Promise<Koffi> => {
   }
 }
 
-const notInstalled = (what: string, how: string, cause: unknown): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({ message: `The Ceph store needs ${what}. Nothing was opened. Run: ${how}`, cause })
-  )
+const notInstalled = (what: string, how: string, cause: unknown): StoreError =>
+  unavailable(`The Ceph store needs ${what}. Nothing was opened. Run: ${how}`, { cause })

@@ -1,5 +1,6 @@
 /** Says what the result codes of Ceph's library mean for the data, and turns them into a `StoreError`. Pure. */
-import * as StoreError from "@weft/domain/StoreError"
+import { denied, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 
 /** Result codes: negative error numbers of Linux, on every platform. */
 export const codes = {
@@ -45,51 +46,44 @@ export const notConnected = ({
   monitors,
   storeLabel
 }: Readonly<Record<"client" | "monitors" | "storeLabel", string>>) =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `No monitor at ${monitors} let "client.${client}" in, so ${storeLabel} was not opened. Check that the monitors are up, the name of the user, and its key.`
-    })
+  unavailable(
+    `No monitor at ${monitors} let "client.${client}" in, so ${storeLabel} was not opened. Check that the monitors are up, the name of the user, and its key.`
   )
 
 /** The error if the objects of a store are of different age. */
-export const partlyRestored = (storeLabel: string): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `Some data of ${storeLabel} is newer than its log, so its objects were not restored from one moment. Nothing was read or written. Restore the whole pool from a snapshot, or from a copy that was made while no process had the store open.`
-    })
+export const partlyRestored = (storeLabel: string): StoreError =>
+  unavailable(
+    `Some data of ${storeLabel} is newer than its log, so its objects were not restored from one moment. Nothing was read or written. Restore the whole pool from a snapshot, or from a copy that was made while no process had the store open.`
   )
 
 /** Explains a failed call. `storeLabel` is how the message names the store. */
-export const toStoreError = (storeLabel: string, code: number): StoreError.StoreError => {
-  const unavailable = (message: string) =>
-    StoreError.make(new StoreError.Unavailable({ message: `${message} Nothing was written.` }))
+export const toStoreError = (storeLabel: string, code: number): StoreError => {
+  const notWritten = (message: string) => unavailable(`${message} Nothing was written.`)
   switch (code) {
     case codes.notPermitted:
     case codes.denied:
-      return StoreError.make(
-        new StoreError.Denied({
-          message: `Ceph refuses this user for ${storeLabel} (error ${-code}). Nothing was read or written. Check the key, and that the user has "allow r" for the monitors and "allow rwx" for the pool.`
-        })
+      return denied(
+        `Ceph refuses this user for ${storeLabel} (error ${-code}). Nothing was read or written. Check the key, and that the user has "allow r" for the monitors and "allow rwx" for the pool.`
       )
     case codes.notFound:
-      return unavailable(`The pool of ${storeLabel} does not exist. Create it, or check its name.`)
+      return notWritten(`The pool of ${storeLabel} does not exist. Create it, or check its name.`)
     case codes.full:
     case codes.overQuota:
-      return unavailable(`The pool of ${storeLabel} is full (error ${-code}). Add space or raise its quota.`)
+      return notWritten(`The pool of ${storeLabel} is full (error ${-code}). Add space or raise its quota.`)
     case codes.tooLarge:
-      return unavailable(
+      return notWritten(
         `${storeLabel} got a write above osd_max_write_size. Raise it, or lower the limit requestBytes.`
       )
     case codes.notSupported:
-      return unavailable(
+      return notWritten(
         `The pool of ${storeLabel} stores no omap data. Use a replicated pool, not an erasure-coded one.`
       )
     case codes.shutDown:
-      return unavailable(
+      return notWritten(
         `The cluster has shut out this client of ${storeLabel} (see "ceph osd blocklist ls"), and did not let a new one in.`
       )
     default:
-      return unavailable(
+      return notWritten(
         `Ceph did not answer for ${storeLabel} in time (error ${-code}). Try again when the cluster is up.`
       )
   }

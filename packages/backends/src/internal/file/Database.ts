@@ -11,7 +11,7 @@ import type { DatabaseSync, StatementSync } from "node:sqlite"
 import { crc32 } from "node:zlib"
 import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
-import * as StoreError from "@weft/domain/StoreError"
+import { corrupt } from "@weft/domain/internal/errors"
 import { asBuffer } from "../shared/bytes.ts"
 import { afterAllKeys, Block } from "./Block.ts"
 import { type LogRow, rowSum } from "./LogRow.ts"
@@ -380,7 +380,7 @@ export class Database {
   private refuseBlock(near: Key): never {
     const key = KeyDecode.format(near)
     const message = `The block of cells at ${key} in ${this.path} is corrupted: it is missing, or its checksum is wrong. None of its values was returned. Run an integrity check to see what else is corrupted, or restore a backup.`
-    throw StoreError.make(new StoreError.Corrupt({ message, key }))
+    throw corrupt(message, { key })
   }
 
   private verifiedLogRow([seq, version, flushedTo, body, sum, end]: Row): LogRow {
@@ -392,10 +392,8 @@ export class Database {
     const endOfStep = end instanceof Uint8Array ? asBuffer(end).toString() : undefined
     const row = isWhole ? { seq, version, flushedTo, body, endOfStep } : undefined
     if (row !== undefined && rowSum(row) === sum) return row
-    throw StoreError.make(
-      new StoreError.Corrupt({
-        message: `The log row ${String(seq)} in ${this.path} is corrupted: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`
-      })
+    throw corrupt(
+      `The log row ${String(seq)} in ${this.path} is corrupted: its checksum is wrong. The store cannot be opened. Restore a backup. ${FileChecksums.withoutBackup}`
     )
   }
 }

@@ -12,7 +12,8 @@ import * as Effect from "effect/Effect"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { epochOf, type Version } from "@weft/domain/core/commits/Version"
 import { type Wanted, WaitingStreams } from "@weft/domain/core/machine/WaitingStreams"
-import * as StoreError from "@weft/domain/StoreError"
+import { commitUnknown, limitExceeded } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { FileStore } from "./FileStore.ts"
 import * as SqliteError from "./sqliteError.ts"
 import { WriterTurns } from "./WriterTurns.ts"
@@ -39,7 +40,7 @@ const requestsPerTransaction = 2048
 /** Maximum number of batches that wait to be written. The next one fails with `LimitExceeded`. */
 export const maxWaitingBatches = 65_536
 
-type Respond = (reply: Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>) => void
+type Respond = (reply: Effect.Effect<ReadonlyArray<Reply>, StoreError>) => void
 
 interface QueuedBatch {
   readonly requests: ReadonlyArray<CommitRequest>
@@ -50,7 +51,7 @@ interface QueuedBatch {
 
 export class Writer {
   /** The reason why the store has stopped, once it has. */
-  stopReason: StoreError.StoreError | undefined
+  stopReason: StoreError | undefined
   readonly store: FileStore
   private readonly signals: ProcessSignals
   private queue: Array<QueuedBatch> = []
@@ -98,9 +99,7 @@ export class Writer {
   }
 
   /** Queues a batch. If the caller is interrupted, the batch may still take effect. */
-  readonly commit = (
-    requests: ReadonlyArray<CommitRequest>
-  ): Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError> =>
+  readonly commit = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<Reply>, StoreError> =>
     Effect.callback((resume) => {
       if (this.stopReason !== undefined) return resume(Effect.fail(this.stopReason))
       if (this.queue.length >= maxWaitingBatches) return resume(Effect.fail(queueFull(this.store.database.path)))
@@ -139,7 +138,7 @@ export class Writer {
   }
 
   /** Explains a failed read. */
-  readFailed(error: unknown): StoreError.StoreError {
+  readFailed(error: unknown): StoreError {
     return SqliteError.toStoreError(this.store.database.path, "be read", error)
   }
 
@@ -319,19 +318,16 @@ export class Writer {
       const failure =
         id === undefined
           ? SqliteError.toStoreError(this.store.database.path, "commit", error)
-          : StoreError.make(
-              new StoreError.CommitUnknown({
-                message: `The store in ${this.store.database.path} failed during a commit: ${why}. The commit may have taken effect or not. Open the store again and ask for its outcome.`,
-                session: id.session,
-                sequence: id.sequence
-              })
+          : commitUnknown(
+              `The store in ${this.store.database.path} failed during a commit: ${why}. The commit may have taken effect or not. Open the store again and ask for its outcome.`,
+              { session: id.session, sequence: id.sequence }
             )
       respond(Effect.fail(failure))
     }
     this.stop(SqliteError.stoppedError(this.store.database.path, why))
   }
 
-  private stop(why: StoreError.StoreError): void {
+  private stop(why: StoreError): void {
     this.stopReason ??= why
     for (const { respond } of this.queue.splice(0)) respond(Effect.fail(this.stopReason))
     this.wakeWaiters()
@@ -378,22 +374,18 @@ export class Writer {
   }
 }
 
-const fileRemoved = (path: string): StoreError.StoreError =>
+const fileRemoved = (path: string): StoreError =>
   SqliteError.stoppedError(path, "its file was removed or replaced", "Acknowledged commits are in the old file.")
 
-const syncFailedElsewhere = (path: string): StoreError.StoreError =>
+const syncFailedElsewhere = (path: string): StoreError =>
   SqliteError.stoppedError(
     path,
     "a sync of the file failed in another process",
     "Acknowledged commits are safe, but releases of locks that were not synced yet may be lost."
   )
 
-const queueFull = (path: string): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.LimitExceeded({
-      message: `Too many commits are waiting to be written to the store in ${path} (maxWaitingBatches is ${maxWaitingBatches}, in batches). Nothing of this one was written. Try again later.`,
-      limit: "maxWaitingBatches",
-      max: maxWaitingBatches,
-      actual: maxWaitingBatches + 1
-    })
+const queueFull = (path: string): StoreError =>
+  limitExceeded(
+    `Too many commits are waiting to be written to the store in ${path} (maxWaitingBatches is ${maxWaitingBatches}, in batches). Nothing of this one was written. Try again later.`,
+    { limit: "maxWaitingBatches", max: maxWaitingBatches, actual: maxWaitingBatches + 1 }
   )

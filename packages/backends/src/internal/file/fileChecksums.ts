@@ -11,7 +11,7 @@
 import * as fs from "node:fs"
 import type { DatabaseSync } from "node:sqlite"
 import { crc32 } from "node:zlib"
-import * as StoreError from "@weft/domain/StoreError"
+import { corrupt } from "@weft/domain/internal/errors"
 import { isInUse } from "./Presence.ts"
 import * as UnsyncedCommits from "./unsyncedCommits.ts"
 import { likeStore } from "./permissions.ts"
@@ -97,7 +97,7 @@ export const verify = (file: string): void => {
       if (!areCurrent(sums, file)) return
       const from = chunk * chunkBytes
       const message = `The store in ${file} is corrupted: its bytes ${from} to ${from + chunkBytes - 1} have changed since it was closed. It was not opened or changed. Keep a copy, then restore a backup. ${withoutBackup}`
-      throw StoreError.make(new StoreError.Corrupt({ message }))
+      throw corrupt(message)
     }
     chunk++
   }

@@ -9,7 +9,7 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
 import { select } from "@weft/domain/core/machine/MachineReads"
-import * as StoreError from "@weft/domain/StoreError"
+import { corrupt } from "@weft/domain/internal/errors"
 import { decodeBatch, type LoggedChange } from "../shared/logCodec.ts"
 import type { Database } from "./Database.ts"
 
@@ -107,5 +107,5 @@ const findOverwritten = (database: Database, seq: number, overwritten: Overwritt
   }
   const key = KeyDecode.format(overwritten.keys().next().value!)
   const message = `The log in ${database.path} is corrupted: an earlier value of ${key} is missing. The change was not returned. Run an integrity check, or restore a backup.`
-  throw StoreError.make(new StoreError.Corrupt({ message, key }))
+  throw corrupt(message, { key })
 }

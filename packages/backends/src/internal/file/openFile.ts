@@ -9,7 +9,8 @@ import * as path from "node:path"
 import type { DatabaseSync } from "node:sqlite"
 import { crc32 } from "node:zlib"
 import type { Version } from "@weft/domain/core/commits/Version"
-import * as StoreError from "@weft/domain/StoreError"
+import { corrupt, invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { afterAllKeys, encodeBlock } from "./Block.ts"
 import { rowSum } from "./LogRow.ts"
 import { createPrivate } from "./permissions.ts"
@@ -77,7 +78,7 @@ export const open = (options: OpenOptions): { readonly db: DatabaseSync; readonl
     const name = networkFileSystems.get(Number(fs.statfsSync(path.dirname(file)).type))
     if (name !== undefined) {
       const message = `The store in ${file} is on ${name}, a network file system that a write-ahead log does not work on. Nothing was opened. Use journal: "rollback".`
-      throw StoreError.make(new StoreError.InvalidInput({ message }))
+      throw invalidInput(message)
     }
   }
   FileChecksums.verify(file)
@@ -107,11 +108,7 @@ export const refuseBadPath = (file: string, { isOnlyRead = false, mustExist = fa
     if (fs.existsSync(file)) fs.accessSync(file, fs.constants.R_OK | (isOnlyRead ? 0 : fs.constants.W_OK))
     return
   }
-  throw StoreError.make(
-    new StoreError.InvalidInput({
-      message: `The store in ${JSON.stringify(file)} cannot be opened: ${why}. Nothing was created.`
-    })
-  )
+  throw invalidInput(`The store in ${JSON.stringify(file)} cannot be opened: ${why}. Nothing was created.`)
 }
 
 /**
@@ -122,7 +119,7 @@ const refuseHardLinks = (file: string): void => {
   const names = fs.statSync(file, { throwIfNoEntry: false })?.nlink ?? 1
   if (names < 2) return
   const message = `The store in ${file} has ${names} names (hard links). Processes that open it by different names would destroy it. Nothing was opened. Remove the other names, or open a copy.`
-  throw StoreError.make(new StoreError.InvalidInput({ message }))
+  throw invalidInput(message)
 }
 
 const badPath = (file: string, mustExist: boolean): string | undefined => {
@@ -156,11 +153,11 @@ const sharedMemoryErrors = new Set([4618, 5130, 5386])
 const openingError = (file: string, error: unknown): unknown => {
   if (sharedMemoryErrors.has(SqliteError.codeOf(error))) {
     const message = `The file system of ${file} can't share memory between processes, which a write-ahead log needs (SQLite code ${SqliteError.codeOf(error)}). It may be a network drive. Nothing was opened. Use a local disk, or journal: "rollback".`
-    return StoreError.make(new StoreError.InvalidInput({ message }))
+    return invalidInput(message)
   }
   if (SqliteError.codeOf(error) !== noDatabase) return error
   const message = `The file ${file} is not a Weft store, or its header is corrupted. It was not changed. Use another path, or restore a backup.`
-  return StoreError.make(new StoreError.Corrupt({ message }))
+  return corrupt(message)
 }
 
 export const pragma = (db: DatabaseSync, name: string): unknown =>
@@ -186,11 +183,9 @@ const prepareFile = (db: DatabaseSync, options: OpenOptions): void => {
   }
 }
 
-const otherJournal = (file: string, mode: string): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.InvalidInput({
-      message: `Another process has the store in ${file} open with the journal "${mode}". Nothing was opened. Use the same \`journal\` in all processes.`
-    })
+const otherJournal = (file: string, mode: string): StoreError =>
+  invalidInput(
+    `Another process has the store in ${file} open with the journal "${mode}". Nothing was opened. Use the same \`journal\` in all processes.`
   )
 
 /**
@@ -271,12 +266,12 @@ const checkFormat = (db: DatabaseSync, file: string): void => {
   const tables = Number(Object.values(db.prepare("SELECT count(*) FROM sqlite_schema").get()!)[0])
   if (id !== applicationId && !(id === 0 && tables === 0)) {
     const message = `The file ${file} is an SQLite database of another program (application id ${id}). It was not changed. Use another path.`
-    throw StoreError.make(new StoreError.InvalidInput({ message }))
+    throw invalidInput(message)
   }
   const found = Number(pragma(db, "user_version"))
   if (id === applicationId && found !== fileFormat) {
     const message = `The store in ${file} has format ${found}, but this version of Weft knows only format ${fileFormat}. It was not changed. Use ${found > fileFormat ? "a newer Weft" : "the Weft that wrote it"}.`
-    throw StoreError.make(new StoreError.InvalidInput({ message }))
+    throw invalidInput(message)
   }
 }
 

@@ -3,6 +3,7 @@
  *
  * The codes are those of https://www.sqlite.org/rescode.html. `node:sqlite` has the extended code in `errcode`.
  */
+import { corrupt, denied, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 
 /** Whether `node:fs` reports a missing permission. */
@@ -60,38 +61,28 @@ export const toStoreError = (path: string, doing: string, error: unknown): Store
     case 8:
     case 14:
     case 23:
-      return StoreError.make(
-        new StoreError.Denied({
-          message: `${what}: no access to the file (${detail}). Nothing was written. Check that its directory exists, and that this user may write to both.`
-        })
+      return denied(
+        `${what}: no access to the file (${detail}). Nothing was written. Check that its directory exists, and that this user may write to both.`
       )
     case 11:
     case 26:
-      return StoreError.make(
-        new StoreError.Corrupt({
-          message: `${what}: the file is corrupted, or is not a database (${detail}). Nothing was returned. Keep a copy, then restore a backup.`
-        })
+      return corrupt(
+        `${what}: the file is corrupted, or is not a database (${detail}). Nothing was returned. Keep a copy, then restore a backup.`
       )
     case 13:
-      return StoreError.make(
-        new StoreError.Unavailable({
-          message: `${what}: the disk is full (${detail}). Nothing was written, and earlier commits are safe. Free some space. The store then works again by itself.`
-        })
+      return unavailable(
+        `${what}: the disk is full (${detail}). Nothing was written, and earlier commits are safe. Free some space. The store then works again by itself.`
       )
     case 5:
     case 6:
     case 15:
-      return StoreError.make(
-        new StoreError.Unavailable({
-          message: `${what}: another process holds the file's lock (${detail}). Nothing was written. Try again, or end that process.`
-        })
+      return unavailable(
+        `${what}: another process holds the file's lock (${detail}). Nothing was written. Try again, or end that process.`
       )
     default:
-      return StoreError.make(
-        new StoreError.Unavailable({
-          message: `${what} (${detail}). Nothing was written or returned. Check the disk, then open the store again.`,
-          cause: error
-        })
+      return unavailable(
+        `${what} (${detail}). Nothing was written or returned. Check the disk, then open the store again.`,
+        { cause: error }
       )
   }
 }
@@ -102,23 +93,16 @@ export const stoppedError = (
   why: string,
   data = "Acknowledged commits are safe."
 ): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `The store in ${path} has stopped: ${why}. ${data} Open the store again.`,
-      cause: new StoreError.Stopped(why)
-    })
-  )
+  unavailable(`The store in ${path} has stopped: ${why}. ${data} Open the store again.`, {
+    cause: new StoreError.Stopped(why)
+  })
 
 /** Largest log row that SQLite takes, in bytes. It has the values before and after each change. */
 export const maxRowBytes = 1_000_000_000
 
 /** The error of a transaction that changes too much for one log row. */
 export const rowTooLarge = (path: string, bytes: number): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.LimitExceeded({
-      message: `Commits on the store in ${path} change too much at once: ${bytes} bytes, with the values that they replace or delete (maxRowBytes is ${maxRowBytes}). Nothing was written. Change or delete fewer large values at once.`,
-      limit: "maxRowBytes",
-      max: maxRowBytes,
-      actual: bytes
-    })
+  limitExceeded(
+    `Commits on the store in ${path} change too much at once: ${bytes} bytes, with the values that they replace or delete (maxRowBytes is ${maxRowBytes}). Nothing was written. Change or delete fewer large values at once.`,
+    { limit: "maxRowBytes", max: maxRowBytes, actual: bytes }
   )

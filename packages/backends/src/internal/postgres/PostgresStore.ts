@@ -16,7 +16,8 @@ import type {
 } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { epochOf, make as makeVersion, maxNumber, type Version } from "@weft/domain/core/commits/Version"
-import * as StoreError from "@weft/domain/StoreError"
+import { closedError, commitUnknown } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { arrayText, bytesOf, cellOf, keyOf, recentKeysOf } from "./columns.ts"
 import { decodeReplies, encodeBatch, type RepliesRow, settingFields } from "./commitCodec.ts"
 import type { Backoff } from "./fastPath/Backoff.ts"
@@ -49,7 +50,7 @@ export interface LogPage {
   readonly records: ReadonlyArray<CommitRecord>
 }
 
-type Replies = Effect.Effect<ReadonlyArray<Reply>, StoreError.StoreError>
+type Replies = Effect.Effect<ReadonlyArray<Reply>, StoreError>
 
 type Statement = readonly [sql: string, params: ReadonlyArray<unknown>]
 
@@ -132,9 +133,9 @@ export class PostgresStore {
   }
 
   /** The pool outlives the store while other stores use it. */
-  whileOpen<A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError.StoreError, R> {
-    return Effect.suspend((): Effect.Effect<A, E | StoreError.StoreError, R> =>
-      this.isClosed ? Effect.fail(StoreError.closedError()) : effect
+  whileOpen<A, E, R>(effect: Effect.Effect<A, E, R>): Effect.Effect<A, E | StoreError, R> {
+    return Effect.suspend((): Effect.Effect<A, E | StoreError, R> =>
+      this.isClosed ? Effect.fail(closedError()) : effect
     )
   }
 
@@ -148,7 +149,7 @@ export class PostgresStore {
     })
 
   /** The server begins an epoch for a process that claims the last version of the one before. */
-  readonly raiseEpoch = (above: Version): Effect.Effect<void, StoreError.StoreError> =>
+  readonly raiseEpoch = (above: Version): Effect.Effect<void, StoreError> =>
     Effect.flatMap(epochAfter(above), () =>
       Effect.asVoid(this.sendRequests([], Math.max(this.seen, makeVersion(epochOf(above), maxNumber))))
     )
@@ -241,20 +242,18 @@ export class PostgresStore {
     requests: ReadonlyArray<CommitRequest>,
     call: Statement,
     mayBeCommitted: boolean
-  ): Effect.Effect<Response<Row>, StoreError.StoreError> {
+  ): Effect.Effect<Response<Row>, StoreError> {
     if (this.isClosed)
-      return Effect.fail(
-        mayBeCommitted ? this.unknown(firstId(requests)!, "the store was closed") : StoreError.closedError()
-      )
+      return Effect.fail(mayBeCommitted ? this.unknown(firstId(requests)!, "the store was closed") : closedError())
     return Effect.mapError(this.options.server.query<Row>(...call), (failure) => {
       const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
       return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
     })
   }
 
-  private unknown(id: CommitId, why: string, cause?: unknown): StoreError.StoreError {
+  private unknown(id: CommitId, why: string, cause?: unknown): StoreError {
     const message = `A commit was sent to ${this.options.label}, and its response is lost: ${why}. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.`
-    return StoreError.make(new StoreError.CommitUnknown({ message, ...id, cause }))
+    return commitUnknown(message, { ...id, cause })
   }
 
   /** Updates the read cache after a commit, and wakes the streams of all processes. `own` has the keys of the batch. */
@@ -281,7 +280,7 @@ export class PostgresStore {
   readonly read = (
     { keys, ranges }: ReadRequest,
     since: Version
-  ): Effect.Effect<ReadReply & CacheUpdate, StoreError.StoreError> => {
+  ): Effect.Effect<ReadReply & CacheUpdate, StoreError> => {
     // A retry asks for all its reads again. The values that have not changed are neither sent nor decoded twice.
     const known = keys.map((key) => this.cache.cell(key)).map((cell) => (cell === "unknown" ? undefined : cell))
     const knownVersions = arrayText(known.map((cell) => cell?.version ?? 0))
@@ -309,7 +308,7 @@ export class PostgresStore {
   }
 
   /** Returns the next commits after `from`, if the log has them. */
-  readLog(from: Version): Effect.Effect<LogPage, StoreError.StoreError> {
+  readLog(from: Version): Effect.Effect<LogPage, StoreError> {
     return Effect.map(this.call<LogRow>("read_log", [String(from)]), (rows) => {
       const { log_start: trimmedTo, store_version: version } = rows[0]!
       const logStart = Math.max(trimmedTo, version - this.options.limits.recentCommits)
@@ -322,8 +321,8 @@ export class PostgresStore {
   private call<Row extends { readonly store_version: Version }>(
     name: string,
     params: ReadonlyArray<unknown>
-  ): Effect.Effect<ReadonlyArray<Row>, StoreError.StoreError> {
-    if (this.isClosed) return Effect.fail(StoreError.closedError())
+  ): Effect.Effect<ReadonlyArray<Row>, StoreError> {
+    if (this.isClosed) return Effect.fail(closedError())
     const call = this.statement(name, [this.namespace, String(this.seen), ...params])
     return Effect.matchEffect(this.options.server.query<Row>(...call), {
       onFailure: (failure) => Effect.fail(this.toError(failure)),
@@ -340,7 +339,7 @@ export class PostgresStore {
     this.onNewVersion()
   }
 
-  private toError(failure: CallFailed): StoreError.StoreError {
+  private toError(failure: CallFailed): StoreError {
     return toStoreError(this.options.label, failure)
   }
 }

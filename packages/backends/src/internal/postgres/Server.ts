@@ -9,7 +9,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
-import * as StoreError from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
 import { CallFailed, callFailed, isTransient, maxRowBytes } from "./postgresError.ts"
 
 export interface Options {
@@ -64,7 +64,7 @@ const loadDriver = Effect.tryPromise({
   }),
   catch: (cause) => {
     const message = `The store "postgres" needs a package that is not installed. Nothing was opened. Run: npm install @effect/sql-pg`
-    return StoreError.make(new StoreError.Unavailable({ message, cause }))
+    return unavailable(message, { cause })
   }
 })
 

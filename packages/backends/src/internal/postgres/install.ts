@@ -1,6 +1,6 @@
 /** Makes sure that a schema has the tables and functions that this code calls. */
 import * as Effect from "effect/Effect"
-import * as StoreError from "@weft/domain/StoreError"
+import { denied } from "@weft/domain/internal/errors"
 import { migrationAdvice, toStoreError } from "./postgresError.ts"
 import { installSql, quoted, schemaFormat } from "./schemaSql.ts"
 import type { Server } from "./Server.ts"
@@ -25,5 +25,5 @@ export const install = Effect.fnUntraced(function* (server: Server, schema: stri
   const has = format === 0 ? "has no tables of Weft" : `has the format ${format}`
   const advice = format > schemaFormat ? "Use a newer Weft." : migrationAdvice
   const message = `The ${label} ${has}, and this Weft needs the format ${schemaFormat}. Nothing was opened. ${advice}`
-  return yield* Effect.fail(StoreError.make(new StoreError.Denied({ message })))
+  return yield* Effect.fail(denied(message))
 })

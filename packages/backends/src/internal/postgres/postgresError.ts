@@ -6,7 +6,8 @@
 import * as Data from "effect/Data"
 import type { SqlError } from "effect/sql/SqlError"
 import { maxEpoch } from "@weft/domain/core/commits/Version"
-import * as StoreError from "@weft/domain/StoreError"
+import { denied, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { sqlStates } from "./openSql.ts"
 
 /**
@@ -69,37 +70,37 @@ export const migrationAdvice =
   "Let the role that owns the schema, or may create it, run the SQL that `weft postgres-sql --role ROLE --schema SCHEMA` prints."
 
 /** `subject` names the store or its server. */
-export const toStoreError = (subject: string, { cause, kind, message: said }: CallFailed): StoreError.StoreError => {
+export const toStoreError = (subject: string, { cause, kind, message: said }: CallFailed): StoreError => {
   const text = (what: string, advice: string) => `${what} ${subject}: ${said}. Nothing was written. ${advice}`
   switch (kind) {
     case "denied": {
       const advice = said.includes("permission denied")
         ? migrationAdvice
         : "Check the address, password and certificates."
-      return StoreError.make(new StoreError.Denied({ message: text("PostgreSQL denies access to", advice) }))
+      return denied(text("PostgreSQL denies access to", advice))
     }
     case "standby": {
       const message = text("PostgreSQL takes no writes for", "Name the primary in the address.")
-      return StoreError.make(new StoreError.Denied({ message }))
+      return denied(message)
     }
     case "tooLarge": {
       const message = text("A call is too large for", "Read or change less data at once.")
       const limit = { limit: "maxRowBytes", max: maxRowBytes, actual: maxRowBytes + 1 }
-      return StoreError.make(new StoreError.LimitExceeded({ message, ...limit }))
+      return limitExceeded(message, limit)
     }
     case "epochsUsedUp": {
       const message = text("No new epoch can begin for", "Copy the collections to another namespace.")
       const limit = { limit: "maxEpoch", max: maxEpoch, actual: maxEpoch + 1 }
-      return StoreError.make(new StoreError.LimitExceeded({ message, ...limit }))
+      return limitExceeded(message, limit)
     }
     default: {
-      const [what, advice] = unavailable[kind]
-      return StoreError.make(new StoreError.Unavailable({ message: text(what, advice), cause }))
+      const [what, advice] = outages[kind]
+      return unavailable(text(what, advice), { cause })
     }
   }
 }
 
-const unavailable = {
+const outages = {
   unreachable: ["There is no connection to", "Check the address, and that the server runs."],
   lost: ["No response came from", "Check the server and the network."],
   busy: [

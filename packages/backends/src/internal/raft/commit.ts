@@ -5,6 +5,7 @@ import { apply } from "@weft/domain/core/commits/Apply"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
 import { Value } from "@weft/domain/core/values/Value"
+import { commitUnknown, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import * as StoreError from "@weft/domain/StoreError"
 import { RaftError } from "@weft/raft/RaftError"
 import type { RaftNode } from "@weft/raft/RaftNode"
@@ -39,7 +40,7 @@ export const commit = (
     if (requests.every(writesNothing))
       return Effect.mapError(
         Effect.map(node.read(), () => apply(machine.machine, requests).replies),
-        unavailable
+        fromRaftError
       )
     const refused = requests.map((request, i) => Limits.check(limits, request, i))
     const sent = requests.map((request, i) =>
@@ -93,13 +94,9 @@ const withoutEffect = (request: CommitRequest): CommitRequest => ({
 
 /** The caller of several commits sends each alone then. */
 const tooLong = (bytes: number, maxCommandBytes: number): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.LimitExceeded({
-      message: `The commits of this batch have ${bytes} bytes together, more than maxCommandBytes (${maxCommandBytes}). Nothing was written. Commit less at once, or raise the limit on all nodes`,
-      limit: "maxCommandBytes",
-      max: maxCommandBytes,
-      actual: bytes
-    })
+  limitExceeded(
+    `The commits of this batch have ${bytes} bytes together, more than maxCommandBytes (${maxCommandBytes}). Nothing was written. Commit less at once, or raise the limit on all nodes`,
+    { limit: "maxCommandBytes", max: maxCommandBytes, actual: bytes }
   )
 
 /** Proposes a batch until its outcome is known. The ids of the requests make retries harmless. */
@@ -118,7 +115,7 @@ const propose = (
   })
   const schedule = Schedule.spaced(resendMillis).pipe(Schedule.upTo({ duration: maxResendMillis }))
   return Effect.matchEffect(Effect.retry(attempt, { while: isUnknown, schedule }), {
-    onFailure: (error) => Effect.fail(isResent ? unknownCommit(requests, error) : unavailable(error)),
+    onFailure: (error) => Effect.fail(isResent ? unknownCommit(requests, error) : fromRaftError(error)),
     onSuccess: (): Answer => {
       const replies = batch.replies!
       // The first copy may have taken effect and been forgotten. The caller asks for the outcomes.
@@ -132,19 +129,16 @@ const propose = (
 const isUnknown = ({ reason }: RaftError): boolean => reason._tag === "OutcomeUnknown"
 
 /** Nothing was written. */
-export const unavailable = (error: Error): StoreError.StoreError => {
+export const fromRaftError = (error: Error): StoreError.StoreError => {
   const hasStopped = error instanceof RaftError && error.reason._tag === "Stopped"
   const cause = hasStopped ? new StoreError.Stopped(error.message, { cause: error }) : error
-  return StoreError.make(new StoreError.Unavailable({ message: `${error.message}.`, cause }))
+  return unavailable(`${error.message}.`, { cause })
 }
 
 const unknownCommit = (requests: ReadonlyArray<CommitRequest>, cause?: RaftError): StoreError.StoreError => {
   const id = requests.find((request) => request.id !== undefined)?.id
   const message =
     "The cluster did not confirm the commit in time. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome."
-  if (id === undefined)
-    return StoreError.make(
-      new StoreError.Unavailable({ message: "The cluster did not answer in time. Nothing was written. Try again." })
-    )
-  return StoreError.make(new StoreError.CommitUnknown({ message, ...id, ...(cause && { cause }) }))
+  if (id === undefined) return unavailable("The cluster did not answer in time. Nothing was written. Try again.")
+  return commitUnknown(message, { ...id, ...(cause && { cause }) })
 }

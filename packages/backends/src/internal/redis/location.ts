@@ -1,6 +1,7 @@
 /** The options that say where a Redis store is, and their check. */
 import * as Effect from "effect/Effect"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { decodeAddress, withoutPassword } from "../shared/addressSecrets.ts"
 import { kindOfOwn, settingsOfOwn } from "./clients.ts"
 import { keysOf } from "./keys.ts"
@@ -42,13 +43,10 @@ export interface Location {
   readonly sentinelTls?: boolean | undefined
 }
 
-const invalid = (problem: string) =>
-  StoreError.make(new StoreError.InvalidInput({ message: `${problem} Nothing was opened.` }))
+const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened.`)
 
 /** Returns the options with those that their address contains. */
-export const withAddress = <Options extends Location>(
-  given: Options
-): Effect.Effect<Options, StoreError.StoreError> => {
+export const withAddress = <Options extends Location>(given: Options): Effect.Effect<Options, StoreError> => {
   if (given.url?.includes("?") !== true) return Effect.succeed(given)
   const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
   return decodeAddress(given.url, RedisSettings, settingsOfAddress(given.url)).pipe(

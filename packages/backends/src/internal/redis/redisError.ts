@@ -5,7 +5,8 @@
  * The client never retries a call that it has sent. It rejects a call with a lost reply in the same way as one that it
  * never sent. So the error codes decide.
  */
-import * as StoreError from "@weft/domain/StoreError"
+import { corrupt, denied, invalidInput, limitExceeded, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { classNameOf } from "./redisPackage.ts"
 
 /**
@@ -111,61 +112,43 @@ export const textOf = (error: unknown): string =>
   (error instanceof Error ? error.message : String(error)).replace(/,? with args beginning with:.*/s, "").trim()
 
 /** Explains a call that did not run. `storeLabel` is how the message names the store. */
-export const toStoreError = (storeLabel: string, failure: Failure, error: unknown): StoreError.StoreError => {
+export const toStoreError = (storeLabel: string, failure: Failure, error: unknown): StoreError => {
   const detail = textOf(error)
   switch (failure) {
     case "full":
-      return StoreError.make(
-        new StoreError.Unavailable({
-          message: `The Redis server of ${storeLabel} is out of memory (${detail}). Nothing was written. Delete data, let workers drain their queues, or raise maxmemory.`
-        })
+      return unavailable(
+        `The Redis server of ${storeLabel} is out of memory (${detail}). Nothing was written. Delete data, let workers drain their queues, or raise maxmemory.`
       )
     case "large":
-      return StoreError.make(
-        new StoreError.LimitExceeded({
-          message: `A batch of commits on ${storeLabel} changes too much at once (${detail}, with the values that it replaces or deletes; maxEntryBytes is ${maxEntryBytes}). Nothing was written. Change or delete fewer large values at once.`,
-          limit: "maxEntryBytes",
-          max: maxEntryBytes,
-          actual: Number(/\d+/.exec(detail)?.[0])
-        })
+      return limitExceeded(
+        `A batch of commits on ${storeLabel} changes too much at once (${detail}, with the values that it replaces or deletes; maxEntryBytes is ${maxEntryBytes}). Nothing was written. Change or delete fewer large values at once.`,
+        { limit: "maxEntryBytes", max: maxEntryBytes, actual: Number(/\d+/.exec(detail)?.[0]) }
       )
     case "denied":
-      return StoreError.make(
-        new StoreError.Denied({
-          message: `The Redis server of ${storeLabel} refuses this user (${detail}). Nothing was read or written. Check the name, the password and the ACL.`
-        })
+      return denied(
+        `The Redis server of ${storeLabel} refuses this user (${detail}). Nothing was read or written. Check the name, the password and the ACL.`
       )
     case "untrusted":
-      return StoreError.make(
-        new StoreError.Denied({
-          message: `The certificate for the Redis server of ${storeLabel} is not accepted (${detail}). Nothing was read or written. Check the address, and the certificates in the option tls.`
-        })
+      return denied(
+        `The certificate for the Redis server of ${storeLabel} is not accepted (${detail}). Nothing was read or written. Check the address, and the certificates in the option tls.`
       )
     case "misaddressed":
-      return StoreError.make(new StoreError.InvalidInput({ message: `Cannot use ${storeLabel}. ${detail}` }))
+      return invalidInput(`Cannot use ${storeLabel}. ${detail}`)
     case "corrupt":
-      return StoreError.make(
-        new StoreError.Corrupt({
-          message: `Keys of ${storeLabel} are missing or corrupted (${detail}). The namespace is not served. Check maxmemory-policy, keep a copy, then restore a backup.`
-        })
+      return corrupt(
+        `Keys of ${storeLabel} are missing or corrupted (${detail}). The namespace is not served. Check maxmemory-policy, keep a copy, then restore a backup.`
       )
     case "closed":
-      return StoreError.make(
-        new StoreError.Unavailable({ message: `${storeLabel} is closed. Nothing was read or written. Open it again.` })
-      )
+      return unavailable(`${storeLabel} is closed. Nothing was read or written. Open it again.`)
     case "fault":
-      return StoreError.make(
-        new StoreError.Unavailable({
-          message: `The Redis server of ${storeLabel} refused a script of this store (${detail}). Nothing was written. Please report it.`,
-          cause: error
-        })
+      return unavailable(
+        `The Redis server of ${storeLabel} refused a script of this store (${detail}). Nothing was written. Please report it.`,
+        { cause: error }
       )
     default:
-      return StoreError.make(
-        new StoreError.Unavailable({
-          message: `The Redis server of ${storeLabel} did not take the call in time (${detail}). Nothing was written. Try again when it is reachable.`,
-          cause: error
-        })
+      return unavailable(
+        `The Redis server of ${storeLabel} did not take the call in time (${detail}). Nothing was written. Try again when it is reachable.`,
+        { cause: error }
       )
   }
 }

@@ -2,7 +2,8 @@
  * The schemas of one collection in an export. Each line says which of them its value was written under, and an import
  * registers them all. So an application reads an imported value exactly as it read the original, by the same migration.
  */
-import { make as storeError, SchemaMismatch, type StoreError } from "../../backend/StoreError.ts"
+import { schemaMismatch } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { equal } from "../../core/values/Shape.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { incompatibilities } from "../../schema/Comparison.ts"
@@ -86,7 +87,7 @@ export class ExportedSchemas {
   #mismatch(what: string, advice: string): StoreError {
     const { name } = this.heading
     const message = `Collection ${JSON.stringify(name)} ${what}. It is unchanged. ${advice}`
-    return storeError(new SchemaMismatch({ collection: name, message }))
+    return schemaMismatch(message, { collection: name })
   }
 
   /**

@@ -2,7 +2,8 @@
  * Turns the pages of a scan into the lines of an export. The scan reads the schemas of all collections first, so the
  * first line is of the same version as the others.
  */
-import { Corrupt, make as storeError, StoreError, Undecodable } from "../../backend/StoreError.ts"
+import { corrupt, undecodable } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import { restoreNotComplete } from "../../transaction/restoreMarker.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -97,7 +98,7 @@ const textOf = ({ base, layout, numbers, schemas }: Source, line: Line): string 
   if (number === 0) {
     const key = format(layout.cellOf?.(line) ?? base.items)
     const message = `A value of ${key} was written under schema number ${stored}, which is missing or was dropped. It is unchanged. Overwrite or remove it`
-    throw storeError(new Undecodable({ message, key }))
+    throw undecodable(message, { key })
   }
   const fields =
     path === undefined ? line : { ...line, value: schemas.textOf(number)!.toJson(line["value"], path, base.items) }
@@ -111,8 +112,6 @@ const orCorrupt = <A>(where: Key, read: () => A): A => {
   } catch (error) {
     if (error instanceof StoreError) throw error
     const key = format(where)
-    throw storeError(
-      new Corrupt({ message: `${key} is corrupt: ${String(error)}. It is unchanged. Restore a backup`, key })
-    )
+    throw corrupt(`${key} is corrupt: ${String(error)}. It is unchanged. Restore a backup`, { key })
   }
 }

@@ -4,7 +4,8 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { prefixEnd } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { Value } from "../../core/values/Value.ts"
@@ -283,8 +284,6 @@ const operation = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Eff
   Operation.make(base.store, "import", run)
 
 const notEmpty = (name: string): StoreError =>
-  storeError(
-    new InvalidInput({
-      message: `Collection ${JSON.stringify(name)} is not empty. Nothing was imported. Set \`replace: true\` to replace what it contains`
-    })
+  invalidInput(
+    `Collection ${JSON.stringify(name)} is not empty. Nothing was imported. Set \`replace: true\` to replace what it contains`
   )

@@ -13,7 +13,8 @@ import * as Effect from "effect/Effect"
 import * as FileSystem from "effect/FileSystem"
 import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
-import * as StoreError from "../../backend/StoreError.ts"
+import { corrupt, limitExceeded, unavailable } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { Limits } from "../../core/commits/Limits.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -74,7 +75,7 @@ const withoutTransient = (frame: Frame): Frame =>
  * - Conflicts: none.
  * - Cost: reads each cell once, and each commit until the end. Keeps at most 16 MiB of changes in memory.
  */
-export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uint8Array, StoreError.StoreError, Id> =>
+export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
   Stream.unwrap(
     Effect.map(storeOf(options), ({ engine }) => {
       let bytes = 0
@@ -97,7 +98,7 @@ export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uin
 export const toFile = <Id = Store>(
   path: string,
   options: Options<Id> = {}
-): Effect.Effect<Summary, StoreError.StoreError | PlatformError, Id | FileSystem.FileSystem> =>
+): Effect.Effect<Summary, StoreError | PlatformError, Id | FileSystem.FileSystem> =>
   Effect.retry(
     writeAtomically(path, stream(options), (written) => verify(fromFile(written), options)),
     // A burst of writes may have passed.
@@ -117,7 +118,7 @@ export const fromFile = (path: string): Stream.Stream<Uint8Array, PlatformError,
 /** Reads a backup to its end. `use` gets each frame whose checksum is right. */
 const readFrames = Effect.fnUntraced(function* <E, R, R2>(
   backup: Stream.Stream<Uint8Array, E, R>,
-  use: (frame: CheckedFrame) => Effect.Effect<void, StoreError.StoreError, R2>
+  use: (frame: CheckedFrame) => Effect.Effect<void, StoreError, R2>
 ) {
   let records = 0
   let summary: Summary | undefined
@@ -143,7 +144,7 @@ const readFrames = Effect.fnUntraced(function* <E, R, R2>(
 export const verify = <E, R>(
   backup: Stream.Stream<Uint8Array, E, R>,
   { onProgress }: Pick<Options<never>, "onProgress"> = {}
-): Effect.Effect<Summary, E | StoreError.StoreError, R> =>
+): Effect.Effect<Summary, E | StoreError, R> =>
   readFrames(backup, ({ endBytes }) => onProgress?.({ phase: "verify", bytes: endBytes }) ?? Effect.void)
 
 /**
@@ -165,7 +166,7 @@ export const verify = <E, R>(
 export const restore = <E, R, Id = Store>(
   backup: Stream.Stream<Uint8Array, E, R>,
   options: RestoreOptions<Id> = {}
-): Effect.Effect<Summary, E | StoreError.StoreError, R | Id> =>
+): Effect.Effect<Summary, E | StoreError, R | Id> =>
   Effect.gen(function* () {
     const { onProgress = () => Effect.void, replace = false } = options
     const { engine } = yield* storeOf(options)
@@ -187,9 +188,7 @@ export const restore = <E, R, Id = Store>(
       if (written.checksum !== summary.checksum) return yield* backupHasChanged()
       yield* steps.finish
     })
-    yield* Effect.mapError(replaceCells, (error) =>
-      error instanceof StoreError.StoreError ? unfinished(error) : error
-    )
+    yield* Effect.mapError(replaceCells, (error) => (error instanceof StoreError ? unfinished(error) : error))
     return summary
   }).pipe(outsideTransactions, Effect.provideService(Fences, []))
 
@@ -203,9 +202,7 @@ export const restore = <E, R, Id = Store>(
  * - Conflicts: every running transaction starts again.
  * - Cost: 1 read and 1 call to the store.
  */
-export const raiseEpoch = <Id = Store>(
-  options: Pick<Options<Id>, "store"> = {}
-): Effect.Effect<void, StoreError.StoreError, Id> =>
+export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {}): Effect.Effect<void, StoreError, Id> =>
   Effect.gen(function* () {
     const { backend } = (yield* storeOf(options)).engine
     const { version } = yield* backend.read({ keys: [], ranges: [] })
@@ -215,7 +212,7 @@ export const raiseEpoch = <Id = Store>(
 /** What a request needs besides the cell that it writes, in bytes. */
 const requestOverheadBytes = 64
 
-const checkLimits = (frame: Frame, limits: Limits): Effect.Effect<void, StoreError.StoreError> => {
+const checkLimits = (frame: Frame, limits: Limits): Effect.Effect<void, StoreError> => {
   for (const { key, value } of frame._tag === "Records" ? frame.records : []) {
     const [keyBytes, valueBytes] = [stagedKey(key).length, value?.size ?? 0]
     if (keyBytes > limits.keyBytes) return tooLarge(key, "keyBytes", limits, keyBytes)
@@ -229,18 +226,14 @@ const checkLimits = (frame: Frame, limits: Limits): Effect.Effect<void, StoreErr
 const tooLarge = (key: Key, limit: keyof Limits, limits: Limits, actual: number) => {
   const max = limits[limit]
   const message = `${format(key)} in the backup is too large for this store: ${actual} bytes, and ${limit} is ${max}. Nothing was changed. Raise the limit, or use another store`
-  return Effect.fail(StoreError.make(new StoreError.LimitExceeded({ message, limit, max, actual, key: format(key) })))
+  return Effect.fail(limitExceeded(message, { limit, max, actual, key: format(key) }))
 }
 
-const backupHasChanged = (): StoreError.StoreError =>
-  StoreError.make(new StoreError.Corrupt({ message: "The backup had other bytes when it was read a second time" }))
+const backupHasChanged = (): StoreError => corrupt("The backup had other bytes when it was read a second time")
 
 /** The error of a step would say that nothing was changed. */
-const unfinished = (cause: StoreError.StoreError): StoreError.StoreError => {
+const unfinished = (cause: StoreError): StoreError => {
   const why = cause.reason.message.replace(/ Nothing was [a-z ]+\./, "")
   const message = `The restore is not complete, and no process can use the store. Run it again when this is solved: ${why}`
-  const isCorrupt = cause.reason._tag === "Corrupt"
-  return StoreError.make(
-    isCorrupt ? new StoreError.Corrupt({ message }) : new StoreError.Unavailable({ message, cause })
-  )
+  return cause.reason._tag === "Corrupt" ? corrupt(message) : unavailable(message, { cause })
 }

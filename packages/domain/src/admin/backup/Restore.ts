@@ -9,7 +9,8 @@
  * 5. It runs the cleanup actions, as if all processes of the backup had died. Then it deletes the marker.
  */
 import * as Effect from "effect/Effect"
-import { InvalidInput, make as storeError, type StoreError, Unavailable } from "../../backend/StoreError.ts"
+import { invalidInput, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { inSmallSteps, isTooLarge } from "../../transaction/scan.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -188,13 +189,14 @@ export class Restore {
   }
 }
 
-const invalid = (message: string): StoreError => storeError(new InvalidInput({ message }))
-
 const notEmpty = (): StoreError =>
-  invalid("The store is not empty. Nothing was changed. To replace all that it has by the backup, add `replace: true`")
+  invalidInput(
+    "The store is not empty. Nothing was changed. To replace all that it has by the backup, add `replace: true`"
+  )
 
 export const withoutEpochs = (): StoreError =>
-  invalid("This store can't begin a new epoch: its Backend has no `raiseEpoch`. Nothing was changed. Use another store")
+  invalidInput(
+    "This store can't begin a new epoch: its Backend has no `raiseEpoch`. Nothing was changed. Use another store"
+  )
 
-const replacedByAnother = (): StoreError =>
-  storeError(new Unavailable({ message: "Another restore of the store has begun. Wait for its end" }))
+const replacedByAnother = (): StoreError => unavailable("Another restore of the store has begun. Wait for its end")

@@ -16,7 +16,8 @@
 import * as Effect from "effect/Effect"
 import * as Hex from "effect/encoding/Hex"
 import * as Stream from "effect/Stream"
-import { Corrupt, InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { corrupt, invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { fromBytes, type Key, toBytes } from "../../core/keys/Key.ts"
 import { Value } from "../../core/values/Value.ts"
@@ -161,7 +162,7 @@ class Decoder {
   finish(): Effect.Effect<void, StoreError> {
     if (this.#hasEnded) return Effect.void
     const bytes = this.#offset + this.#bufferedBytes
-    return corrupt(`is not complete: it ends after ${bytes} bytes, without its last frame`)
+    return failCorrupt(`is not complete: it ends after ${bytes} bytes, without its last frame`)
   }
 
   /** Returns the next `count` bytes, or `undefined` if they have not come yet. */
@@ -180,7 +181,7 @@ class Decoder {
 
   #nextFrame(): Effect.Effect<CheckedFrame | undefined, StoreError> {
     if (this.#hasEnded && this.#bufferedBytes > 0)
-      return corrupt(`has more bytes after its end, at byte ${this.#offset}`)
+      return failCorrupt(`has more bytes after its end, at byte ${this.#offset}`)
     if (this.#offset === 0) {
       const found = this.#peek(headerBytes)
       if (found === undefined) return Effect.undefined
@@ -191,14 +192,14 @@ class Decoder {
     if (lengths === undefined) return Effect.undefined
     const length = viewOf(lengths).getUint32(0)
     // A corrupt length must not fill the memory.
-    if (viewOf(lengths).getInt32(4) !== ~length) return corrupt(`is corrupt at byte ${this.#offset}`)
+    if (viewOf(lengths).getInt32(4) !== ~length) return failCorrupt(`is corrupt at byte ${this.#offset}`)
     const frame = this.#peek(lengthsBytes + length + checksumBytes)
     if (frame === undefined) return Effect.undefined
     return Effect.flatMap(checksumOf(this.#checksum, frame.subarray(0, -checksumBytes)), (expected) => {
       const [checksum, endBytes] = [Hex.encode(expected), this.#offset + frame.length]
       const isRight = checksum === Hex.encode(frame.subarray(-checksumBytes))
       const decoded = isRight ? frameOf(frame.subarray(lengthsBytes, -checksumBytes)) : undefined
-      if (decoded === undefined) return corrupt(`is corrupt between its bytes ${this.#offset} and ${endBytes}`)
+      if (decoded === undefined) return failCorrupt(`is corrupt between its bytes ${this.#offset} and ${endBytes}`)
       this.#skip(frame.length)
       this.#checksum = expected
       this.#hasEnded = decoded._tag === "End"
@@ -228,17 +229,17 @@ const frameOf = (body: Uint8Array): Frame | undefined => {
   return body[0] === bodyKinds.records && at === body.length ? { _tag: "Records", records } : undefined
 }
 
-const corrupt = (what: string): Effect.Effect<never, StoreError> =>
-  Effect.fail(storeError(new Corrupt({ message: `The backup ${what}. Nothing was changed. Use another backup` })))
+const failCorrupt = (what: string): Effect.Effect<never, StoreError> =>
+  Effect.fail(corrupt(`The backup ${what}. Nothing was changed. Use another backup`))
 
 const otherHeader = (found: Uint8Array): StoreError => {
   const text = fromBytes(found)
   if (text.startsWith(magic)) {
     const message = `The backup has format ${viewOf(found).getUint32(magic.length)}, and this version of Weft reads format ${format}. Nothing was changed. Use the version that has written it`
-    return storeError(new InvalidInput({ message }))
+    return invalidInput(message)
   }
   const advice = text.startsWith("SQLite")
     ? "If it is a file store, back that up first: `weft backup NEW --store file:PATH`"
     : "Use a file that `weft backup` has written. For an export, use `weft import`"
-  return storeError(new Corrupt({ message: `This is not a backup of Weft. Nothing was changed. ${advice}` }))
+  return corrupt(`This is not a backup of Weft. Nothing was changed. ${advice}`)
 }

@@ -14,7 +14,8 @@ import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { Backend } from "../../backend/Backend.ts"
-import { make as storeError, type StoreError, Unavailable } from "../../backend/StoreError.ts"
+import { unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { isTooLarge } from "../../transaction/scan.ts"
 import type { Change } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -36,18 +37,13 @@ const maxBufferedBytes = 16 * 1024 * 1024
 const overheadBytes = 300
 
 /** The error of a backup that could not keep up with the writers. */
-export const fellBehind = storeError(
-  new Unavailable({
-    message:
-      "The store forgot commits before the backup had copied them, because others write faster than it reads. No backup was made, and the store is unchanged. " +
-      "Try again, write the backup to a faster disk, or let the store keep more commits (the limit recentCommits)"
-  })
+export const fellBehind = unavailable(
+  "The store forgot commits before the backup had copied them, because others write faster than it reads. No backup was made, and the store is unchanged. " +
+    "Try again, write the backup to a faster disk, or let the store keep more commits (the limit recentCommits)"
 )
 
-const newEpoch = storeError(
-  new Unavailable({
-    message: "The store began a new epoch during the backup, so it may have lost commits. No backup was made. Try again"
-  })
+const newEpoch = unavailable(
+  "The store began a new epoch during the backup, so it may have lost commits. No backup was made. Try again"
 )
 
 /** Follows the change stream, and keeps the latest change of each key until it is taken. */

@@ -4,7 +4,8 @@ import * as Hex from "effect/encoding/Hex"
 import * as FileSystem from "effect/FileSystem"
 import type { PlatformError } from "effect/PlatformError"
 import * as Stream from "effect/Stream"
-import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 
 /** The end of the name of an unfinished file. */
 const partEnd = /^\.[0-9a-f]{16}\.part$/
@@ -43,8 +44,4 @@ export const writeAtomically = <A, E, R, E2, R2>(
   }).pipe(Effect.scoped)
 
 const fileExists = (path: string): Effect.Effect<never, StoreError> =>
-  Effect.fail(
-    storeError(
-      new InvalidInput({ message: `The file ${path} exists already. No backup was made. Choose another path` })
-    )
-  )
+  Effect.fail(invalidInput(`The file ${path} exists already. No backup was made. Choose another path`))

@@ -16,7 +16,8 @@
  */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
-import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import { Store } from "../../transaction/Store.ts"
@@ -35,7 +36,7 @@ interface Named {
   readonly name: string
 }
 
-const invalid = (message: string) => Effect.fail(storeError(new InvalidInput({ message })))
+const invalid = (message: string) => Effect.fail(invalidInput(message))
 
 const baseOf = (collection: Named): Effect.Effect<Collection<any>, StoreError> => {
   // Data structures of other packages, such as tuple spaces, have no description.

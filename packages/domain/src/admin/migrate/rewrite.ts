@@ -10,7 +10,8 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import { make as storeError, type StoreError, Unavailable, Undecodable } from "../../backend/StoreError.ts"
+import { unavailable, undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
@@ -218,15 +219,12 @@ export class Rewriter<E, R> {
     const message =
       `The migration of ${JSON.stringify(this.#base.name)} is not finished: ${count} of its values could not be rewritten, first ${keys.join(", ")}. ` +
       `They are unchanged. Correct the migration, or overwrite or remove them, and run it again. The first error was ${reason._tag}: ${reason.message}`
-    return storeError(new Undecodable({ message, key: format(key) }))
+    return undecodable(message, { key: format(key) })
   }
 }
 
 const stillWritten = (name: string, key: Key): StoreError =>
-  storeError(
-    new Unavailable({
-      message:
-        `The migration of ${JSON.stringify(name)} is not finished: after ${maxPasses} passes there are old values again, such as ${format(key)}. ` +
-        "No data is lost. A process with the old Schema probably still writes. Stop it, and run the migration again"
-    })
+  unavailable(
+    `The migration of ${JSON.stringify(name)} is not finished: after ${maxPasses} passes there are old values again, such as ${format(key)}. ` +
+      "No data is lost. A process with the old Schema probably still writes. Stop it, and run the migration again"
   )

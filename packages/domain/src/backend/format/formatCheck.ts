@@ -6,7 +6,8 @@
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
-import { make as storeError, type StoreError, UnsupportedEffect } from "../StoreError.ts"
+import { unsupportedEffect } from "../errors.ts"
+import type { StoreError } from "../StoreError.ts"
 import { type RecordedValue, recordedValues } from "./recordedValues.ts"
 
 /** A version of Effect that is known to have the format. */
@@ -25,7 +26,7 @@ export const checkFormat: Effect.Effect<void, StoreError> = Effect.suspend(() =>
     "The installed version of Effect does not have the format in which Weft stores values:\n" +
     problems.map((problem) => `  - ${problem}\n`).join("") +
     `The store was not opened, and its data is unchanged. Install effect ${knownVersion}, or a Weft that supports your version`
-  return Effect.fail(storeError(new UnsupportedEffect({ message })))
+  return Effect.fail(unsupportedEffect(message))
 })
 
 const findProblems = (): ReadonlyArray<string> => {

@@ -7,7 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
-import { Codec, undecodable } from "../../schema/Codec.ts"
+import { Codec, undecodableValue } from "../../schema/Codec.ts"
 import { CodecEffects } from "../../schema/CodecEffects.ts"
 import type { Reading } from "../../schema/Comparison.ts"
 import type { Migration, PreparedMigration } from "../../schema/Migration.ts"
@@ -33,7 +33,8 @@ import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { Registration } from "../../schema/SchemaRegistry.ts"
 import { Store } from "../../transaction/Store.ts"
-import { make as storeError, StoreError, Unavailable, Undecodable } from "../../backend/StoreError.ts"
+import { unavailable, undecodable } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
 
 /** Options of all collections. */
@@ -58,10 +59,8 @@ export interface SetOptions {
 }
 
 /** Thrown if an operation must first index more entries than fit into one transaction. */
-export const outdatedIndex = storeError(
-  new Unavailable({
-    message: "Other processes have changed more entries than this one has indexed. Nothing was written. Try again"
-  })
+export const outdatedIndex = unavailable(
+  "Other processes have changed more entries than this one has indexed. Nothing was written. Try again"
 )
 
 /** The value of index cells. Only their presence matters. */
@@ -269,7 +268,7 @@ export class Collection<A> {
     try {
       migrated = up(old)
     } catch (error) {
-      throw undecodable(key, `the migration threw ${String(error)}`)
+      throw undecodableValue(key, `the migration threw ${String(error)}`)
     }
     this.codec!.checkMigrated(migrated, key)
     return migrated as A
@@ -306,7 +305,7 @@ export class Collection<A> {
   decodeField(tx: TxView, value: Value, key: Key, codec: Codec<any> | undefined): any {
     if (codec !== undefined) return this.decode(tx, value, key, codec)
     const message = `This process does not know ${format(key)}, which a newer one has written. It is unchanged`
-    throw storeError(new Undecodable({ message, key: format(key) }))
+    throw undecodable(message, { key: format(key) })
   }
 
   #decodeBy(reader: ValueReader | undefined, value: Value, key: Key, codec: Codec<any>): A {
@@ -471,7 +470,7 @@ const notMigrated = (key: Key, migrates: "onWhole" | "onRewrite"): StoreError =>
       ? "Stop the old process, and run Migrations.migrate"
       : "A migration converts only the whole object, not this part alone. Set the part again, or reset the object"
   const message = `The value of ${format(key)} was written by an old process. It is unchanged. ${advice}`
-  return storeError(new Undecodable({ message, key: format(key) }))
+  return undecodable(message, { key: format(key) })
 }
 
 const timeToLiveMillisOf = (timeToLive: Duration.Input): number => millisOf("A time to live", timeToLive)

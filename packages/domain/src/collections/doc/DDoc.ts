@@ -11,7 +11,8 @@
 import type * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
-import { InvalidInput, make as storeError, type StoreError, Undecodable } from "../../backend/StoreError.ts"
+import { invalidInput, undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { checkLength, encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodeFrom, decodePart, format } from "../../core/keys/KeyDecode.ts"
@@ -197,7 +198,7 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   #invalid(why: string): StoreError {
-    return storeError(new InvalidInput({ message: `${this.#label} ${why}. Nothing was written` }))
+    return invalidInput(`${this.#label} ${why}. Nothing was written`)
   }
 
   // Reads ------------------------------------------------------------------------------------------------------------
@@ -256,9 +257,7 @@ class Impl<A> implements DDoc<A, any> {
       if (leaves.length > 0) return leaves[0]!.value
       const implied = node.withoutCell()
       if (implied._tag === "Some") return implied.value
-      throw storeError(
-        new Undecodable({ message: `${this.#label} has no ${format(at)}, which its Schema requires`, key: format(at) })
-      )
+      throw undecodable(`${this.#label} has no ${format(at)}, which its Schema requires`, { key: format(at) })
     }
     const parts = new Map<string, Array<{ readonly key: Key; readonly value: unknown }>>()
     for (const leaf of leaves) {

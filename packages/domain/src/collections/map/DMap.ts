@@ -37,7 +37,8 @@ import { IndexUpkeep } from "./indexUpkeep.ts"
 import { MapIndexes } from "./MapIndexes.ts"
 import type { DMap, IndexOptions, MapIndex, PageOptions, StoredIndex, Versioned } from "./MapTypes.ts"
 import { readPage } from "./pages.ts"
-import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import type { Store } from "../../transaction/Store.ts"
 
@@ -120,7 +121,7 @@ const upkeepOf = (map: { readonly name: string }): Effect.Effect<IndexUpkeep, St
   const upkeep = Description.of(map)?.indexUpkeep
   if (upkeep !== undefined) return Effect.succeed(upkeep)
   const message = `${JSON.stringify(map.name)} is not a map of this process. Nothing was done. Call this where the map is made`
-  return Effect.fail(storeError(new InvalidInput({ message })))
+  return Effect.fail(invalidInput(message))
 }
 
 /**

@@ -5,13 +5,8 @@
  * only add the note. So there may be stale cells too, and readers compare each cell with its entry.
  */
 import * as Result from "effect/Result"
-import {
-  make as storeError,
-  NotUnique,
-  SchemaMismatch,
-  type StoreError,
-  Undecodable
-} from "../../backend/StoreError.ts"
+import { notUnique, schemaMismatch, undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { cellPrefix, type Generation } from "../../core/commits/Generations.ts"
 import { uniqueMarker } from "../../core/commits/TakenItems.ts"
@@ -164,12 +159,9 @@ export class IndexCells<K, V> {
 
   #notUnique(entrySuffix: Key, other: Key): StoreError {
     const { name } = this
-    return storeError(
-      new NotUnique({
-        message: `Entry ${formatEntry(entrySuffix)} of map ${JSON.stringify(this.base.name)} has the same ${name} as entry ${formatEntry(other)}. Nothing was written. Choose another one, or change that entry first`,
-        index: name,
-        key: formatEntry(other)
-      })
+    return notUnique(
+      `Entry ${formatEntry(entrySuffix)} of map ${JSON.stringify(this.base.name)} has the same ${name} as entry ${formatEntry(other)}. Nothing was written. Choose another one, or change that entry first`,
+      { index: name, key: formatEntry(other) }
     )
   }
 
@@ -208,11 +200,9 @@ export class IndexCells<K, V> {
     )
     if (missing === undefined) return undefined
     const next = (this.#options.version ?? 1) + 1
-    return storeError(
-      new SchemaMismatch({
-        collection: this.base.name,
-        message: `The ${this.label} has other keys for entry ${formatEntry(missing.entrySuffix)} than this process computes, so its \`of\` or a migration has changed. Nothing was read or written. Give the index \`version: ${next}\`, and it is built anew`
-      })
+    return schemaMismatch(
+      `The ${this.label} has other keys for entry ${formatEntry(missing.entrySuffix)} than this process computes, so its \`of\` or a migration has changed. Nothing was read or written. Give the index \`version: ${next}\`, and it is built anew`,
+      { collection: this.base.name }
     )
   }
 
@@ -259,11 +249,9 @@ export class IndexCells<K, V> {
 }
 
 const cannotIndex = (cellKey: Key, why: string): StoreError =>
-  storeError(
-    new Undecodable({
-      key: format(cellKey),
-      message: `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``
-    })
+  undecodable(
+    `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``,
+    { key: format(cellKey) }
   )
 
 /** The first cells with one index key. */

@@ -5,7 +5,8 @@
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
-import { make as storeError, type StoreError, Undecodable } from "../../backend/StoreError.ts"
+import { undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
@@ -37,12 +38,12 @@ export type OnUnreadable = (entry: UnreadableEntry) => void
 
 /** The error of an operation that needs to know the index keys of such an entry. */
 export const mayBelongTo = (index: Index, { entrySuffix, error: { reason } }: UnreadableEntry): StoreError =>
-  storeError(
-    new Undecodable({
+  undecodable(
+    `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${reason.message}`,
+    {
       ...(reason._tag === "Undecodable" && reason.newerSchema !== undefined && { newerSchema: reason.newerSchema }),
-      key: format(index.base.items + entrySuffix),
-      message: `The ${index.label} lacks entry ${formatEntry(entrySuffix)}, which this process cannot index. Nothing was read or written. ${reason.message}`
-    })
+      key: format(index.base.items + entrySuffix)
+    }
   )
 
 interface ReadEntry {

@@ -4,7 +4,7 @@
  */
 import * as Base64Url from "effect/encoding/Base64Url"
 import * as Result from "effect/Result"
-import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { fromBytes, type Key, maxKeyBytes, successor, toBytes } from "../../core/keys/Key.ts"
 import type { Page } from "./MapTypes.ts"
@@ -33,12 +33,10 @@ const decodeCursor = (cursor: string, { label, prefix }: PageSource<unknown>): P
   if (/^[<>]/.test(text) && key.startsWith(prefix) && key.length <= maxKeyBytes + 1) {
     return { key, isDown: text[0] === "<" }
   }
-  throw invalid(
+  throw invalidInput(
     `This is not a cursor of the ${label}, or the index has changed since. Nothing was read. Begin again without a cursor`
   )
 }
-
-const invalid = (message: string): StoreError => storeError(new InvalidInput({ message }))
 
 /** Returns one page of a range, in the order of the range. Throws `StoreError` (`InvalidInput`). */
 export const readPage = <A extends { readonly key: Key }>(
@@ -47,7 +45,7 @@ export const readPage = <A extends { readonly key: Key }>(
   cursor: string | undefined
 ): Page<A> => {
   const { limit = 0, reverse = false } = range
-  if (limit < 1) throw invalid(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
+  if (limit < 1) throw invalidInput(`A page of the ${source.label} needs a \`limit\` of at least 1. Nothing was read`)
   const from = cursor === undefined ? undefined : decodeCursor(cursor, source)
   const isDown = from?.isDown ?? reverse
   const start = from !== undefined && !isDown && from.key > range.start ? from.key : range.start

@@ -32,7 +32,8 @@ import { inSmallSteps } from "../../transaction/scan.ts"
 import { encodeStamp } from "../../schema/Key.ts"
 import { ClientLeases } from "./leases/ClientLeases.ts"
 import { LeasedHandlers } from "./leases/LeasedHandlers.ts"
-import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput, limitExceeded } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
@@ -98,9 +99,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     const encoded = this.base.convertAll(values, (value) => this.#encode(tx, value, options))
     const priority = options?.priority ?? 0
     if (typeof priority !== "number" || Number.isNaN(priority)) {
-      throw storeError(
-        new InvalidInput({ message: `A priority must be a number, not ${priority}. Nothing was offered` })
-      )
+      throw invalidInput(`A priority must be a number, not ${priority}. Nothing was offered`)
     }
     const delay = options?.delay === undefined ? 0 : millisOf("A delay", options.delay)
     const due = delay === 0 ? undefined : tx.nowMillis() + delay
@@ -122,10 +121,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   #neverFits(count: number) {
-    return storeError(
-      new InvalidInput({
-        message: `${count} items do not fit into queue ${JSON.stringify(this.name)}. Its capacity is ${this.cells.capacity.max}. Nothing was offered`
-      })
+    return invalidInput(
+      `${count} items do not fit into queue ${JSON.stringify(this.name)}. Its capacity is ${this.cells.capacity.max}. Nothing was offered`
     )
   }
 
@@ -220,7 +217,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     if (end < 0) return items.length
     if (end >= min) return end
     const message = `${min} items of queue ${JSON.stringify(this.name)} are too large for one take. Nothing was taken. Take fewer at once`
-    throw storeError(new LimitExceeded({ message, limit: "requestBytes", max, actual: bytes }))
+    throw limitExceeded(message, { limit: "requestBytes", max, actual: bytes })
   }
 
   readonly takeN = (count: number) => {

@@ -11,7 +11,8 @@ import * as Random from "effect/Random"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { epochOf } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
 import { encodePart, placeholderStamp } from "../../core/keys/KeyCodec.ts"
@@ -532,15 +533,11 @@ const epochIn = (tx: TxView): number => (tx as Attempt).engine.epoch
 const epochOfCursor = (cursor: Cursor): number => epochOf(positionOf(cursor).version)
 
 const unknownPosition = (topic: string): StoreError =>
-  storeError(
-    new InvalidInput({
-      message: `Topic ${JSON.stringify(topic)} has no message at this reader's position. The position is of another store or of another copy of this one, or the topic was replaced. Nothing was read. Read again from "start", or from now on`
-    })
+  invalidInput(
+    `Topic ${JSON.stringify(topic)} has no message at this reader's position. The position is of another store or of another copy of this one, or the topic was replaced. Nothing was read. Read again from "start", or from now on`
   )
 
 const subscriptionRemoved = (topic: string, name: string): StoreError =>
-  storeError(
-    new InvalidInput({
-      message: `The subscription ${JSON.stringify(name)} of topic ${JSON.stringify(topic)} was removed. Nothing was done. Subscribe again`
-    })
+  invalidInput(
+    `The subscription ${JSON.stringify(name)} of topic ${JSON.stringify(topic)} was removed. Nothing was done. Subscribe again`
   )

@@ -11,6 +11,7 @@ import { type Remove, type Ticket, cleanupValue } from "../../core/sessions/Sess
 import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import * as Lock from "../../locks/LockTree.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
 import {
@@ -31,7 +32,7 @@ import { retry, type TxView } from "../../transaction/run/TxView.ts"
 type Failure = Lock.LockError | StoreError
 
 const failIfInvalid = (message: string): Effect.Effect<void, StoreError> =>
-  message === "" ? Effect.void : Effect.fail(lockErrors.invalid(message))
+  message === "" ? Effect.void : Effect.fail(invalidInput(message))
 
 export class StoreLatch<Id> implements Latch<Id> {
   readonly name: string

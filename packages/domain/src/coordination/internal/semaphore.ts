@@ -5,6 +5,7 @@ import type { Modes } from "../../core/locks/ModeRules.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { StoreModeLock } from "./StoreModeLock.ts"
+import { invalidInput } from "../../backend/errors.ts"
 
 const permitModes = (permits: number): Modes => ({
   permit: (holds, weight) => holds.weight("permit") + weight <= permits
@@ -30,7 +31,7 @@ export const makeSemaphore = <Id>(
       const invalidWeight = invalidPermits === "" ? lockErrors.whyInvalidCount(what, weight, permits) : invalidPermits
       return invalidWeight === ""
         ? lock.lock("permit", { ...options, weight })
-        : lockErrors.alwaysFailing(lockErrors.invalid(invalidWeight))
+        : lockErrors.alwaysFailing(invalidInput(invalidWeight))
     },
     available: Effect.map(lock.status, (status) =>
       // Processes with more permits may hold more than this one has.

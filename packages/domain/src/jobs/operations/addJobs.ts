@@ -8,7 +8,7 @@ import { findJob, type JobQueue } from "./JobQueue.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { JobRef } from "../types/JobTypes.ts"
-import { groupOf, invalidInput, newJob, oneOf } from "../stored/newJob.ts"
+import { groupOf, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
 import type { Added, AddOptions, NewJob, OnDuplicate } from "../types/AddTypes.ts"
 
 type Given = StoredJob & { readonly value: Value }
@@ -29,9 +29,10 @@ const childrenOf = <A>(queue: JobQueue<A>, { children, onChildFailure }: AddOpti
 const onDuplicateOf = ({ at, delay, id, onDuplicate }: AddOptions): OnDuplicate => {
   if (onDuplicate === undefined) return "keep"
   oneOf("onDuplicate", JobSchemas.OnDuplicate.literals, onDuplicate)
-  if (onDuplicate !== "keep" && id === undefined) throw invalidInput(`A job needs an id to ${onDuplicate} another one`)
+  if (onDuplicate !== "keep" && id === undefined)
+    throw invalidJobInput(`A job needs an id to ${onDuplicate} another one`)
   if (onDuplicate === "debounce" && (at ?? delay) === undefined)
-    throw invalidInput("A job needs `delay` or `at` to debounce another one")
+    throw invalidJobInput("A job needs `delay` or `at` to debounce another one")
   return onDuplicate
 }
 
@@ -54,7 +55,7 @@ const addDuplicate = (
     const what = follows
       ? "has started, and a job with children cannot follow"
       : "is not done, and a job with children cannot replace"
-    throw invalidInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
+    throw invalidJobInput(`The job ${JSON.stringify(job.id)} ${what} it. Give that another id`)
   }
   if (follows) cells.putNext(tx, before, job)
   else cells.update(tx, before, job, onDuplicate === "debounce")
@@ -69,7 +70,9 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
   // Nobody else has a new id, so it need not be read.
   const before = options.id === undefined ? undefined : findJob(queue, tx, id)
   if (before?.record.schedule !== undefined)
-    throw invalidInput(`The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`)
+    throw invalidJobInput(
+      `The id ${JSON.stringify(id)} belongs to a schedule. \`retry\` adds a job of the schedule now`
+    )
   const isPending = before !== undefined && !isDone(before.record)
   if (isPending && children !== undefined) Flows.refuseCycle(tx, { queue: cells.name, id }, children.jobs)
   const isTaken = before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis()

@@ -2,12 +2,13 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
-import { make as storeError, type StoreError, Undecodable } from "../../backend/StoreError.ts"
+import { undecodable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { isDone } from "../stored/JobCells.ts"
 import type { JobQueue } from "./JobQueue.ts"
 import { decodeJob } from "../stored/JobValue.ts"
-import { invalidInput } from "../stored/newJob.ts"
+import { invalidJobInput } from "../stored/newJob.ts"
 import type { ResultCodec } from "../stored/reportCodec.ts"
 import { NoJobResult } from "../types/NoJobResult.ts"
 
@@ -27,20 +28,18 @@ const resultOf = <A, B>(
   const none = (state: NoJobResult["state"], what: string) =>
     Result.fail(new NoJobResult({ id, state, message: `The ${job} ${what}` }))
   if (record === undefined || (record.state === "used" && record.finished === undefined)) return none("gone", gone)
-  if (record.schedule !== undefined) throw invalidInput(`The ${job} is a schedule, which has no result`)
+  if (record.schedule !== undefined) throw invalidJobInput(`The ${job} is a schedule, which has no result`)
   if (!isDone(record)) {
     // A transaction that waits commits nothing.
     if (!tx.hasWritten(key)) throw retry
-    throw invalidInput(`The ${job} cannot start before this transaction has committed. Wait for it afterwards`)
+    throw invalidJobInput(`The ${job} cannot start before this transaction has committed. Wait for it afterwards`)
   }
   if (record.state === "dead") return none("dead", `is dead. \`retry\` starts it again. ${record.failure}`)
   if (record.state === "cancelled") return none("cancelled", "was cancelled")
   // Without a Schema for results, their type is `unknown`.
   if (codec === undefined || (codec.isUntyped && record.result === undefined)) return Result.succeed(undefined as B)
   const message = `The ${job} has completed, but its worker stored no result. Give all processes the option \`result\``
-  return Result.succeed(
-    Option.getOrThrowWith(codec.decode(id, record), () => storeError(new Undecodable({ message, key: id })))
-  )
+  return Result.succeed(Option.getOrThrowWith(codec.decode(id, record), () => undecodable(message, { key: id })))
 }
 
 export const awaitResult = <A, B>(

@@ -10,7 +10,7 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import { isDone, JobCells, keysAfter } from "../stored/JobCells.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
 import { Overlap } from "../types/JobSchemas.ts"
-import { dateMillis, invalidInput, newJob, oneOf } from "../stored/newJob.ts"
+import { dateMillis, invalidJobInput, newJob, oneOf } from "../stored/newJob.ts"
 import type { JobSchedule, RepeatOptions } from "../types/ScheduleTypes.ts"
 import { cronOf, storedCron } from "../stored/StoredCron.ts"
 import {
@@ -28,18 +28,20 @@ const intervalOf = (given: Duration.Input): number => {
   // It can come from callers without types.
   if (typeof given === "string" && cronPattern.test(given)) {
     const text = JSON.stringify(given)
-    throw invalidInput(`A schedule takes a Cron or an interval, not the string ${text}. Use Cron.parseUnsafe(${text})`)
+    throw invalidJobInput(
+      `A schedule takes a Cron or an interval, not the string ${text}. Use Cron.parseUnsafe(${text})`
+    )
   }
   const millis = millisOf("The interval of a schedule", given)
   if (Number.isSafeInteger(millis) && millis > 0) return millis
-  throw invalidInput(`The interval of a schedule must be a whole number of milliseconds above 0, not ${millis}`)
+  throw invalidJobInput(`The interval of a schedule must be a whole number of milliseconds above 0, not ${millis}`)
 }
 
 const scheduleOf = (times: Cron.Cron | Duration.Input, options: RepeatOptions): StoredSchedule => {
   const start = options.start === undefined ? undefined : dateMillis("A schedule cannot start", options.start)
   const end = options.end === undefined ? undefined : dateMillis("A schedule cannot end", options.end)
   if (start !== undefined && end !== undefined && end < start)
-    throw invalidInput("A schedule cannot end before it starts")
+    throw invalidJobInput("A schedule cannot end before it starts")
   const overlap = oneOf("overlap", Overlap.literals, options.overlap ?? "skip")
   return { times: Cron.isCron(times) ? storedCron(times) : intervalOf(times), start, end, overlap }
 }
@@ -58,11 +60,11 @@ export const setSchedule = <A>(
   const schedule = scheduleOf(times, options)
   const now = tx.nowMillis()
   const next = timeAfter(schedule, now)
-  if (next === undefined) throw invalidInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
+  if (next === undefined) throw invalidJobInput(`The schedule ${JSON.stringify(id)} has no time at which it could run`)
   const before = findJob(queue, tx, id)
   const old = before?.record.schedule
   if (before !== undefined && old === undefined && !isDone(before.record)) {
-    throw invalidInput(
+    throw invalidJobInput(
       `The id ${JSON.stringify(id)} belongs to a job that is not done. Give the schedule another id, or remove the job`
     )
   }

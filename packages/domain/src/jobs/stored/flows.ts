@@ -20,7 +20,7 @@ import { isDone, JobCells, keysAfter, type StoredJob } from "./JobCells.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import type { JobRecord, ParentLink } from "./JobValue.ts"
-import { invalidInput, limitExceeded } from "./newJob.ts"
+import { invalidJobInput, jobLimitExceeded } from "./newJob.ts"
 
 /** Children of one job. One commit deletes their cells. */
 const maxChildren = 10_000
@@ -170,7 +170,7 @@ export const cellsByQueue = (): ((queue: string) => JobCells) => {
  */
 export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children) => {
   if (jobs.length > maxChildren)
-    throw limitExceeded("A job would have", "children", "maxChildren", maxChildren, jobs.length)
+    throw jobLimitExceeded("A job would have", "children", "maxChildren", maxChildren, jobs.length)
   const cellsOf = cellsByQueue()
   JobCells.prefetchJobs(
     tx,
@@ -188,14 +188,14 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
     if (queue === cells.name && childId === id) throw cycle(parent, child)
     const job = cellsOf(queue).getJob(tx, childId)
     if (job === undefined || job.record.state === "used" || job.record.schedule !== undefined) {
-      throw invalidInput(
+      throw invalidJobInput(
         `There is no ${nameOf(child)} to wait for. It may be done and gone, so add children in the transaction of their parent`
       )
     }
     if (isDone(job.record) && !isAwaited(child, job.record, true)) return record(tx, parent, child, job.record)
     const parents = [...stillWaiting(tx, child, job, parent), parent]
     if (parents.length > maxParents)
-      throw limitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
+      throw jobLimitExceeded(`The ${nameOf(child)} would have`, "parents", "maxParents", maxParents, parents.length)
     isPending = true
     tx.set(childKey(parent, false, index), jsonValue(child))
     cellsOf(queue).replace(tx, job, { ...job, record: { ...job.record, parents } })
@@ -219,7 +219,7 @@ const stillWaiting = (
 }
 
 const cycle = (parent: JobRef, child: JobRef) =>
-  invalidInput(`The ${nameOf(parent)} cannot wait for ${nameOf(child)}, because it would then wait for itself`)
+  invalidJobInput(`The ${nameOf(parent)} cannot wait for ${nameOf(child)}, because it would then wait for itself`)
 
 /** Throws `StoreError` (`InvalidInput`) if one of `children` is a job that is not done, or waits for it. */
 export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<JobRef>): void => {

@@ -3,7 +3,8 @@ import * as DateTime from "effect/DateTime"
 import type * as Duration from "effect/Duration"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
-import { InvalidInput, LimitExceeded, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput, limitExceeded } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
@@ -54,11 +55,10 @@ const maxGroupConcurrency = 1_000
 export const finiteMillis = (millis: number): number => Math.min(millis, Number.MAX_VALUE)
 
 /** An error for input that makes no sense. */
-export const invalidInput = (message: string): StoreError =>
-  storeError(new InvalidInput({ message: `${message}. Nothing was done` }))
+export const invalidJobInput = (message: string): StoreError => invalidInput(`${message}. Nothing was done`)
 
 /** An error such as "The id of a job has 1001 characters, and at most 1000 are allowed". */
-export const limitExceeded = (
+export const jobLimitExceeded = (
   subject: string,
   unit: string,
   limit: string,
@@ -66,55 +66,56 @@ export const limitExceeded = (
   actual: number
 ): StoreError => {
   const message = `${subject} ${actual} ${unit}, and at most ${max} are allowed. Nothing was done`
-  return storeError(new LimitExceeded({ message, limit, max, actual }))
+  return limitExceeded(message, { limit, max, actual })
 }
 
 /** Throws `StoreError` (`InvalidInput`) unless the time is longer than 0. */
 export const timeoutMillisOf = (subject: string, timeout: Duration.Input): number => {
   const millis = millisOf(subject, timeout)
-  if (millis <= 0) throw invalidInput(`${subject} must be longer than 0 ms, not ${millis}`)
+  if (millis <= 0) throw invalidJobInput(`${subject} must be longer than 0 ms, not ${millis}`)
   return finiteMillis(millis)
 }
 
 /** Returns `given`. Throws `StoreError` (`InvalidInput`) for other words, which can come from callers without types. */
 export const oneOf = <W extends string>(subject: string, words: ReadonlyArray<W>, given: W): W => {
   if (words.includes(given)) return given
-  throw invalidInput(`${subject} must be "${words.join('" or "')}", not ${JSON.stringify(given)}`)
+  throw invalidJobInput(`${subject} must be "${words.join('" or "')}", not ${JSON.stringify(given)}`)
 }
 
 /** Throws `StoreError` (`InvalidInput`), such as "A job cannot start at soon, which is no date". */
 export const dateMillis = (refusal: string, given: DateTime.DateTime.Input): number => {
   const date = Option.getOrUndefined(DateTime.make(given))
-  if (date === undefined) throw invalidInput(`${refusal} at ${String(given)}, which is no date`)
+  if (date === undefined) throw invalidJobInput(`${refusal} at ${String(given)}, which is no date`)
   return date.epochMilliseconds
 }
 
 export const groupOf = (given: NonNullable<AddOptions["group"]>): Group => {
   const { concurrency = 1, key } = typeof given === "string" ? { key: given } : given
   if (typeof key !== "string" || !key.isWellFormed())
-    throw invalidInput(`The key of a group must be a string of whole characters, not ${JSON.stringify(key)}`)
+    throw invalidJobInput(`The key of a group must be a string of whole characters, not ${JSON.stringify(key)}`)
   if (key.length > maxGroupCharacters)
-    throw limitExceeded("The key of a group has", "characters", "maxGroupCharacters", maxGroupCharacters, key.length)
+    throw jobLimitExceeded("The key of a group has", "characters", "maxGroupCharacters", maxGroupCharacters, key.length)
   return { key, concurrency: wholeNumber("The concurrency of a group", concurrency, 1, maxGroupConcurrency) }
 }
 
 const checkIdLength = (id: string, keyBytes: number): void => {
   if (id.length > maxJobIdCharacters)
-    throw limitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
+    throw jobLimitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
   const maxBytes = Math.max(keyBytes - reservedKeyBytes, keyBytes >> 1)
   // A character has at most three bytes. In a key, a zero has two.
   if (!(id.length * 3 > maxBytes)) return
   const bytes = new TextEncoder().encode(id.replaceAll("\0", "00")).length
-  if (bytes > maxBytes) throw limitExceeded("The id of a job has", "bytes", "maxJobIdBytes", maxBytes, bytes)
+  if (bytes > maxBytes) throw jobLimitExceeded("The id of a job has", "bytes", "maxJobIdBytes", maxBytes, bytes)
 }
 
 /** Throws `StoreError` (`InvalidInput`, `LimitExceeded`). The id is checked again when it is encoded. */
 export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
   const { at, delay, group, id, keepResult, maxAttempts, priority = 0, timeout, uniqueFor } = options
   // Wrong types can come from callers without types.
-  if (!Number.isFinite(priority)) throw invalidInput(`The priority of a job must be a finite number, not ${priority}`)
+  if (!Number.isFinite(priority))
+    throw invalidJobInput(`The priority of a job must be a finite number, not ${priority}`)
   if (id !== undefined) checkIdLength(id, limitsOf(tx).keyBytes)
-  if (at !== undefined && delay !== undefined) throw invalidInput("Give a job either `at` or `delay`, not both")
+  if (at !== undefined && delay !== undefined) throw invalidJobInput("Give a job either `at` or `delay`, not both")
   const now = tx.nowMillis()
   let start = delay === undefined ? now : now + millisOf("A delay", delay)
   if (at !== undefined) start = dateMillis("A job cannot start", at)

@@ -7,7 +7,7 @@
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
-import { InvalidInput, make as storeError, Undecodable } from "../../backend/StoreError.ts"
+import { invalidInput, undecodable } from "../../backend/errors.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import { differences } from "../../core/values/ShapeDifference.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
@@ -41,15 +41,10 @@ const converterOf = <A>(schema: Schema.Codec<A, unknown>) => {
   }
 }
 
-const invalid = (message: string) => storeError(new InvalidInput({ message }))
-
 const unreadable = (what: string, id: string, why: string, advice: string) =>
-  storeError(
-    new Undecodable({
-      message: `This process cannot read the ${what} of job ${JSON.stringify(id)}: ${why}. It is unchanged. ${advice}`,
-      key: id
-    })
-  )
+  undecodable(`This process cannot read the ${what} of job ${JSON.stringify(id)}: ${why}. It is unchanged. ${advice}`, {
+    key: id
+  })
 
 /** `label` names the queue in errors. */
 export const resultCodec = <A>(schema: Schema.Codec<A, unknown>, label: string): ResultCodec<A> => {
@@ -76,7 +71,7 @@ export const resultCodec = <A>(schema: Schema.Codec<A, unknown>, label: string):
     encode: (value) => ({
       result: Result.getOrThrowWith(
         Result.flatMap(toJson(value), (json) => checkReadsBack(value, json)),
-        (why) => invalid(`A result of ${label} does not fit its Schema: ${why}. The job is not completed`)
+        (why) => invalidInput(`A result of ${label} does not fit its Schema: ${why}. The job is not completed`)
       ),
       resultShape: shape
     }),
@@ -93,7 +88,7 @@ const progress = converterOf(Schema.Json)
 /** Throws `StoreError` (`InvalidInput`) if the value is no JSON. */
 export const encodeProgress = (value: Schema.Json): Schema.Json =>
   Result.getOrThrowWith(progress.toJson(value), (why) =>
-    invalid(`The progress of a job must be JSON: ${why}. Nothing was done`)
+    invalidInput(`The progress of a job must be JSON: ${why}. Nothing was done`)
   )
 
 /** Throws `StoreError` (`Undecodable`) if an import has stored a wrong mark. */

@@ -1,9 +1,9 @@
 /** Checks the paths of a request for locks in a tree of a store. */
 import * as Schema from "effect/Schema"
+import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { KeyError } from "../../core/keys/Key.ts"
 import type { Claims } from "../LockTree.ts"
-import { invalid } from "./lockErrors.ts"
 
 /** Converts each path. Returns `InvalidInput` if there is none, or if `convert` throws because one is invalid. */
 export const mapClaims = <P, A>(
@@ -12,11 +12,11 @@ export const mapClaims = <P, A>(
   convert: (path: P) => A
 ): Required<Claims<A>> | StoreError => {
   if (read.length + write.length === 0)
-    return invalid(`A request for the lock tree "${tree}" has no path. Nothing was locked`)
+    return invalidInput(`A request for the lock tree "${tree}" has no path. Nothing was locked`)
   try {
     return { read: read.map(convert), write: write.map(convert) }
   } catch (cause) {
     if (!(cause instanceof KeyError || Schema.isSchemaError(cause))) throw cause
-    return invalid(`A path for the lock tree "${tree}" is invalid: ${cause.message}. Nothing was locked`)
+    return invalidInput(`A path for the lock tree "${tree}" is invalid: ${cause.message}. Nothing was locked`)
   }
 }

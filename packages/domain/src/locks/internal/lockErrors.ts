@@ -8,7 +8,8 @@ import type { Key } from "../../core/keys/Key.ts"
 import * as KeyDecode from "../../core/keys/KeyDecode.ts"
 import { type NodeMode, S } from "../../core/locks/LockRules.ts"
 import * as Lock from "../LockTree.ts"
-import * as StoreError from "../../backend/StoreError.ts"
+import { invalidInput, limitExceeded } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
 
 /** `what` is the name of the lock, such as `lock tree "desk"`. */
@@ -24,8 +25,8 @@ export const notHeld = (what: string): Lock.LockError =>
     reason: new Lock.LockLost({ message: `The ${what} was released already. Take it again` })
   })
 
-export const notCovered = (what: string, node: Key): StoreError.StoreError =>
-  invalid(
+export const notCovered = (what: string, node: Key): StoreError =>
+  invalidInput(
     `A downgrade in the ${what} asks for more at /${KeyDecode.decode(node).join("/")} than is held there. Nothing was changed. Use upgrade`
   )
 
@@ -56,7 +57,7 @@ export const timedOut = (what: string, timeoutMillis: number, heldUpBy?: string)
 }
 
 /** A lock whose requests all fail. */
-export const alwaysFailing = (error: StoreError.StoreError): Lock.Lock<unknown> => ({
+export const alwaysFailing = (error: StoreError): Lock.Lock<unknown> => ({
   withLock: () => Effect.fail(error),
   withLockIfFree: () => Effect.fail(error),
   scoped: Effect.fail(error)
@@ -71,7 +72,7 @@ export const withTimeout = <A, E, R>(
   what: string,
   after: Duration.Input | undefined,
   heldUpBy?: () => string
-): Effect.Effect<A, E | Lock.LockError | StoreError.StoreError, R> => {
+): Effect.Effect<A, E | Lock.LockError | StoreError, R> => {
   if (after === undefined) return self
   return Effect.flatMap(inMillis("The timeout of a lock", after), (timeoutMillis) =>
     Effect.timeoutOrElse(self, {
@@ -84,25 +85,17 @@ export const withTimeout = <A, E, R>(
 /** Default number of requests that may wait at once. */
 export const maxWaiters = 100_000
 
-export const tooManyWaiters = (what: string, max: number): StoreError.StoreError =>
-  waiterLimitError(`${max}`, what, max)
+export const tooManyWaiters = (what: string, max: number): StoreError => waiterLimitError(`${max}`, what, max)
 
 /** As `tooManyWaiters`, when the limit is shared by all processes of a store. */
-export const tooManyWaitersInStore = (what: string, max: number): StoreError.StoreError =>
+export const tooManyWaitersInStore = (what: string, max: number): StoreError =>
   waiterLimitError(`${max} over all processes`, what, max)
 
-const waiterLimitError = (limit: string, what: string, max: number): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.LimitExceeded({
-      message: `Too many requests are waiting for the ${what} (maxWaiters is ${limit}). Nothing was taken. Retry later, or raise maxWaiters`,
-      limit: "maxWaiters",
-      max,
-      actual: max + 1
-    })
+const waiterLimitError = (limit: string, what: string, max: number): StoreError =>
+  limitExceeded(
+    `Too many requests are waiting for the ${what} (maxWaiters is ${limit}). Nothing was taken. Retry later, or raise maxWaiters`,
+    { limit: "maxWaiters", max, actual: max + 1 }
   )
-
-export const invalid = (message: string): StoreError.StoreError =>
-  StoreError.make(new StoreError.InvalidInput({ message }))
 
 /** Returns why a number is no valid weight, permits or parties, or "" if it is valid. */
 export const whyInvalidCount = (what: string, value: number, max = Number.MAX_SAFE_INTEGER, min = 1): string =>
@@ -116,21 +109,21 @@ export const invalidModeRequest = (
   modes: object,
   mode: string,
   weight: number
-): StoreError.StoreError | undefined => {
-  if (!Object.hasOwn(modes, mode)) return invalid(`The ${what} has no mode "${mode}". Nothing was taken`)
+): StoreError | undefined => {
+  if (!Object.hasOwn(modes, mode)) return invalidInput(`The ${what} has no mode "${mode}". Nothing was taken`)
   const refused = whyInvalidCount(`The weight of a request for the ${what}`, weight)
-  return refused === "" ? undefined : invalid(refused)
+  return refused === "" ? undefined : invalidInput(refused)
 }
 
-export const compatibilityThrew = (what: string, mode: string, cause: unknown): StoreError.StoreError =>
-  invalid(
+export const compatibilityThrew = (what: string, mode: string, cause: unknown): StoreError =>
+  invalidInput(
     `The compatibility function of the mode "${mode}" of the ${what} threw ${String(cause)}. This request failed, and nothing was taken`
   )
 
-export const otherParties = (barrier: string, theirs: number, ours: number): StoreError.StoreError =>
-  invalid(
+export const otherParties = (barrier: string, theirs: number, ours: number): StoreError =>
+  invalidInput(
     `The barrier "${barrier}" is in use with ${theirs} parties, not ${ours}. This caller did not join. Use the same number everywhere`
   )
 
-export const otherDefinition = (what: string, theirs: string, ours: string): StoreError.StoreError =>
-  invalid(`The ${what} is in use as "${theirs}", not as "${ours}". Nothing was taken. Define it alike everywhere`)
+export const otherDefinition = (what: string, theirs: string, ours: string): StoreError =>
+  invalidInput(`The ${what} is in use as "${theirs}", not as "${ours}". Nothing was taken. Define it alike everywhere`)

@@ -9,12 +9,12 @@ import type { Range } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { stampBytes } from "../../core/keys/KeyCodec.ts"
-import { invalid } from "./lockErrors.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
 import { LockError } from "../LockTree.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
+import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
 import { releaseInBackground, outsideLocks } from "../../transaction/run/eventually.ts"
@@ -64,7 +64,8 @@ export const enqueue = <Id, Other extends string | undefined>(
     if (client === undefined) return append(tx)
     tx.prefetch([session.existsKey], [ClientRequests.rangeOf(session, client.id), ...reads])
     const earlier = ClientRequests.find(tx, session, client.id)
-    if (earlier === "late") throw invalid("This copy of a request came after its client had ended it. It did nothing")
+    if (earlier === "late")
+      throw invalidInput("This copy of a request came after its client had ended it. It did nothing")
     if (earlier !== undefined) return earlier
     const appended = append(tx)
     if (typeof appended === "object") ClientRequests.record(tx, session, client.id, appended.index)

@@ -8,7 +8,8 @@ import type { Backend } from "../../backend/Backend.ts"
 import type { CommitId, Outcome } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { SessionNames } from "./SessionNames.ts"
-import { make as makeError, type StoreError, Unavailable } from "../../backend/StoreError.ts"
+import { unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { AsyncReader } from "./AsyncReader.ts"
 import { commitJournalSync } from "./commitSync.ts"
@@ -154,10 +155,7 @@ export const make = (
 const withoutId = (error: StoreError): StoreError =>
   error.reason._tag !== "CommitUnknown"
     ? error
-    : makeError(
-        new Unavailable({
-          message:
-            "The store did not answer while the transaction waited for priority. Nothing was written. Try again.",
-          cause: error
-        })
+    : unavailable(
+        "The store did not answer while the transaction waited for priority. Nothing was written. Try again.",
+        { cause: error }
       )

@@ -14,7 +14,8 @@ import * as Option from "effect/Option"
 import type { CommitRequest, Reply, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import * as StoreError from "../../backend/StoreError.ts"
+import { closedError } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { AttemptState } from "./AttemptState.ts"
 import { CommitThrottle } from "./CommitThrottle.ts"
 import { SpeculativeReads } from "./SpeculativeReads.ts"
@@ -92,7 +93,7 @@ export class GroupCommit {
 
   private push(pending: PendingCommit): PendingCommit {
     if (this.engine.isClosed) {
-      pending.resolve({ _tag: "Failed", error: StoreError.closedError() })
+      pending.resolve({ _tag: "Failed", error: closedError() })
       return pending
     }
     if (pending.writes.length > 0) this.speculativeReads.add(pending)
@@ -115,7 +116,7 @@ export class GroupCommit {
   }
 
   /** The error for further commits if the queue is full, else `undefined`. */
-  get overload(): StoreError.StoreError | undefined {
+  get overload(): StoreError | undefined {
     const max = this.engine.options.maxQueuedRequests
     return this.queue.length < max ? undefined : tooManyQueued(max, this.queue.length + 1)
   }
@@ -136,9 +137,9 @@ export class GroupCommit {
     for (const pending of inFlight)
       this.recordOutcome(pending, {
         _tag: "Failed",
-        error: this.unknownError(pending, Exit.fail(StoreError.closedError()))
+        error: this.unknownError(pending, Exit.fail(closedError()))
       })
-    for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: StoreError.closedError() })
+    for (const pending of queue) this.recordOutcome(pending, { _tag: "Failed", error: closedError() })
     this.notifyAll([...inFlight, ...queue])
   }
 
@@ -318,7 +319,7 @@ export class GroupCommit {
     )
   }
 
-  private unknownError(pending: PendingCommit, exit: Exit.Exit<unknown, unknown>): StoreError.StoreError {
+  private unknownError(pending: PendingCommit, exit: Exit.Exit<unknown, unknown>): StoreError {
     const cause = Exit.isFailure(exit) ? { cause: Cause.squash(exit.cause) } : {}
     if (pending.sequence < 0) return unconfirmedReads(cause)
     this.unknownSequences.add(pending.sequence)
@@ -334,7 +335,7 @@ export class GroupCommit {
         if (reply._tag !== "TooOld" || pending.sequence < 0) return Effect.succeed(reply)
         return Effect.map(
           Effect.exit(backend.outcome({ session: clientId, sequence: pending.sequence })),
-          (exit): Reply | StoreError.StoreError => {
+          (exit): Reply | StoreError => {
             if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return exit.value
             if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return reply
             return this.unknownError(pending, exit)
@@ -350,22 +351,19 @@ export class GroupCommit {
 
   // Outcomes ---------------------------------------------------------------------------------------------------------
 
-  private recordOutcomes(
-    batch: ReadonlyArray<PendingCommit>,
-    replies: ReadonlyArray<Reply | StoreError.StoreError>
-  ): void {
+  private recordOutcomes(batch: ReadonlyArray<PendingCommit>, replies: ReadonlyArray<Reply | StoreError>): void {
     this.inFlight = []
     this.isAlone = batch.length === 1 && this.queue.length === 0
     for (let i = 0; i < batch.length; i++) {
       const reply = replies[i]!
       const resolution: Resolution =
-        reply instanceof StoreError.StoreError ? { _tag: "Failed", error: reply } : this.resolutionOf(batch[i]!, reply)
+        reply instanceof StoreError ? { _tag: "Failed", error: reply } : this.resolutionOf(batch[i]!, reply)
       this.recordOutcome(batch[i]!, resolution)
     }
     this.notifyBatch(batch)
   }
 
-  private failAll(batch: ReadonlyArray<PendingCommit>, error: (pending: PendingCommit) => StoreError.StoreError): void {
+  private failAll(batch: ReadonlyArray<PendingCommit>, error: (pending: PendingCommit) => StoreError): void {
     this.inFlight = []
     for (const pending of batch) this.recordOutcome(pending, { _tag: "Failed", error: error(pending) })
     this.notifyBatch(batch)

@@ -19,7 +19,8 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { keyAndVersion, resolveTakes, sizeOf } from "../../core/commits/Writes.ts"
-import * as StoreError from "../../backend/StoreError.ts"
+import { commitUnknown, limitExceeded, unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 
 /** Why an attempt can't commit. */
 export interface Stale {
@@ -43,7 +44,7 @@ export interface Lineage {
 export type Resolution =
   | Committed
   | { readonly _tag: "Stale"; readonly stale: Stale }
-  | { readonly _tag: "Failed"; readonly error: StoreError.StoreError }
+  | { readonly _tag: "Failed"; readonly error: StoreError }
 
 type Observer = (resolution: Resolution) => void
 
@@ -243,7 +244,7 @@ export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Lim
 }
 
 /** Whether a store has refused a batch as a whole because of one of its commits. Nothing of it was applied. */
-export const isBatchRefused = ({ reason }: StoreError.StoreError): boolean =>
+export const isBatchRefused = ({ reason }: StoreError): boolean =>
   reason._tag === "Corrupt" || reason._tag === "LimitExceeded"
 
 /** The reply to a commit of a refused batch that was sent before. The first copy may have taken effect. */
@@ -258,7 +259,7 @@ export const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version
  */
 export const separate = (
   batch: ReadonlyArray<PendingCommit>,
-  error: StoreError.StoreError,
+  error: StoreError,
   unknownSequences: Set<number>
 ): boolean => {
   if (batch.length === 1 || !isBatchRefused(error)) return false
@@ -271,40 +272,25 @@ export const separate = (
 }
 
 /** Returns the error for a commit without writes that got no response. */
-export const unconfirmedReads = (cause: { readonly cause?: unknown }): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: "The store did not confirm that the data read is still current. Nothing was written. Try again.",
-      ...cause
-    })
-  )
+export const unconfirmedReads = (cause: { readonly cause?: unknown }): StoreError =>
+  unavailable("The store did not confirm that the data read is still current. Nothing was written. Try again.", cause)
 
 /** Returns the error for a commit whose outcome did not arrive in time. */
 export const unknownCommit = (
   session: string,
   sequence: number,
   cause: { readonly cause?: unknown } = {}
-): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.CommitUnknown({
-      message:
-        "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
-        `Before you retry it, ask Store.outcome with the session "${session}" and the sequence ${sequence}.`,
-      session,
-      sequence,
-      ...cause
-    })
+): StoreError =>
+  commitUnknown(
+    "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
+      `Before you retry it, ask Store.outcome with the session "${session}" and the sequence ${sequence}.`,
+    { session, sequence, ...cause }
   )
 
 /** Returns the error for a commit that finds `max` others in the queue. */
-export const tooManyQueued = (max: number, actual: number): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.LimitExceeded({
-      message:
-        `${max} commits already wait for the store (maxQueuedRequests). Nothing was written. ` +
-        "Run fewer transactions at once, or raise maxQueuedRequests.",
-      limit: "maxQueuedRequests",
-      max,
-      actual
-    })
+export const tooManyQueued = (max: number, actual: number): StoreError =>
+  limitExceeded(
+    `${max} commits already wait for the store (maxQueuedRequests). Nothing was written. ` +
+      "Run fewer transactions at once, or raise maxQueuedRequests.",
+    { limit: "maxQueuedRequests", max, actual }
   )

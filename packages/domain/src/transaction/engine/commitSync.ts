@@ -3,7 +3,8 @@ import * as Effect from "effect/Effect"
 import type { Refused, Reply } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import type { Version } from "../../core/commits/Version.ts"
-import * as StoreError from "../../backend/StoreError.ts"
+import { denied, invalidInput, limitExceeded } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { AttemptState } from "./AttemptState.ts"
 import type { StoreClient } from "./StoreClient.ts"
 
@@ -34,7 +35,7 @@ const sendCommit = (engine: StoreClient, journal: Journal, version: Version): Re
  * Commits an attempt. Returns the error if the transaction fails. If something it read has changed, sets
  * `attempt.stale` instead. A read-only attempt has seen one state that was current while the transaction ran.
  */
-export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreError.StoreError | undefined => {
+export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreError | undefined => {
   const { journal } = attempt
   if (!journal.hasWrites) {
     engine.stats.readOnly++
@@ -66,17 +67,17 @@ export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreErr
 export const commitJournalSync = (
   engine: StoreClient,
   journal: Journal
-): Effect.Effect<Version | undefined, StoreError.StoreError> => {
+): Effect.Effect<Version | undefined, StoreError> => {
   const reply = sendCommit(engine, journal, -1)
   if (reply._tag === "Refused") return Effect.fail(refusedError(reply))
   return Effect.succeed(reply._tag === "Committed" ? reply.version : undefined)
 }
 
 /** Returns the error for a request that the store will never accept. */
-export const refusedError = (reply: Refused): StoreError.StoreError => {
+export const refusedError = (reply: Refused): StoreError => {
   const { exceeded = { limit: "request", max: 0, actual: 0 }, message, reason } = reply
   const key = reply.key === undefined ? {} : { key: reply.key }
-  if (reason === "InvalidInput") return StoreError.make(new StoreError.InvalidInput({ message, ...key }))
-  if (reason === "Denied") return StoreError.make(new StoreError.Denied({ message, ...key }))
-  return StoreError.make(new StoreError.LimitExceeded({ message, ...exceeded, ...key }))
+  if (reason === "InvalidInput") return invalidInput(message, key)
+  if (reason === "Denied") return denied(message, key)
+  return limitExceeded(message, { ...exceeded, ...key })
 }

@@ -6,7 +6,8 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
-import { InvalidInput, make as storeError, StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { Attempt } from "../run/Attempt.ts"
 import type { ExternalOptions, TransactOptions } from "../run/RunningTransaction.ts"
@@ -80,10 +81,7 @@ export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any
 }
 
 const concurrentSavepoint = (): StoreError =>
-  storeError(
-    new InvalidInput({
-      message:
-        "Another fiber of the transaction changed what a nested sql.withTransaction had read from the store. " +
-        "Nothing was written. Use Tx.transact for the nested part, which can run again."
-    })
+  invalidInput(
+    "Another fiber of the transaction changed what a nested sql.withTransaction had read from the store. " +
+      "Nothing was written. Use Tx.transact for the nested part, which can run again."
   )

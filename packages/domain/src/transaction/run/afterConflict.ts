@@ -13,7 +13,8 @@ import * as Schedule from "effect/Schedule"
 import { Footprint } from "../../core/commits/Footprint.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { toSchedule, type Conflict, type Policy } from "../RetryPolicy.ts"
-import { make as storeError, type StoreError, Unavailable } from "../../backend/StoreError.ts"
+import { unavailable } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import { RetriesExhausted } from "../TxError.ts"
 import type { Attempt } from "./Attempt.ts"
 import type { Stale } from "../engine/PendingCommit.ts"
@@ -202,7 +203,7 @@ const applyPolicy = (
     if (next._tag === "Failure") {
       const cause = new RetriesExhausted({ label: transaction.label, conflict })
       const isInType = transaction.options.retry !== undefined
-      return yield* Effect.fail(isInType ? cause : storeError(new Unavailable({ message: cause.message, cause })))
+      return yield* Effect.fail(isInType ? cause : unavailable(cause.message, { cause }))
     }
     const [, delay] = next.success
     if (!Duration.isPositive(delay)) return false

@@ -1,7 +1,8 @@
 /** Converts durations given by callers to milliseconds. */
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import { InvalidInput, make as storeError, type StoreError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 
 /**
  * Returns the milliseconds of a duration, or `Infinity`. A negative one gives 0, because it was computed from a past
@@ -28,5 +29,5 @@ const hasNaN = (input: unknown): boolean =>
 
 const invalidDuration = (what: string, input: unknown): StoreError => {
   const given = Duration.isDuration(input) || typeof input !== "object" ? String(input) : JSON.stringify(input)
-  return storeError(new InvalidInput({ message: `${what} cannot be ${given}. Nothing was done` }))
+  return invalidInput(`${what} cannot be ${given}. Nothing was done`)
 }

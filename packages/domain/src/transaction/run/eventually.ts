@@ -9,7 +9,8 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Schedule from "effect/Schedule"
 import type { TakenItems } from "../../core/commits/TakenItems.ts"
-import * as StoreError from "../../backend/StoreError.ts"
+import { unavailable } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { PendingCommit } from "../engine/PendingCommit.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -24,7 +25,7 @@ const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.space
  */
 export const eventually = <R>(
   engine: Engine,
-  self: Effect.Effect<unknown, StoreError.StoreError, R>,
+  self: Effect.Effect<unknown, StoreError, R>,
   context: Context.Context<R>
 ): Effect.Effect<void, never, R> => {
   const run = Effect.matchEffect(self, {
@@ -52,12 +53,8 @@ export const eventually = <R>(
 /**
  * Retries a transaction that failed. If an outcome is unknown, it runs again only after the store says that it failed.
  */
-const retryUntilKnown = (
-  engine: Engine,
-  self: Effect.Effect<unknown, StoreError.StoreError>,
-  error: StoreError.StoreError
-) => {
-  let lastError: StoreError.StoreError | undefined = error
+const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError>, error: StoreError) => {
+  let lastError: StoreError | undefined = error
   const attempt = Effect.tapError(self, (next) => Effect.sync(() => void (lastError = next)))
   const again = Effect.suspend(() => {
     const reason = lastError?.reason
@@ -74,16 +71,11 @@ const retryUntilKnown = (
  * Asks for the outcome of each commit that the failures of `exit` call unknown. After that, none of them can still take
  * effect.
  */
-export const settleUnknown = (
-  engine: Engine,
-  exit: Exit.Exit<unknown, unknown>
-): Effect.Effect<void, StoreError.StoreError> =>
+export const settleUnknown = (engine: Engine, exit: Exit.Exit<unknown, unknown>): Effect.Effect<void, StoreError> =>
   Effect.forEach(
     Exit.isFailure(exit) ? exit.cause.reasons : [],
     (reason) =>
-      Cause.isFailReason(reason) &&
-      reason.error instanceof StoreError.StoreError &&
-      reason.error.reason._tag === "CommitUnknown"
+      Cause.isFailReason(reason) && reason.error instanceof StoreError && reason.error.reason._tag === "CommitUnknown"
         ? engine.outcome(reason.error.reason)
         : Effect.void,
     { discard: true }
@@ -96,7 +88,7 @@ export interface InterruptedCommit {
 }
 
 /** Returns whether a commit took effect. Fails while that is unknown. */
-export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.Effect<boolean, StoreError.StoreError> =>
+export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.Effect<boolean, StoreError> =>
   Effect.suspend(() => {
     const { resolution } = pending
     if (resolution === undefined) return Effect.fail(notAnswered)
@@ -106,11 +98,7 @@ export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.E
     return Effect.map(engine.outcome(reason), ({ _tag }) => _tag === "Committed")
   })
 
-const notAnswered = StoreError.make(
-  new StoreError.Unavailable({
-    message: "The store has not answered yet whether a commit took effect. Ask again later."
-  })
-)
+const notAnswered = unavailable("The store has not answered yet whether a commit took effect. Ask again later.")
 
 /** Runs without the caller's locks. The locks' own transactions must not depend on them. */
 export const outsideLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
@@ -128,7 +116,7 @@ const withoutFences = <A, E, R>(
  */
 export const releaseInBackground = <Id>(
   store: StoreKey<Id>,
-  self: Effect.Effect<unknown, StoreError.StoreError, Id>,
+  self: Effect.Effect<unknown, StoreError, Id>,
   undone: Exit.Exit<unknown, unknown> = Exit.void
 ): Effect.Effect<void, never, Id> =>
   Effect.withFiber(({ context }) => {

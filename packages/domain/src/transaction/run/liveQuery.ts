@@ -7,7 +7,8 @@ import * as Equal from "effect/Equal"
 import { identity } from "effect/Function"
 import * as Schedule from "effect/Schedule"
 import * as Stream from "effect/Stream"
-import { InvalidInput, make as storeError, StoreError, Unavailable } from "../../backend/StoreError.ts"
+import { invalidInput, unavailable } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { Attempt } from "./Attempt.ts"
@@ -48,7 +49,7 @@ export const readOnly = <A, E, R>(
     Effect.withFiber((fiber) => {
       if (!attemptOf(fiber)!.journal.hasWrites) return Effect.void
       const message = `${nameOf(label)} has tried to write, but a query may only read. Nothing was written. Move the write into a transaction of its own`
-      return Effect.fail(storeError(new InvalidInput({ message })))
+      return Effect.fail(invalidInput(message))
     })
   )
 
@@ -91,7 +92,7 @@ const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Ef
   if (version < 0 || version >= minVersion || attempt.engine.backend.capabilities.reads !== "local")
     return Effect.succeed(result)
   const message = `This member of the store is at version ${version}, and the live query has seen ${minVersion}. Try again`
-  return Effect.fail(storeError(new Unavailable({ message })))
+  return Effect.fail(unavailable(message))
 }
 
 /** Streams the results of a query that differ from the one before. */

@@ -1,10 +1,10 @@
 /** Checks whole numbers that callers pass, such as a limit or a capacity. */
-import { InvalidInput, make as storeError } from "../../backend/StoreError.ts"
+import { invalidInput } from "../../backend/errors.ts"
 
 /** Returns `value` if it is a whole number from `least` to `most`. Else throws `StoreError` (`InvalidInput`). */
 export const wholeNumber = (what: string, value: number, least = 0, most: number = Number.MAX_SAFE_INTEGER): number => {
   if (Number.isSafeInteger(value) && value >= least && value <= most) return value
-  throw storeError(new InvalidInput({ message: `${refusal(what, value, least, most)}. Nothing was done` }))
+  throw invalidInput(`${refusal(what, value, least, most)}. Nothing was done`)
 }
 
 /** Returns an option that a collection, lock or space is made with. Throws `RangeError` unless it is a whole number. */

@@ -5,48 +5,29 @@ import type { FailedAddition } from "../../core/commits/JournalEntry.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { type Limits, maxAppendIndex } from "../../core/commits/Limits.ts"
 import type { Value } from "../../core/values/Value.ts"
-import { Corrupt, InvalidInput, LimitExceeded, make, type StoreError } from "../../backend/StoreError.ts"
+import { corrupt, invalidInput, limitExceeded } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { TxView } from "./TxView.ts"
 
 export const notCounter = (key: Key): StoreError =>
-  make(
-    new Corrupt({
-      message: "The cell is used as a counter, but holds another kind of value. It was not changed.",
-      key
-    })
-  )
+  corrupt("The cell is used as a counter, but holds another kind of value. It was not changed.", { key })
 
 export const overflow = (key: Key, sum: number): StoreError =>
-  make(
-    new InvalidInput({
-      message: `A counter can't hold ${sum}, only whole numbers up to 2^53 - 1. It was not changed.`,
-      key
-    })
-  )
+  invalidInput(`A counter can't hold ${sum}, only whole numbers up to 2^53 - 1. It was not changed.`, { key })
 
 export const failedAddition = ({ delta, key, reason }: FailedAddition): StoreError =>
   reason === "overflow" ? overflow(key, delta) : notCounter(key)
 
 export const keyTooLong = (key: Key, length: number, max: number): StoreError =>
-  make(
-    new LimitExceeded({
-      message: `The key has ${length} bytes, but this store allows at most ${max}. Nothing was written. Use a shorter key.`,
-      limit: "keyBytes",
-      max,
-      actual: length,
-      key: key.slice(0, 64)
-    })
+  limitExceeded(
+    `The key has ${length} bytes, but this store allows at most ${max}. Nothing was written. Use a shorter key.`,
+    { limit: "keyBytes", max, actual: length, key: key.slice(0, 64) }
   )
 
 export const valueTooLarge = (key: Key, size: number, max: number): StoreError =>
-  make(
-    new LimitExceeded({
-      message: `The value has ${size} bytes, but this store allows at most ${max}. Nothing was written. Split the value.`,
-      limit: "valueBytes",
-      max,
-      actual: size,
-      key
-    })
+  limitExceeded(
+    `The value has ${size} bytes, but this store allows at most ${max}. Nothing was written. Split the value.`,
+    { limit: "valueBytes", max, actual: size, key }
   )
 
 /** The limits of the store in which a transaction runs. */
@@ -65,11 +46,7 @@ export const checkRoomToGrow = (tx: TxView, key: Key, value: Value, bytes: numbe
 }
 
 export const tooManyAppends = (index: number): StoreError =>
-  make(
-    new LimitExceeded({
-      message: `A transaction can append at most ${maxAppendIndex + 1} items. Nothing was written. Use several transactions.`,
-      limit: "maxAppendIndex",
-      max: maxAppendIndex + 1,
-      actual: index + 1
-    })
+  limitExceeded(
+    `A transaction can append at most ${maxAppendIndex + 1} items. Nothing was written. Use several transactions.`,
+    { limit: "maxAppendIndex", max: maxAppendIndex + 1, actual: index + 1 }
   )

@@ -12,7 +12,8 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { requeueTaken, itemsTakenBy, splitTaken, type TakenItems } from "../../core/commits/TakenItems.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import * as StoreError from "../../backend/StoreError.ts"
+import { closedError } from "../../backend/errors.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import { Transaction } from "../Transaction.ts"
 import { Attempt } from "./Attempt.ts"
 import { branch } from "./branch.ts"
@@ -62,7 +63,7 @@ export const engineOf = (fiber: AnyFiber, store: StoreKey<any>): Engine =>
 // Operations -----------------------------------------------------------------------------------------------------------
 
 /** Runs an operation of the engine itself in the current transaction. */
-const inAttempt = <A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError.StoreError> =>
+const inAttempt = <A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
   Effect.withFiber((fiber: AnyFiber) => attemptOf(fiber)!.perform(run, fiber))
 
 /** Reads the lock records before a body. If one is gone, ends as if interrupted, and the lock's guard fails. */
@@ -96,7 +97,7 @@ export const runAlone = (spec: OperationEffect<unknown>, engine: Engine, fiber: 
  * or with something to run after the commit.
  */
 const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: AnyFiber): AnyEffect | undefined => {
-  if (engine.isClosed) return Exit.fail(StoreError.closedError())
+  if (engine.isClosed) return Exit.fail(closedError())
   if (isAnyPrioritized(engine) || fencesOf(fiber.context, engine).length > 0) return undefined
   const transaction = new RunningTransaction(engine, fiber, spec)
   transaction.hasQueued = true
@@ -113,7 +114,7 @@ const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: Any
     return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
   } catch (thrown) {
     if (thrown === retry) return undefined
-    if (thrown instanceof StoreError.StoreError) return Exit.fail(thrown)
+    if (thrown instanceof StoreError) return Exit.fail(thrown)
     throw thrown
   } finally {
     transaction.endAttempt()
@@ -222,8 +223,7 @@ const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommi
     const body = inAttempt((tx) => void (isRefused = !requeueTaken(tx, part)))
     return Effect.withFiber(
       // It needs nothing from the context.
-      (fiber: AnyFiber) =>
-        transactOn(body, engine, fiber, "requeue", {}) as Effect.Effect<unknown, StoreError.StoreError>
+      (fiber: AnyFiber) => transactOn(body, engine, fiber, "requeue", {}) as Effect.Effect<unknown, StoreError>
     ).pipe(Effect.provideService(Fences, []))
   }
   const requeueEventually = (part: TakenItems) =>

@@ -9,7 +9,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import { JobSchemas } from "@weft/domain/internal/client"
-import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
 import { dateOf } from "../../admin/columns.ts"
 import { textOfTimes } from "../../admin/jobs.ts"
 import { fromText, name, open, writable } from "../collections.ts"
@@ -21,10 +21,8 @@ const timesOf = (text: string, zone: string) => {
   if (Option.isSome(interval)) return Effect.succeed<Cron.Cron | Duration.Duration>(interval.value)
   return Effect.fromResult(
     Result.mapError(Cron.parse(text, zone), ({ message }) =>
-      storeError(
-        new InvalidInput({
-          message: `${JSON.stringify(text)} is neither an interval nor a cron expression in ${zone}: ${message}. Nothing was done`
-        })
+      invalidInput(
+        `${JSON.stringify(text)} is neither an interval nor a cron expression in ${zone}: ${message}. Nothing was done`
       )
     )
   )

@@ -9,7 +9,7 @@ import type { AddOptions, DJobs, JobOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import { cronOf, storedCron, StoredCron } from "@weft/domain/internal"
 import { JobSchemas, spanOf, traceOf } from "@weft/domain/internal/client"
-import { InvalidInput, make as storeError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
 import type { Remote } from "../../client/Remote.ts"
 import type { Wire } from "../../protocol/Wire.ts"
 import { limitPayload } from "../fields.ts"
@@ -87,7 +87,7 @@ const dateMillis = (refusal: string, given: DateTime.DateTime.Input | undefined)
   const date = given === undefined ? undefined : Option.getOrUndefined(DateTime.make(given))
   if (given === undefined || date !== undefined) return Effect.succeed(date?.epochMilliseconds)
   const message = `${refusal} at ${String(given)}, which is no date. Nothing was sent`
-  return Effect.fail(storeError(new InvalidInput({ message })))
+  return Effect.fail(invalidInput(message))
 }
 
 const jobPayload = ({ group, maxAttempts, priority, timeout }: JobOptions) =>

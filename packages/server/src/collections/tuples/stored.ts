@@ -10,7 +10,8 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { byLength } from "@weft/tuplespace/byLength"
 import { forClients, type Removed, type SpaceForClients } from "@weft/tuplespace/internal"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
@@ -147,7 +148,7 @@ const target = (name: string, server: ServerCall) =>
       .map(forClients)
       .find((each) => each !== undefined)
     const message = `The server has no space "${name}" in a store. Nothing was moved or copied. Take or read the tuples, then use out`
-    return found === undefined ? Effect.fail(storeError(new InvalidInput({ message }))) : Effect.succeed(found.space)
+    return found === undefined ? Effect.fail(invalidInput(message)) : Effect.succeed(found.space)
   })
 
 const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T>) => {
@@ -202,10 +203,8 @@ const storedTuplesTable = <T extends Tuple>(h: SpaceForClients<T>, tuple: Wire<T
 type StoredTuplesTable<T extends Tuple> = ReturnType<typeof storedTuplesTable<T>>
 
 const leaseLost = (name: string): StoreError =>
-  storeError(
-    new InvalidInput({
-      message: `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
-    })
+  invalidInput(
+    `In space "${name}" the lease is over, because its session ended or its scope closed. The tuple went back, so its work may be done twice`
   )
 
 const waitingTakes = ({ name, send, store }: Caller<StoredTuplesTable<any>>) => {

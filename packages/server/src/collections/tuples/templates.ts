@@ -1,7 +1,8 @@
 /** A template says which tuples match. It travels as JSON. This file has what both kinds of tuple spaces share. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { InvalidInput, make as storeError, type StoreError } from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/TemplateData"
 import type { Wire } from "../../protocol/Wire.ts"
 
@@ -15,7 +16,7 @@ export const noticeOf = <T>(tuple: Wire<T>) =>
   Schema.Union([Schema.TaggedStruct("Out", { tuple }), Schema.TaggedStruct("Missed", { count: Schema.Int })])
 
 const invalid = (name: string, detail: string): StoreError =>
-  storeError(new InvalidInput({ message: `Invalid template for "${name}": ${detail}. No tuple was taken` }))
+  invalidInput(`Invalid template for "${name}": ${detail}. No tuple was taken`)
 
 /** For the server. The space checks the template. */
 export const templateOf = (name: string, { template }: WithTemplate): Effect.Effect<any, StoreError> =>

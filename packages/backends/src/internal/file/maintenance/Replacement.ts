@@ -2,7 +2,8 @@
 import * as fs from "node:fs"
 import type { DatabaseSync } from "node:sqlite"
 import type { Version } from "@weft/domain/core/commits/Version"
-import * as StoreError from "@weft/domain/StoreError"
+import { unavailable } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
 import { locate } from "../openFile.ts"
 import { createPrivate, likeOriginal } from "../permissions.ts"
 import { connect } from "../sqlite.ts"
@@ -40,7 +41,7 @@ export class Replacement {
       if (mode !== "delete") throw inUse(file)
       return Number(db.prepare("SELECT version FROM batches ORDER BY seq DESC LIMIT 1").get()?.["version"] ?? 0)
     } catch (error) {
-      if (error instanceof StoreError.StoreError || SqliteError.isFull(error)) throw error
+      if (error instanceof StoreError || SqliteError.isFull(error)) throw error
       if (error instanceof Error && error.message.includes("locked")) throw inUse(file)
       // The file is too corrupt to tell.
       return undefined
@@ -54,7 +55,7 @@ export class Replacement {
     const { part } = this
     if ((fs.statSync(`${part}-wal`, { throwIfNoEntry: false })?.size ?? 0) > 0) {
       const message = `The new store for ${this.#file} could not be written completely. Nothing was changed. Check that the disk has space.`
-      throw StoreError.make(new StoreError.Unavailable({ message }))
+      throw unavailable(message)
     }
     syncFile(part)
     refuseInUse(this.#file)

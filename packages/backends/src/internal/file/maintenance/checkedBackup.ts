@@ -5,7 +5,8 @@ import type { PlatformError } from "effect/PlatformError"
 import type { Backend } from "@weft/domain/Backend"
 import * as Backup from "@weft/domain/Backup"
 import { Store } from "@weft/domain/Store"
-import * as StoreError from "@weft/domain/StoreError"
+import { corrupt, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Integrity } from "./maintenance.ts"
 
 const loadFileSystem = Effect.flatMap(
@@ -15,18 +16,18 @@ const loadFileSystem = Effect.flatMap(
     if (loaded !== undefined) return Effect.succeed(loaded.layer)
     const message =
       "A backup to a file needs a package that is not installed. No backup was made. Run: npm install @effect/platform-node"
-    return Effect.fail(StoreError.make(new StoreError.Unavailable({ message })))
+    return Effect.fail(unavailable(message))
   }
 )
 
 export const checkedBackup = Effect.fnUntraced(function* (
   { corruptions }: Integrity,
-  backend: Layer.Layer<Backend, StoreError.StoreError>,
+  backend: Layer.Layer<Backend, StoreError>,
   to: string
-): Effect.fn.Return<Backup.Summary, StoreError.StoreError | PlatformError> {
+): Effect.fn.Return<Backup.Summary, StoreError | PlatformError> {
   if (corruptions.length > 0) {
     const message = `The store is corrupt. ${corruptions.slice(0, 3).join(" ")} No backup was made. Keep the earlier backups`
-    return yield* StoreError.make(new StoreError.Corrupt({ message }))
+    return yield* corrupt(message)
   }
   return yield* Effect.provide(Backup.toFile(to), Layer.merge(yield* loadFileSystem, Store.layer(backend)))
 })

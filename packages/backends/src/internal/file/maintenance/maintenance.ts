@@ -5,7 +5,8 @@ import * as fs from "node:fs"
 import * as Version from "@weft/domain/core/commits/Version"
 import type { Key } from "@weft/domain/core/keys/Key"
 import * as KeyDecode from "@weft/domain/core/keys/KeyDecode"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput, unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { afterAllKeys } from "../Block.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch } from "../../shared/logCodec.ts"
@@ -98,7 +99,7 @@ export const replaceFile = (part: string, to: string): void => {
 export const refuseExisting = (to: string): void => {
   if (!fs.existsSync(to)) return
   const message = `The file ${to} exists already. No copy was made. Choose another path.`
-  throw StoreError.make(new StoreError.InvalidInput({ message }))
+  throw invalidInput(message)
 }
 
 /** Copies a store that no process has open. It may have a log. It stays as it is, and may be on a read-only disk. */
@@ -156,11 +157,9 @@ export const refuseInUse = (file: string): void => {
   if (isInUse(file)) throw inUse(file)
 }
 
-export const inUse = (file: string): StoreError.StoreError =>
-  StoreError.make(
-    new StoreError.Unavailable({
-      message: `The store in ${file} is open in a process. Nothing was changed. End all processes that use it, then try again.`
-    })
+export const inUse = (file: string): StoreError =>
+  unavailable(
+    `The store in ${file} is open in a process. Nothing was changed. End all processes that use it, then try again.`
   )
 
 /** Syncs a file and its directory. */

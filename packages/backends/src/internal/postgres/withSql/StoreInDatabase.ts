@@ -2,7 +2,8 @@
 import type { Backend, ExternalTransactions } from "@weft/domain/Backend"
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import { CurrentSqlTransaction } from "@weft/domain/internal"
-import * as StoreError from "@weft/domain/StoreError"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Context from "effect/Context"
 import type * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -18,7 +19,7 @@ export interface StoreInDatabase extends ExternalTransactions {
     connection: DriverConnection,
     before: ReadonlyArray<string>,
     request: CommitRequest
-  ) => Effect.Effect<Reply, SqlError | StoreError.StoreError>
+  ) => Effect.Effect<Reply, SqlError | StoreError>
 }
 
 const isInDatabase = (external: ExternalTransactions): external is StoreInDatabase => "commitOn" in external
@@ -34,11 +35,8 @@ export const isOpen = (transaction: TransactionConnection.Service | undefined): 
 export const refuseWrite: ExternalTransactions["refuseWrite"] = (context) => {
   const service = Context.get(context, CurrentSqlTransaction)
   if (service === undefined || !isOpen(Context.getOrUndefined(context, service))) return undefined
-  return invalid(
+  return invalidInput(
     "A write to the store inside sql.withTransaction would stay after a rollback. It was refused. " +
       "Use PostgresTx.transact instead of sql.withTransaction to commit both together, or write after the transaction."
   )
 }
-
-export const invalid = (message: string): StoreError.StoreError =>
-  StoreError.make(new StoreError.InvalidInput({ message }))

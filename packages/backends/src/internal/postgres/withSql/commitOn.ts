@@ -1,7 +1,8 @@
 /** Sends the request of a transaction together with its `COMMIT`, on the user's connection, in one round trip. */
 import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
-import * as StoreError from "@weft/domain/StoreError"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Effect from "effect/Effect"
 import type { SqlError } from "effect/sql/SqlError"
 import { decodeReplies } from "../commitCodec.ts"
@@ -11,7 +12,7 @@ import type { CommitRow, PostgresStore } from "../PostgresStore.ts"
 import type { Server } from "../Server.ts"
 import { databaseIdSql, type NotAccepted, withSqlStates } from "./commitWithSql.ts"
 import type { InTime } from "./inTime.ts"
-import { invalid, refuseWrite, type StoreInDatabase } from "./StoreInDatabase.ts"
+import { refuseWrite, type StoreInDatabase } from "./StoreInDatabase.ts"
 
 interface Options {
   readonly store: PostgresStore
@@ -42,7 +43,7 @@ export const makeStoreInDatabase = (options: Options): StoreInDatabase => {
   return { refuseWrite, inTime, commitOn: (...args) => store.whileOpen(commitOn(...args)) }
 }
 
-const askDatabaseId = ({ label, server }: Options): Effect.Effect<string, StoreError.StoreError> =>
+const askDatabaseId = ({ label, server }: Options): Effect.Effect<string, StoreError> =>
   Effect.mapBoth(server.query<{ id: string }>(`select ${databaseIdSql} as id`), {
     onFailure: (failure) => toStoreError(label, failure),
     onSuccess: ({ rows }) => {
@@ -57,7 +58,7 @@ const explain = Effect.fnUntraced(function* (
   error: SqlError,
   request: CommitRequest,
   databaseId: string
-): Effect.fn.Return<Reply, SqlError | StoreError.StoreError> {
+): Effect.fn.Return<Reply, SqlError | StoreError> {
   const { label, limits, store } = options
   const { code, detail, message }: { code?: string; detail?: string; message?: string } = Object(error.reason.cause)
   // An epoch that the transaction has begun was rolled back with it. This read begins it for good.
@@ -83,23 +84,20 @@ const explain = Effect.fnUntraced(function* (
 })
 
 const clientDenied = (label: string, said: string) =>
-  StoreError.make(
-    new StoreError.Denied({
-      message:
-        `The role of the SqlClient of PostgresTx.transact may not commit to ${label}: ${said}. Nothing was written. ` +
-        `If the body has run SET ROLE, end it with SET LOCAL ROLE NONE. Otherwise: ${migrationAdvice}`
-    })
+  denied(
+    `The role of the SqlClient of PostgresTx.transact may not commit to ${label}: ${said}. Nothing was written. ` +
+      `If the body has run SET ROLE, end it with SET LOCAL ROLE NONE. Otherwise: ${migrationAdvice}`
   )
 
 const wrongIsolation = () =>
-  invalid(
+  invalidInput(
     "PostgresTx.transact needs the isolation level READ COMMITTED, because an older snapshot hides the newest commits of " +
       "the store. Nothing was written. Provide SqlClient.BeginTransaction as BEGIN ISOLATION LEVEL READ COMMITTED, and " +
       "protect the rows that you read by SELECT FOR UPDATE."
   )
 
 const otherDatabase = (label: string) =>
-  invalid(
+  invalidInput(
     `The SqlClient of PostgresTx.transact is connected to another database or server than the store in ${label}. ` +
       "Nothing was written. Open the store with the settings of the client: PostgresBackend.layer({ client })."
   )

@@ -13,7 +13,8 @@ import { makeWithTransaction, SqlClient } from "effect/sql/SqlClient"
 import { isSqlError, type SqlError } from "effect/sql/SqlError"
 import { withOwnAfterCommit } from "./afterCommit.ts"
 import { type DriverConnection, JointConnection } from "./JointConnection.ts"
-import { invalid, isOpen, type StoreInDatabase, storeInDatabase } from "./StoreInDatabase.ts"
+import { isOpen, type StoreInDatabase, storeInDatabase } from "./StoreInDatabase.ts"
+import { invalidInput } from "@weft/domain/internal/errors"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -49,7 +50,7 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
   })
 
 const refuse = (what: string, advice = "Keep the store in the database of your tables, and connect to it directly.") =>
-  Effect.fail(invalid(`PostgresTx.transact ${what}. The body did not run. ${advice}`))
+  Effect.fail(invalidInput(`PostgresTx.transact ${what}. The body did not run. ${advice}`))
 
 type NestingKey = Context.Key<Semaphore.Semaphore, Semaphore.Semaphore>
 
