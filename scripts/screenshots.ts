@@ -63,7 +63,7 @@ const pay = Tx.fn("payInvoice")(function* () {
   yield* invoices.modify(id, (invoice) => ({ ...invoice, status: "paid" as const }))
   yield* payments.publish({ invoice: id, cents: 4_200 })
   yield* charges.add(id)
-  yield* mails.addAll([1, 2].map((n) => ({ value: { to: `customer${id + n}@example.com`, subject: "Thank you" } })))
+  yield* mails.addMany([1, 2].map((n) => ({ value: { to: `customer${id + n}@example.com`, subject: "Thank you" } })))
 })
 
 const send = Effect.flatMap(Random.next, (luck) =>

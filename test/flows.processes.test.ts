@@ -29,7 +29,7 @@ const partsOf = (flow: number) =>
   }))
 
 const addFlow = Tx.fn("addFlow")(function* (flow: number) {
-  const added = yield* parts.addAll(partsOf(flow).map((value) => ({ value, group: `g${value.group}` })))
+  const added = yield* parts.addMany(partsOf(flow).map((value) => ({ value, group: `g${value.group}` })))
   yield* sums.add(flow, { children: added.map(({ id }) => parts.ref(id)) })
 })
 

@@ -24,15 +24,15 @@ const weft = async (address: Address): Promise<Jobs> => {
   const { counts, run } = await (await import("../support/store.ts")).openStoreAt(address)
   const value = Schema.Struct({ to: Schema.String, id: Schema.Int, addedAt: Schema.Finite })
   const jobs = DJobs.make("mails", { value })
-  const addAll = (mails: ReadonlyArray<Mail>, groupOf?: (mail: Mail) => string | undefined) =>
-    jobs.addAll(mails.map((value) => ({ value, group: groupOf?.(value) })))
+  const addMany = (mails: ReadonlyArray<Mail>, groupOf?: (mail: Mail) => string | undefined) =>
+    jobs.addMany(mails.map((value) => ({ value, group: groupOf?.(value) })))
   return {
     add: (mail, group) => run(jobs.add(mail, { group })),
-    addAll: (mails, groupOf) => run(Tx.transact(addAll(mails, groupOf))),
+    addMany: (mails, groupOf) => run(Tx.transact(addMany(mails, groupOf))),
     addFlow: (parent, children) =>
       run(
         Tx.transact(
-          Effect.flatMap(addAll(children), (all) => jobs.add(parent, { children: all.map(({ id }) => jobs.ref(id)) }))
+          Effect.flatMap(addMany(children), (all) => jobs.add(parent, { children: all.map(({ id }) => jobs.ref(id)) }))
         )
       ),
     work: (handler) => void run(jobs.worker((mail) => Effect.sync(() => handler(mail)), { concurrency: HANDLERS })),
@@ -52,7 +52,7 @@ const bullMq = async ({ port }: Address): Promise<Jobs> => {
   await queue.waitUntilReady()
   return {
     add: (mail) => queue.add("mail", mail),
-    addAll: (mails) => queue.addBulk(mails.map((data) => ({ name: "mail", data }))),
+    addMany: (mails) => queue.addBulk(mails.map((data) => ({ name: "mail", data }))),
     addFlow: (parent, children) =>
       (flows ??= new FlowProducer({ connection })).add({ ...node(parent), children: children.map(node) }),
     work: (handler) =>
@@ -81,7 +81,7 @@ const api = {
     const batch = backlog === "flows" ? CHILDREN + 1 : BATCH
     for (let left = count; left > 0; left -= batch) {
       const mails = Array.from({ length: Math.min(batch, left) }, newMail)
-      await (backlog === "flows" ? jobs.addFlow(mails.pop()!, mails) : jobs.addAll(mails, groupOf))
+      await (backlog === "flows" ? jobs.addFlow(mails.pop()!, mails) : jobs.addMany(mails, groupOf))
     }
   },
   /** Adds a job in a group of its own, and returns its id. */

@@ -9,7 +9,7 @@ export interface Mail {
 
 export interface Jobs {
   readonly add: (mail: Mail, group?: string) => Promise<unknown>
-  readonly addAll: (mails: ReadonlyArray<Mail>, groupOf: (mail: Mail) => string | undefined) => Promise<unknown>
+  readonly addMany: (mails: ReadonlyArray<Mail>, groupOf: (mail: Mail) => string | undefined) => Promise<unknown>
   readonly addFlow: (parent: Mail, children: ReadonlyArray<Mail>) => Promise<unknown>
   readonly work: (handler: (mail: Mail) => void) => void
   /** Jobs that wait or run, or have failed. */

@@ -15,7 +15,7 @@ export const graphileWorker = async ({ port, system }: Address, handlers: number
   const preset = { worker: system === "graphile-worker" ? {} : batching }
   return {
     add: (mail) => utils.addJob("mail", mail),
-    addAll: (mails) => utils.addJobs(mails.map((payload) => ({ identifier: "mail", payload }))),
+    addMany: (mails) => utils.addJobs(mails.map((payload) => ({ identifier: "mail", payload }))),
     addFlow,
     work: (handler) =>
       // The payload is what `add` was given.
@@ -37,7 +37,7 @@ export const pgBoss = async ({ port }: Address, handlers: number): Promise<Jobs>
   const unfinished = "select count(*)::int from pgboss.job where name = 'mails' and state <> 'completed'"
   return {
     add: (mail) => boss.send("mails", mail),
-    addAll: (mails) =>
+    addMany: (mails) =>
       boss.insert(
         "mails",
         mails.map((data) => ({ data }))

@@ -21,7 +21,7 @@ import {
   select
 } from "@weft/domain/BackendKit"
 
-const limits = Limits.make({ sessions: 1_000_000, recentCommits: 1_000_000, outcomesPerSession: 1_000_000 })
+const limits = Limits.make({ clients: 1_000_000, recentCommits: 1_000_000, outcomesPerClient: 1_000_000 })
 
 const makeView = () => {
   const cells = new Map<string, Cell>()
@@ -51,10 +51,10 @@ const makeView = () => {
     for (const [key, cell] of delta.cells) cell === undefined ? cells.delete(key) : cells.set(key, cell)
     commits.push(...delta.commits)
     for (const { committed, id, resolvedBelow, version } of delta.outcomes) {
-      const client = clients.get(id.session) ?? { sequenceWatermark: 0, known: new Map<number, Apply.Known>() }
+      const client = clients.get(id.client) ?? { sequenceWatermark: 0, known: new Map<number, Apply.Known>() }
       client.sequenceWatermark = Math.max(client.sequenceWatermark, resolvedBelow)
       client.known.set(id.sequence, { committed, version })
-      clients.set(id.session, client)
+      clients.set(id.client, client)
     }
   }
   return { cells, commits, entries, view, install }

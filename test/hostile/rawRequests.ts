@@ -176,8 +176,8 @@ export class RawRequests {
     return requestCodec.encode({
       // After a very high sequence, the store refuses all lower ones of that client.
       id: prng.chance(0.03)
-        ? { session: "eve odd", sequence: prng.pick(oddNumbers) }
-        : { session: `eve ${prng.below(3)}`, sequence: ++this.#sequence },
+        ? { client: "eve odd", sequence: prng.pick(oddNumbers) }
+        : { client: `eve ${prng.below(3)}`, sequence: ++this.#sequence },
       resolvedBelow: 0,
       base: version,
       atMillis: this.#number(0),

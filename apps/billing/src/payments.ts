@@ -29,7 +29,7 @@ export const collect = Tx.fn("collect")(function* (customerId: number) {
   yield* getCustomer(customerId)
   const open = yield* invoices.by.open.entries({ from: customerId, through: customerId, limit: 1000 })
   yield* invoices.setMany(open.map(([id, invoice]) => [id, { ...invoice, status: "collecting" }]))
-  const added = yield* charges.addAll(open.map(([id]) => ({ value: id })))
+  const added = yield* charges.addMany(open.map(([id]) => ({ value: id })))
   if (added.length > 0) yield* receipts.add(customerId, { children: added.map(({ id }) => charges.ref(id)) })
   return { invoiceIds: open.map(([id]) => id) }
 })

@@ -27,7 +27,7 @@ export interface Options extends Settings {
 }
 
 /** Default limits. A request is also refused if it exceeds `maxWriteBytes` with the cells that it replaces. */
-export const limitsDefault: Partial<Limits> = {
+export const defaultLimits: Partial<Limits> = {
   valueBytes: 4 * 1024 * 1024,
   requestBytes: 16 * 1024 * 1024,
   requestWrites: 20_000,
@@ -103,7 +103,7 @@ const open = (options: Options) =>
   Effect.acquireRelease(
     Effect.tryPromise({
       try: () => {
-        const limits = MachineLimits.make({ ...limitsDefault, ...options.limits })
+        const limits = MachineLimits.make({ ...defaultLimits, ...options.limits })
         return CephStore.open({ ...options, limits })
       },
       catch: asStoreError

@@ -25,7 +25,7 @@ import * as MachineLimits from "@weft/domain/core/commits/Limits"
 import * as Version from "@weft/domain/core/commits/Version"
 import { feed } from "@weft/domain/core/machine/MachineReads"
 import type * as StoreError from "@weft/domain/StoreError"
-import { Database, walPagesDefault } from "./internal/file/Database.ts"
+import { Database, defaultWalPages } from "./internal/file/Database.ts"
 import { FileStore, defaultMaxLogBytes } from "./internal/file/FileStore.ts"
 import { checkedBackup } from "./internal/file/maintenance/checkedBackup.ts"
 import * as Maintainer from "./internal/file/maintenance/Maintainer.ts"
@@ -34,8 +34,8 @@ import { Replacement } from "./internal/file/maintenance/Replacement.ts"
 import { FileMode } from "./Settings.ts"
 import { refuseBadPath } from "./internal/file/openFile.ts"
 import type { Journal } from "./internal/file/Presence.ts"
-import { flushCellsDefault } from "./internal/file/UnflushedCells.ts"
-import { pollMillisDefault } from "./internal/file/ProcessSignals.ts"
+import { defaultFlushCells } from "./internal/file/UnflushedCells.ts"
+import { defaultPollMillis } from "./internal/file/ProcessSignals.ts"
 import { lockRetryMillis, Writer } from "./internal/file/Writer.ts"
 import * as SqliteError from "./internal/file/sqliteError.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
@@ -74,10 +74,10 @@ export interface Options {
 }
 
 /** Default of `cacheBytes`, in bytes. */
-export const cacheBytesDefault = 64 * 1024 * 1024
+export const defaultCacheBytes = 64 * 1024 * 1024
 
 /** Default of `pageBytes`, in bytes. */
-export const pageBytesDefault = 4096
+export const defaultPageBytes = 4096
 
 /**
  * Opens the store, and creates the file if there is none.
@@ -106,12 +106,12 @@ const options: Config.Config<Options> = Config.all({
   path: Config.String("path"),
   journal: Config.Literals(["wal", "rollback"], "journal").pipe(Config.withDefault("wal" as const)),
   mode: Config.schema(FileMode, "mode").pipe(Config.withDefault(undefined)),
-  cacheBytes: Config.Int("cacheBytes").pipe(Config.withDefault(cacheBytesDefault)),
+  cacheBytes: Config.Int("cacheBytes").pipe(Config.withDefault(defaultCacheBytes)),
   maxLogBytes: Config.Int("maxLogBytes").pipe(Config.withDefault(defaultMaxLogBytes)),
-  flushCells: Config.Int("flushCells").pipe(Config.withDefault(flushCellsDefault)),
-  pageBytes: Config.Int("pageBytes").pipe(Config.withDefault(pageBytesDefault)),
-  walPages: Config.Int("walPages").pipe(Config.withDefault(walPagesDefault)),
-  pollMillis: Config.Int("pollMillis").pipe(Config.withDefault(pollMillisDefault))
+  flushCells: Config.Int("flushCells").pipe(Config.withDefault(defaultFlushCells)),
+  pageBytes: Config.Int("pageBytes").pipe(Config.withDefault(defaultPageBytes)),
+  walPages: Config.Int("walPages").pipe(Config.withDefault(defaultWalPages)),
+  pollMillis: Config.Int("pollMillis").pipe(Config.withDefault(defaultPollMillis))
 })
 
 /**
@@ -257,7 +257,7 @@ const databaseOptions = (options: Pick<Options, "path" | "journal" | "mode" | "p
   walPages: options.walPages,
   path: options.path,
   journal: options.journal ?? ("wal" as const),
-  pageBytes: options.pageBytes ?? pageBytesDefault
+  pageBytes: options.pageBytes ?? defaultPageBytes
 })
 
 const capabilities = (limits: Limits): Capabilities => ({
@@ -272,7 +272,7 @@ const capabilities = (limits: Limits): Capabilities => ({
 /** Closes the store if the files of the signals cannot be opened. */
 const startWriter = (
   store: FileStore,
-  { path, pollMillis = pollMillisDefault }: Options,
+  { path, pollMillis = defaultPollMillis }: Options,
   warn: (message: string) => void
 ): Effect.Effect<Writer, StoreError.StoreError> =>
   Effect.try({
@@ -289,13 +289,13 @@ const open = (options: Options, limits: Limits): Effect.Effect<FileStore, StoreE
     try: () => {
       const database = new Database({ ...databaseOptions(options), version: Version.none })
       try {
-        const cacheBytes = options.cacheBytes ?? cacheBytesDefault
+        const cacheBytes = options.cacheBytes ?? defaultCacheBytes
         const maxLogBytes = options.maxLogBytes ?? defaultMaxLogBytes
         return new FileStore(database, {
           limits,
           cacheBytes,
           maxLogBytes,
-          flushCells: options.flushCells ?? flushCellsDefault
+          flushCells: options.flushCells ?? defaultFlushCells
         })
       } catch (error) {
         database.close()

@@ -86,7 +86,7 @@ export interface Options {
 const maxKeyBytes = 2048
 
 /** Default limits. A batch holds the lock of its store, so it must not take long. */
-export const limitsDefault: Partial<Limits> = {
+export const defaultLimits: Partial<Limits> = {
   keyBytes: maxKeyBytes,
   valueBytes: 8 * 1024 * 1024,
   requestBytes: 32 * 1024 * 1024,
@@ -160,7 +160,7 @@ export const make = Effect.fnUntraced(function* (given: Options) {
   yield* checkFormat
   const options = yield* resolve(given)
   const { namespace, recentBytes, restartEpochs, schema } = options
-  const asked = MachineLimits.make({ ...limitsDefault, ...options.limits })
+  const asked = MachineLimits.make({ ...defaultLimits, ...options.limits })
   const limits = { ...asked, keyBytes: Math.min(asked.keyBytes, maxKeyBytes) }
   const place = `schema "${schema}" of ${options.url === undefined ? "the given client" : withoutPassword(options.url)}`
   const common = Struct.omit(options, ["namespace", "limits", "recentBytes", "restartEpochs"])

@@ -32,7 +32,7 @@ import { failoverProblem, timeoutsOf } from "@weft/domain/core/sessions/Timeouts
 import { changes as changesOf } from "@weft/domain/MemoryBackend"
 import { invalidInput, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { defaultLimits, isJoint, membersOf } from "@weft/raft"
+import { defaultLimits as defaultRaftLimits, isJoint, membersOf } from "@weft/raft"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
 import { RaftError, Refused, Stopped } from "@weft/raft/RaftError"
@@ -90,7 +90,7 @@ export interface Options extends Omit<
 }
 
 /** Default limits. A commit stays in the memory of each node until the next snapshot. */
-export const limitsDefault: Partial<Limits> = { valueBytes: 8 * 1024 * 1024, requestBytes: 16 * 1024 * 1024 }
+export const defaultLimits: Partial<Limits> = { valueBytes: 8 * 1024 * 1024, requestBytes: 16 * 1024 * 1024 }
 
 /** Bytes of the recent commits that each node remembers, and that each snapshot contains: 8 MiB. */
 const recentBytes = 8 * 1024 * 1024
@@ -140,7 +140,7 @@ const timesOf = ({ failoverMillis, raftLimits, ...given }: Options) => {
   const { leaderWaitMillis = derived.leaseMillis, tickMillis = derived.tickMillis } = given
   // The others call each second, however short the failover time is.
   const { founderWaitMillis = 1000 + Math.max(500, derived.silenceMillis) } = given
-  const electionMillis = 2 * tickMillis * (raftLimits?.electionTicks ?? defaultLimits.electionTicks)
+  const electionMillis = 2 * tickMillis * (raftLimits?.electionTicks ?? defaultRaftLimits.electionTicks)
   const message =
     failoverProblem(failoverMillis) ??
     (failoverMillis !== undefined && Math.floor(electionMillis) > derived.silenceMillis
@@ -222,7 +222,7 @@ export const recover: (
 /** Retries a request until there is a leader that answers it. It must be idempotent. */
 const whileOpening = <A>(
   node: RaftNode.RaftNode,
-  { openMillis = openMillisDefault }: Options,
+  { openMillis = defaultOpenMillis }: Options,
   request: Effect.Effect<A, RaftError>
 ) =>
   Effect.catch(
@@ -244,7 +244,7 @@ const withoutLeader = (node: RaftNode.RaftNode, cause: RaftError) =>
   })
 
 /** Whoever sees the store open may stop an older node next. A learner could not stand in for that one. */
-const awaitPromotion = (node: RaftNode.RaftNode, { openMillis = openMillisDefault }: Options) => {
+const awaitPromotion = (node: RaftNode.RaftNode, { openMillis = defaultOpenMillis }: Options) => {
   const isPromoted = ({ configuration } = node.driver.raft.configuration) =>
     configuration.voters.includes(node.id) && !isJoint(configuration)
   const message = `Node "${node.id}" has joined its cluster, but has not become a voter within openMillis (${openMillis}). Nothing was opened. Its warnings say why. Start it again, and it goes on where it is.`
@@ -265,7 +265,7 @@ const awaitPromotion = (node: RaftNode.RaftNode, { openMillis = openMillisDefaul
 }
 
 /** Default of `openMillis`: 60 s. */
-const openMillisDefault = 60_000
+const defaultOpenMillis = 60_000
 
 const stoppedError = ({ id }: RaftNode.RaftNode) =>
   new RaftError({ node: id, operation: "read", reason: new Stopped({ detail: "it has stopped" }) })
@@ -310,7 +310,7 @@ const backendOf = (
   options: Options & { readonly reach: Capabilities["reach"] }
 ): Backend["Service"] => {
   const { consistency = "linearizable", path, raftLimits, reach } = options
-  const { maxCommandBytes } = { ...defaultLimits, ...raftLimits }
+  const { maxCommandBytes } = { ...defaultRaftLimits, ...raftLimits }
   const maxResendMillis = options.leaderWaitMillis ?? timeoutsOf(options.failoverMillis).leaseMillis
   const commitOptions = { maxCommandBytes, maxResendMillis, waitForAll: consistency === "all" }
   const current = awaitLatest(node, options)
@@ -395,7 +395,7 @@ export const makeCluster = (
 const createStore = Effect.fnUntraced(function* (node: RaftNode.RaftNode, machine: StoreMachine, options: Options) {
   const { limits: given = {} } = options
   if (!machine.isCreated) {
-    const limits = CommitLimits.make({ ...limitsDefault, ...given })
+    const limits = CommitLimits.make({ ...defaultLimits, ...given })
     const create = encodeCreate({ limits, recentBytes, identity: randomUUID() })
     // Several nodes may do so at once. The first command counts.
     yield* whileOpening(node, options, node.propose(create))

@@ -58,7 +58,7 @@ export interface Options extends Location {
 }
 
 /** Default limits. A call must take much less time than a failover. */
-export const limitsDefault: Partial<Limits> = {
+export const defaultLimits: Partial<Limits> = {
   valueBytes: 8 * 1024 * 1024,
   requestBytes: 32 * 1024 * 1024,
   requestWrites: 20_000,
@@ -102,12 +102,12 @@ const options: Config.Config<Options> = Config.all({
 export const make = Effect.fnUntraced(function* (asGiven: Options) {
   yield* checkFormat
   const options = yield* withAddress(asGiven)
-  const given = MachineLimits.make({ ...limitsDefault, ...options.limits })
+  const given = MachineLimits.make({ ...defaultLimits, ...options.limits })
   const limits = { ...given, keyBytes: Math.min(given.keyBytes, maxKeyBytes) }
   const { connection, failoverMillis, storeLabel } = yield* openConnection(options)
   const settings = yield* checkSettings(connection, storeLabel)
   const recentBytes =
-    options.recentBytes ?? Math.min(recentBytesDefault, Math.floor((settings.maxMemoryBytes ?? Infinity) / 8))
+    options.recentBytes ?? Math.min(defaultRecentBytes, Math.floor((settings.maxMemoryBytes ?? Infinity) / 8))
   const encodeBatch = batchEncoder(limits, recentBytes)
   const emptyBatch = encodeBatch([], [])
   const emptyRead = (to: Writer): void => void to.array(0)
@@ -117,7 +117,7 @@ export const make = Effect.fnUntraced(function* (asGiven: Options) {
     {
       storeLabel,
       cache,
-      failoverMillis: options.failoverMillis ?? failoverMillis ?? settings.nodeTimeoutMillis ?? failoverMillisDefault,
+      failoverMillis: options.failoverMillis ?? failoverMillis ?? settings.nodeTimeoutMillis ?? defaultFailoverMillis,
       patienceMillis: options.patienceMillis ?? 30_000
     },
     [commitScript, emptyBatch],
@@ -183,8 +183,8 @@ const batchEncoder =
   (requests, refused) =>
   (to) => {
     to.array(8 + batchLength(requests, refused))
-      .number(limits.outcomesPerSession)
-      .number(limits.sessions)
+      .number(limits.outcomesPerClient)
+      .number(limits.clients)
       .number(limits.recentCommits)
     to.number(recentBytes).number(limits.deleteRangeKeys)
     to.text(stampType).number(endBytes).number(limits.keyBytes)
@@ -192,7 +192,7 @@ const batchEncoder =
   }
 
 /** Default of `failoverMillis` outside a cluster. */
-const failoverMillisDefault = 15_000
+const defaultFailoverMillis = 15_000
 
 /** Warnings that were already logged, so that a process logs each once. */
 const loggedWarnings = new Set<string>()
@@ -222,7 +222,7 @@ const checkSettings = Effect.fnUntraced(function* (connection: Connection, store
 })
 
 /** Default of `recentBytes`. */
-export const recentBytesDefault = 64 * 1024 * 1024
+export const defaultRecentBytes = 64 * 1024 * 1024
 
 /** How long to try to reach the server when the store is opened, in milliseconds. A failover may be in progress. */
 const maxOpenMillis = 10_000
@@ -308,7 +308,7 @@ const toCommitError = (requests: ReadonlyArray<CommitRequest>, error: unknown): 
   if (id === undefined || (error instanceof CallFailed && !error.mayHaveRun)) return asStoreError(error)
   return commitUnknown(
     "The commit was sent, and Redis gave no response in time or none that this process can read. It took effect whole, or not at all. Send it again under the same id, or ask Store.outcome.",
-    { session: id.session, sequence: id.sequence, cause }
+    { client: id.client, sequence: id.sequence, cause }
   )
 }
 

@@ -67,8 +67,8 @@ export const smallLimits = {
   requestWrites: 400,
   batchRequests: 64,
   deleteRangeKeys: 500,
-  outcomesPerSession: 64,
-  sessions: 32,
+  outcomesPerClient: 64,
+  clients: 32,
   recentCommits: 100
 }
 

@@ -13,7 +13,7 @@ const isPriority = ({ writes: [first] }: CommitRequest): boolean =>
   first?._tag === "Append" && first.prefix === priorityPrefix
 
 const noReply = StoreError.make(
-  new StoreError.CommitUnknown({ message: "The reply was lost.", session: "", sequence: 0 })
+  new StoreError.CommitUnknown({ message: "The reply was lost.", client: "", sequence: 0 })
 )
 
 /**

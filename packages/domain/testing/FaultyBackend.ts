@@ -268,7 +268,7 @@ const failUnknown = (requests: ReadonlyArray<CommitRequest>): Effect.Effect<neve
   const id = requests.find((request) => request.id !== undefined)?.id
   if (id === undefined) return failUnavailable("the reply of read-only requests was lost (injected)")
   const message = `the reply of a batch of ${requests.length} was lost (injected): it may have taken effect`
-  return Effect.fail(storeError(new CommitUnknown({ message, session: id.session, sequence: id.sequence })))
+  return Effect.fail(storeError(new CommitUnknown({ message, client: id.client, sequence: id.sequence })))
 }
 
 /** Injects the faults of a plan. */

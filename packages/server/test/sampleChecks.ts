@@ -29,7 +29,7 @@ const checkContent = Effect.gen(function* () {
 const checkDeadLetter = Effect.gen(function* () {
   const lines = yield* Stream.runCollect(Archive.export([Sample.letters]))
   assert.include(lines.join(""), '"isDead":true')
-  assert.equal(yield* Sample.letters.reviveDeadLetters(), 1)
+  assert.equal(yield* Sample.letters.retryDeadLetters(), 1)
   assert.deepEqual(yield* Sample.letters.poll, Option.some("hello"))
 })
 

@@ -111,7 +111,7 @@ const fill = Effect.gen(function* () {
 
 /** Takes one thing of each kind, and dies with it. */
 const hold = Effect.gen(function* () {
-  yield* orders.takeAcknowledged
+  yield* orders.takeLeased
   yield* reports.scoped
   yield* nightly.scoped
   yield* calls.scoped

@@ -35,7 +35,7 @@ interface Options {
   readonly fill?: Step
 }
 
-const addAll = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: "unbounded" })
+const addMany = Effect.forEach(tasks, (i) => bag.out(["task", i]), { concurrency: "unbounded" })
 
 /** Each process calls `consume` until all tasks have arrived. Checks that each arrives once, and that none is left. */
 const drain = async (processes: number, consume: Consume, options: Options = {}) => {
@@ -52,7 +52,7 @@ const drain = async (processes: number, consume: Consume, options: Options = {})
       yield* Effect.forkScoped(Effect.provideService(Effect.ignore(options.rival), Store, yield* open(true)))
     yield* Effect.forkScoped(inOther(options.beside ?? Effect.void))
     yield* Effect.sleep(100)
-    yield* inOther(options.fill ?? addAll)
+    yield* inOther(options.fill ?? addMany)
     const before = { calls: counts.calls, conflicts: counts.conflicts, millis: sim.elapsedMillis }
     for (const [i, store] of stores.entries()) {
       const consumer = Effect.forever(Effect.suspend(() => consume(got[i]!, i)))

@@ -81,7 +81,7 @@ const emptied = Effect.fnUntraced(function* (options: CephBackend.Options) {
 
 const objectsOf = (options: CephBackend.Options) =>
   Effect.acquireRelease(
-    Effect.promise(() => CephStore.open({ ...options, limits: Limits.make(CephBackend.limitsDefault) })),
+    Effect.promise(() => CephStore.open({ ...options, limits: Limits.make(CephBackend.defaultLimits) })),
     (store) => Effect.promise(() => store.close())
   )
 
@@ -109,7 +109,7 @@ it("a process does not keep all cells in memory that it ever wrote", () => {
   keys.forEach((key, i) => {
     const version = i + 2
     const changes = [{ key, before: undefined, after: { version, value: value("new") } }]
-    const record = { _tag: "Commit", version, id: { session: "s", sequence: i }, atMillis: 0, changes } as const
+    const record = { _tag: "Commit", version, id: { client: "s", sequence: i }, atMillis: 0, changes } as const
     const next = { ...head, seq: version, version, flushedTo: version }
     localState.applyOwnCommit({ version, commits: [record], outcomes: [], cells: new Map() }, next, 100)
   })

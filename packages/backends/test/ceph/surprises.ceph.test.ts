@@ -244,13 +244,13 @@ onCeph("surprises of Ceph", ({ cluster, fresh }) => {
 
   it.live("an osd shows a write before its caller has the response: this process does not know of it before", () =>
     Effect.promise(async () => {
-      const limits = Limits.make(CephBackend.limitsDefault)
+      const limits = Limits.make(CephBackend.defaultLimits)
       const store = await CephStore.open({ ...fresh(), limits })
       const { committer, logReader, localState } = store
       for (let sequence = 1; sequence <= 300; sequence++) {
         const before = localState.version
         const writes = [{ _tag: "Set" as const, key: "a", value: value(`${sequence}`) }]
-        const id = { session: "one", sequence }
+        const id = { client: "one", sequence }
         let isAnswered = false
         committer.submit(
           [{ id, resolvedBelow: sequence, base: before, atMillis: 0, reads: [], ranges: [], writes }],

@@ -10,8 +10,8 @@ import { FileStore } from "../../src/internal/file/FileStore.ts"
 import { Writer } from "../../src/internal/file/Writer.ts"
 import { client, memoryDirectory, textOf, value } from "./support.ts"
 
-/** Small, so that the store flushes, shortens its log and forgets sessions all the time. */
-const limits: Limits.Limits = { ...Limits.defaults, recentCommits: 20, sessions: 4 }
+/** Small, so that the store flushes, shortens its log and forgets clients all the time. */
+const limits: Limits.Limits = { ...Limits.defaults, recentCommits: 20, clients: 4 }
 const options = { limits, cacheBytes: 2000, maxLogBytes: 1e6, flushCells: 5 }
 
 const steps = process.env["WEFT_SCALE"] === "full" ? 20_000 : 500
@@ -49,9 +49,9 @@ it.live("random commits, of which the file refuses many, have the right results 
     const sequences = new Map<string, number>()
     let refusals = 0
     const request = (text: string): CommitRequest => {
-      const session = `s${prng.below(6)}`
-      const sequence = (sequences.get(session) ?? 0) + 1
-      sequences.set(session, sequence)
+      const client = `s${prng.below(6)}`
+      const sequence = (sequences.get(client) ?? 0) + 1
+      sequences.set(client, sequence)
       const write = (): Write => {
         const key = prng.pick(keys)
         return prng.below(3) === 0
@@ -59,7 +59,7 @@ it.live("random commits, of which the file refuses many, have the right results 
           : { _tag: "Set", key, value: value(text.padEnd(prng.pick([0, 0, 0, 0, 5000]))) }
       }
       return {
-        id: { session, sequence },
+        id: { client, sequence },
         resolvedBelow: 0,
         base: store.version,
         atMillis: 0,

@@ -24,13 +24,13 @@ export const value = (text: string): Value => new Value(new TextEncoder().encode
 export const textOf = (value: Value | undefined): string | undefined =>
   value === undefined ? undefined : new TextDecoder().decode(value.bytes.subarray(3))
 
-let sessions = 0
+let clients = 0
 
-/** Commits writes without reads, one request per call, all in one session. */
-export const client = (backend: Pick<Backend["Service"], "commit">, session = `test-${++sessions}`) => {
+/** Commits writes without reads, one request per call, all of one client. */
+export const client = (backend: Pick<Backend["Service"], "commit">, name = `test-${++clients}`) => {
   let sequence = 0
   const request = (writes: ReadonlyArray<Write>, durability?: Durability): CommitRequest => ({
-    id: { session, sequence: ++sequence },
+    id: { client: name, sequence: ++sequence },
     resolvedBelow: sequence,
     base: 0,
     atMillis: 0,
@@ -40,7 +40,7 @@ export const client = (backend: Pick<Backend["Service"], "commit">, session = `t
     durability
   })
   return {
-    session,
+    name,
     request,
     commit: (writes: ReadonlyArray<Write>, durability?: Durability) =>
       Effect.map(backend.commit([request(writes, durability)]), (replies) => replies[0]!),

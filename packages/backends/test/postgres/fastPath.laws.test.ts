@@ -104,7 +104,7 @@ class Requests {
     })
     const oddities: ReadonlyArray<Partial<CommitRequest>> = [
       { resolvedBelow: 0 },
-      { id: { session: "another", sequence: ++this.otherSequence }, resolvedBelow: 0 },
+      { id: { client: "another", sequence: ++this.otherSequence }, resolvedBelow: 0 },
       { base: cache.version() + 5 },
       { seal: true },
       { ranges: [{ start: "k", end: "l", version: cache.version() - 1 }] },
@@ -190,7 +190,7 @@ const compare = Effect.fnUntraced(function* (
   prng: Prng,
   recentCommits: number
 ) {
-  const limits = { recentCommits, keyBytes: 100, outcomesPerSession: 2 + (recentCommits >> 4) }
+  const limits = { recentCommits, keyBytes: 100, outcomesPerClient: 2 + (recentCommits >> 4) }
   const processes = yield* Effect.replicateEffect(probe.open(url, { namespace: `log of ${recentCommits}`, limits }), 3)
   const first = yield* processes[0]!.version
   const reference = MemoryBackend.make({ version: first, limits })
@@ -332,7 +332,7 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
   it.live("commits no copy of a request whose client was forgotten, and has come back", () =>
     Effect.gen(function* () {
       const probe = probed()
-      const options = { schema: fresh().schema, limits: { sessions: 1 } }
+      const options = { schema: fresh().schema, limits: { clients: 1 } }
       const [client, other] = [yield* probe.open(url(), options), yield* probe.open(url(), options)]
       const [delayed, batch] = [batchOf(client, [increment])[0]!, batchOf(client, [increment])]
       yield* client.store.commit(batch)

@@ -61,8 +61,8 @@ const run = (seed: number): void => {
   const draw = Prng.make(seed)
   const limits = {
     recentCommits: draw.pick([4, 16, 1000]),
-    outcomesPerSession: draw.pick([4, 64]),
-    sessions: draw.pick([1, 2, 1000]),
+    outcomesPerClient: draw.pick([4, 64]),
+    clients: draw.pick([1, 2, 1000]),
     deleteRangeKeys: draw.pick([2, 1000])
   }
   const create = encodeCreate({ limits, recentBytes: draw.pick([30, 100_000]) })
@@ -103,7 +103,7 @@ describe("replicas of a Raft store", () => {
   })
 
   const fill = (replica: StoreMachine, sequence: number, text: string): void => {
-    const id = { session: "filler", sequence }
+    const id = { client: "filler", sequence }
     const writes = Array.from({ length: 2000 }, (_, i) => {
       const key = `k${i}`
       // Deletes some keys and sets the others.
@@ -147,22 +147,22 @@ describe("replicas of a Raft store", () => {
     while (next.step() === undefined);
   })
 
-  it("refuse a late copy from a forgotten session, but no new session", () => {
-    /** Commits one request after another. Each has a session, its sequence, its base, and whether it changes a cell. */
+  it("refuse a late copy from a forgotten client, but no new client", () => {
+    /** Commits one request after another. Each has a client, its sequence, its base, and whether it changes a cell. */
     const lastReply = (requests: ReadonlyArray<readonly [string, number, number, boolean]>): string => {
       const replica = new StoreMachine()
       const apply = (command: Uint8Array) => replica.apply(command)
-      apply(encodeCreate({ limits: { sessions: 1 }, recentBytes: 1000 }))
-      const replies = requests.map(([session, sequence, base, changes]) => {
+      apply(encodeCreate({ limits: { clients: 1 }, recentBytes: 1000 }))
+      const replies = requests.map(([client, sequence, base, changes]) => {
         const write = changes ? ({ _tag: "Add", key: "n", delta: 1 } as const) : ({ _tag: "Delete", key: "k" } as const)
-        const request = { id: { session, sequence }, resolvedBelow: 0, base, atMillis: 0, reads: [], ranges: [] }
+        const request = { id: { client, sequence }, resolvedBelow: 0, base, atMillis: 0, reads: [], ranges: [] }
         const batch = replica.addBatch([{ ...request, writes: [write] }])
         apply(batch.command)
         return batch.replies![0]!._tag
       })
       return replies.at(-1)!
     }
-    // A late copy of the first request. Its session was forgotten and has come back.
+    // A late copy of the first request. Its client was forgotten and has come back.
     const copied = [
       ["a", 1, 0, true],
       ["b", 1, 0, true],
@@ -170,7 +170,7 @@ describe("replicas of a Raft store", () => {
       ["a", 1, 0, true]
     ] as const
     assert.equal(lastReply(copied), "TooOld")
-    // The forgotten session had changed nothing.
+    // The forgotten client had changed nothing.
     const idle = [
       ["a", 1, 0, false],
       ["b", 1, 0, false],

@@ -48,7 +48,7 @@ const forgotten = (nodes: ReadonlyArray<Context.Context<Replica>>, id: string) =
   )
 
 const setting = (sequence: number, text: string): CommitRequest => ({
-  id: { session: "test", sequence },
+  id: { client: "test", sequence },
   resolvedBelow: 0,
   base: 0,
   atMillis: 0,

@@ -14,12 +14,12 @@ import { textOf, value } from "../file/support.ts"
 
 export type Store = Backend["Service"]
 
-let sessions = 0
+let clients = 0
 
-/** A store, and a session that commits writes on its present version. */
+/** A store, and a client that commits writes on its present version. */
 export class Client {
   readonly store: Store
-  private readonly session = `client-${++sessions}-${process.pid}`.padEnd(22, "-")
+  private readonly client = `client-${++clients}-${process.pid}`.padEnd(22, "-")
   private sequence = 0
 
   constructor(store: Store) {
@@ -27,7 +27,7 @@ export class Client {
   }
 
   request(base: Version.Version, writes: ReadonlyArray<Write>, more: Partial<CommitRequest> = {}): CommitRequest {
-    const id = { session: this.session, sequence: this.sequence++ }
+    const id = { client: this.client, sequence: this.sequence++ }
     return { id, resolvedBelow: 0, base, atMillis: 0, reads: [], ranges: [], writes, ...more }
   }
 

@@ -235,7 +235,7 @@ onRedis("surprises of Redis", ({ fresh, server: shared }) => {
   it.live("of the clients, the one that was used longest ago is forgotten first", () =>
     Effect.scoped(
       Effect.gen(function* () {
-        const { store } = yield* open({ ...fresh(), limits: { sessions: 2 } })
+        const { store } = yield* open({ ...fresh(), limits: { clients: 2 } })
         const [first, second, third] = [new Client(store), new Client(store), new Client(store)]
         const ids: Array<CommitId> = []
         for (const client of [first, second, first, third]) {

@@ -55,11 +55,11 @@ if (process.argv[1] === import.meta.filename) {
   process.once("message", () => (isOver = true))
   let [acknowledged, unknown, refused] = [0, 0, 0]
 
-  const resolve = ({ sequence, session }: CommitUnknown) =>
-    Store.outcome({ session, sequence }).pipe(
+  const resolve = ({ sequence, client }: CommitUnknown) =>
+    Store.outcome({ client, sequence }).pipe(
       Effect.retry(Schedule.spaced("50 millis")),
       Effect.map(({ _tag }) => {
-        if (_tag === "Forgotten") throw new Error(`the outcome of ${session} ${sequence} is forgotten`)
+        if (_tag === "Forgotten") throw new Error(`the outcome of ${client} ${sequence} is forgotten`)
         unknown++
         if (_tag === "Committed") acknowledged++
       })

@@ -45,7 +45,7 @@ it("the format of a row has not changed", () => {
       {
         _tag: "Commit",
         version: 7,
-        id: { session: "S", sequence: 3 },
+        id: { client: "S", sequence: 3 },
         atMillis: 1,
         resolvedBelow: 2,
         changes: [
@@ -54,7 +54,7 @@ it("the format of a row has not changed", () => {
         ]
       }
     ],
-    outcomes: [{ id: { session: "T", sequence: 1 }, resolvedBelow: 1, committed: false, tookNumber: false, version: 7 }]
+    outcomes: [{ id: { client: "T", sequence: 1 }, resolvedBelow: 1, committed: false, tookNumber: false, version: 7 }]
   }
   expect(rowOf(new LogWriter(), batch)).toBe(
     "0100000001401c0000000000003ff0000000000000015340080000000000004000000000000000" +
@@ -83,7 +83,7 @@ it("a value gives the same row as text or as bytes, and is read back", () => {
     const commits = Array.from({ length: random.below(5) }, (_, i) => ({
       _tag: "Commit" as const,
       version: run * 10 + i + 1,
-      id: { session: "s".repeat(random.between(1, 60)), sequence: random.below(2 ** 40) },
+      id: { client: "s".repeat(random.between(1, 60)), sequence: random.below(2 ** 40) },
       atMillis: random.below(2 ** 40),
       resolvedBelow: random.below(2 ** 40),
       changes: Array.from({ length: random.below(4) }, () => ({
@@ -102,7 +102,7 @@ it("a value gives the same row as text or as bytes, and is read back", () => {
 it("neither a cached value nor the writer keeps a large row in memory", () => {
   const value = (bytes: number) => new Value(new Uint8Array(bytes))
   const change = (key: string, size: number) => ({ key, before: undefined, after: { value: value(size), version: 1 } })
-  const commit = { _tag: "Commit", version: 1, id: { session: "S", sequence: 1 }, atMillis: 0 } as const
+  const commit = { _tag: "Commit", version: 1, id: { client: "S", sequence: 1 }, atMillis: 0 } as const
   const batch = (...changes: ReadonlyArray<ReturnType<typeof change>>): Batch => ({
     commits: [{ ...commit, resolvedBelow: 0, changes }],
     outcomes: []

@@ -31,7 +31,7 @@ export class Overloaded extends Schema.TaggedError<Overloaded>()("Overloaded", {
 /** The commit was sent, but no response came. It took effect once or not at all. `Store.outcome(id)` tells which. */
 export class CommitUnknown extends Schema.TaggedError<CommitUnknown>()("CommitUnknown", {
   message: Schema.String,
-  session: Schema.String,
+  client: Schema.String,
   sequence: Schema.Int,
   cause: Schema.optionalKey(Schema.Defect())
 }) {}

@@ -195,9 +195,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   readonly submit = (value: A, options?: AddOptions) =>
     this.#base.operation("add", (tx) => addJob(this.#queue, tx, value, options))
 
-  readonly addAll = (given: Iterable<NewJob<A>>) => {
+  readonly addMany = (given: Iterable<NewJob<A>>) => {
     const jobs = Array.from(given)
-    return this.#base.operation("addAll", (tx) => addJobs(this.#queue, tx, jobs))
+    return this.#base.operation("addMany", (tx) => addJobs(this.#queue, tx, jobs))
   }
 
   readonly awaitResult = (id: string) => awaitResult(this.#queue, this.#settings.result, id)

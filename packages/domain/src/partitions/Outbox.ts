@@ -103,7 +103,7 @@ export class Outbox<A> {
       // No two batches share an id, so the first one names a receipt.
       const arrive = Effect.flatMap(readReceipt, ([first]) =>
         first === receipt[0]
-          ? Effect.andThen(this.#jobs.addAll(jobs), this.#receipts.set(source.index, ids))
+          ? Effect.andThen(this.#jobs.addMany(jobs), this.#receipts.set(source.index, ids))
           : Effect.void
       )
       yield* inTarget(Tx.transact(arrive))

@@ -223,7 +223,7 @@ describe("Catalog", () => {
         { ...write("key", ""), key: key.slice(0, -1) }
       ]
       const { version } = yield* engine.backend.read({ keys: [], ranges: [] })
-      const id = { session: "raw", sequence: 1 }
+      const id = { client: "raw", sequence: 1 }
       yield* engine.backend.commit([
         { id, resolvedBelow: 0, base: version, atMillis: 0, reads: [], ranges: [], writes }
       ])

@@ -207,7 +207,7 @@ describe("sessions", () => {
         // It does not know yet, and takes all the same: the transaction sees that the session is gone and opens another.
         expect(session.isLost()).toBe(false)
         yield* b.run(queue.offer("x"))
-        const delivery = yield* a.run(Effect.scoped(queue.takeAcknowledged))
+        const delivery = yield* a.run(Effect.scoped(queue.takeLeased))
         expect(delivery.value).toBe("x")
         expect(session.isLost()).toBe(true)
       })
@@ -264,7 +264,7 @@ describe("acknowledged takes", () => {
         expect(dead).toMatchObject({ value: Option.some("poison"), deliveries: 3 })
         expect(dead!.failure).toContain("sent no heartbeat")
         expect(yield* witness.run(queue.size)).toBe(1)
-        expect(yield* witness.run(queue.reviveDeadLetters())).toBe(1)
+        expect(yield* witness.run(queue.retryDeadLetters())).toBe(1)
         expect(yield* witness.run(queue.values())).toEqual(["poison", "good"])
         expect(yield* witness.run(queue.process((_, { deliveries }) => Effect.succeed(deliveries)))).toBe(1)
         expect(w.cleanups()).toBe(0)
@@ -334,7 +334,7 @@ describe("acknowledged takes", () => {
         const partition = Effect.sync(() => (state.down = true))
         for (const takeAndPartition of [
           queue.process(() => partition),
-          Effect.scoped(Effect.andThen(queue.takeAcknowledged, partition))
+          Effect.scoped(Effect.andThen(queue.takeLeased, partition))
         ]) {
           yield* p.run(queue.offer("x"))
           yield* p.run(takeAndPartition)

@@ -54,7 +54,7 @@ const run = (seed: number): void => {
   const draw = Prng.make(seed)
   const limits = {
     recentCommits: draw.pick([4, 16, 1000]),
-    outcomesPerSession: draw.pick([4, 64]),
+    outcomesPerClient: draw.pick([4, 64]),
     deleteRangeKeys: draw.pick([2, 1000])
   }
   const begin = draw.pick([0, Version.make(3, 0), Version.make(1, Version.maxNumber - 5)])
@@ -186,7 +186,7 @@ describe("Machine", () => {
   it("refuses to delete too many keys without reading all of them", () => {
     const machine = new Machine({ limits: { deleteRangeKeys: 10 } })
     const request = (sequence: number, writes: CommitRequest["writes"]): CommitRequest => ({
-      id: { session: "one", sequence },
+      id: { client: "one", sequence },
       resolvedBelow: 0,
       base: 0,
       atMillis: 0,

@@ -33,7 +33,7 @@ const writer = (machine: Machine) => {
   let sequence = 0
   return (...writes: ReadonlyArray<Write>): number => {
     const request: CommitRequest = {
-      id: { session: "s", sequence },
+      id: { client: "s", sequence },
       resolvedBelow: sequence,
       base: machine.version,
       atMillis: 0,
@@ -158,7 +158,7 @@ describe("Outcomes", () => {
   })
 
   const rememberWindow = (draw: Prng.Prng, window: number): void => {
-    const outcomes = new Outcomes({ outcomesPerSession: window, sessions: 4 })
+    const outcomes = new Outcomes({ outcomesPerClient: window, clients: 4 })
     const model = new Map<string, { sequenceWatermark: number; top: number; readonly known: Map<number, number> }>()
     const versionWatermarks = new Map<string, number>()
     let order: Array<string> = []
@@ -199,15 +199,15 @@ describe("Outcomes", () => {
   }
 
   it("an outcome that is no longer needed does not count for a later sequence number", () => {
-    const outcomes = new Outcomes({ outcomesPerSession: 64, sessions: 4 })
+    const outcomes = new Outcomes({ outcomesPerClient: 64, clients: 4 })
     outcomes.record("a", 20, 20, true, 1, true)
     outcomes.record("a", 5, 0, true, 1, false)
     outcomes.record("a", 30, 20, true, 2, true)
     for (let sequence = 21; sequence < 30; sequence++) assert.equal(outcomes.client("a")!.mark(sequence), 0)
   })
 
-  it("a sequence number far ahead affects only its own session", () => {
-    const outcomes = new Outcomes({ outcomesPerSession: 64, sessions: 4 })
+  it("a sequence number far ahead affects only its own client", () => {
+    const outcomes = new Outcomes({ outcomesPerClient: 64, clients: 4 })
     outcomes.record("a", 0, 0, true, 1, true)
     outcomes.record("b", 0, 0, true, 2, true)
     outcomes.record("a", 2 ** 50, 0, true, 3, true)
@@ -393,8 +393,8 @@ describe("Machine", () => {
 describe("Limits", () => {
   it("are whole numbers of at least 1, by name", () => {
     for (const bad of [0, -1, 0.5, NaN, Infinity]) {
-      assert.throws(() => Limits.make({ sessions: bad }), /The limit sessions must be a whole number of at least 1/)
+      assert.throws(() => Limits.make({ clients: bad }), /The limit clients must be a whole number of at least 1/)
     }
-    assert.equal(Limits.make({ sessions: 7 }).sessions, 7)
+    assert.equal(Limits.make({ clients: 7 }).clients, 7)
   })
 })

@@ -20,7 +20,7 @@ it("a stream that waits has no gap where nobody wrote its keys, although a large
   streams.add(0, { ranges: [{ start: "own", end: "own\0" }] }, (from) => wokenAt.push(from))
   for (const keyLength of [5, 5, 5, 2_000]) {
     const changes = [{ key: "k".repeat(keyLength) }]
-    recent.pushKeys({ session: "s", sequence: recent.version + 1 }, 0, changes)
+    recent.pushKeys({ client: "s", sequence: recent.version + 1 }, 0, changes)
     recent.trim()
     streams.notify(recent)
   }
@@ -33,7 +33,7 @@ it("commits of other keys never wake a stream that needs no progress, and leave 
   const wokenAt: Array<number> = []
   streams.add(0, { ranges: [{ start: "own", end: "own\0" }], progress: false }, (from) => wokenAt.push(from))
   for (let sequence = 1; sequence <= 2 * maxSkippedCommits; sequence++) {
-    recent.pushKeys({ session: "s", sequence }, 0, [{ key: "other" }])
+    recent.pushKeys({ client: "s", sequence }, 0, [{ key: "other" }])
     recent.trim()
     streams.notify(recent)
   }
@@ -44,7 +44,7 @@ it("commits of other keys never wake a stream that needs no progress, and leave 
 it("all streams wake, although the first one reads newer commits at once and the store forgets the old ones", () => {
   const recent = new RecentCommits(0, 2, 10, 1_000)
   const commit = (key: string): void => {
-    recent.pushKeys({ session: "s", sequence: recent.version + 1 }, 0, [{ key }])
+    recent.pushKeys({ client: "s", sequence: recent.version + 1 }, 0, [{ key }])
     recent.trim()
   }
   const streams = new WaitingStreams()
@@ -70,7 +70,7 @@ const rememberCommits = (random: Prng): void => {
       const isDeleted = before !== undefined && random.chance(0.6)
       return { key, before, after: isDeleted ? undefined : { value: textValue(text), version } }
     })
-    const id = { session: "s", sequence: version }
+    const id = { client: "s", sequence: version }
     all.push({ _tag: "Commit", version, id, atMillis: 7 * version, changes })
     recent.push(id, 7 * version, changes)
     recent.trim()

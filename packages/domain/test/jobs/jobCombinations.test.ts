@@ -35,7 +35,7 @@ const test = <E>(name: string, body: (log: Array<string>) => Effect.Effect<void,
 test("a transaction cannot wait for a job that it adds again, retries or replaces", () =>
   Effect.gen(function* () {
     const jobs = make("jobs")
-    yield* jobs.addAll(["dead", "waiting"].map((id) => ({ id, value: "" })))
+    yield* jobs.addMany(["dead", "waiting"].map((id) => ({ id, value: "" })))
     yield* failNext(jobs)
     const changes = [
       jobs.add("", { id: "dead" }),
@@ -87,7 +87,7 @@ test("`process` finds a due child behind more due parents than one commit takes"
     const jobs = make("jobs")
     yield* jobs.add("child", { id: "child", delay: "10 seconds" })
     const parent = { value: large, delay: "5 seconds", children: [jobs.ref("child")] } as const
-    for (let i = 0; i < 5; i++) yield* jobs.addAll([parent])
+    for (let i = 0; i < 5; i++) yield* jobs.addMany([parent])
     expect(yield* jobs.process(Effect.succeed)).toBe("child")
   }))
 
@@ -159,7 +159,7 @@ test("after an import, the due parent of a child that was being cancelled does n
 test("jobs of many groups that are due together become ready in a few round trips", () =>
   Effect.gen(function* () {
     const jobs = make("jobs")
-    yield* jobs.addAll(idsOf(100).map((group) => ({ value: "", group, delay: 100 })))
+    yield* jobs.addMany(idsOf(100).map((group) => ({ value: "", group, delay: 100 })))
     yield* Effect.sleep(200)
     const before = yield* Clock.currentTimeMillis
     yield* jobs.process(Effect.succeed)
@@ -189,7 +189,7 @@ test("a worker that is stopped while it takes many large jobs returns them all",
 test("an export has the children that have ended without a result or a failure", () =>
   Effect.gen(function* () {
     const jobs = make("jobs")
-    const children = (yield* jobs.addAll(idsOf(2).map((id) => ({ id, value: "" })))).map(({ id }) => jobs.ref(id))
+    const children = (yield* jobs.addMany(idsOf(2).map((id) => ({ id, value: "" })))).map(({ id }) => jobs.ref(id))
     yield* jobs.add("", { id: "parent", children, onChildFailure: "continue" })
     yield* Effect.andThen(jobs.process(Effect.succeed), jobs.cancel("j1"))
     const text = yield* exportText([jobs])

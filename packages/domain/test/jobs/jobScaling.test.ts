@@ -93,7 +93,7 @@ it.each([1, 16])("%i workers start a backlog in order, without conflicts, with l
   )
 )
 
-it("`addAll` reads all its ids and groups in one round trip, and the jobs that wait in another", () =>
+it("`addMany` reads all its ids and groups in one round trip, and the jobs that wait in another", () =>
   simulate(
     Effect.gen(function* () {
       const { open, producer } = yield* start(0)
@@ -103,7 +103,7 @@ it("`addAll` reads all its ids and groups in one round trip, and the jobs that w
         // A store that is new reads some things once.
         yield* Effect.andThen(Effect.replicateEffect(run(jobs.add(0)), 3), Effect.sleep(10))
         const before = calls.roundTrips
-        yield* run(jobs.addAll(upTo(200).map((value) => ({ value, ...options(value) }))))
+        yield* run(jobs.addMany(upTo(200).map((value) => ({ value, ...options(value) }))))
         return calls.roundTrips - before
       })
       const named = (n: number) => ({ id: `j${n}`, group: `g${n % 20}`, onDuplicate: "replace" }) as const
@@ -325,7 +325,7 @@ const withLostReplies = Effect.fnUntraced(function* () {
   const server = MemoryBackend.make()
   const network = { isCut: false, cachedVersion: -1 }
   const { active } = new JobCells(jobs.name).lists
-  const lost = StoreError.make(new StoreError.CommitUnknown({ message: "lost", session: "", sequence: 0 }))
+  const lost = StoreError.make(new StoreError.CommitUnknown({ message: "lost", client: "", sequence: 0 }))
   const backend = Backend.of({
     ...server,
     sync: undefined,

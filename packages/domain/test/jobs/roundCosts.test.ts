@@ -53,17 +53,17 @@ const roundsOf = (fill: Effect.Effect<unknown, StoreError, Store>) => {
 }
 
 it("a round of plain jobs reads nothing, and writes two cells for each", async () => {
-  const rounds = await roundsOf(jobs.addAll(upTo(96).map((value) => ({ value }))))
+  const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value }))))
   expect(rounds[2]).toEqual({ completed: 16, reads: 0, cells: 2 * 16, ranges: 0 })
 })
 
 it("a job of a group hands its slot on with three more cells, and one read for the round", async () => {
-  const rounds = await roundsOf(jobs.addAll(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
+  const rounds = await roundsOf(jobs.addMany(upTo(96).map((value) => ({ value, group: `g${value % 16}` }))))
   expect(rounds[2]).toEqual({ completed: 16, reads: 1, cells: 5 * 16, ranges: 16 })
 })
 
 it("a round looks at a parent once, and needs one more read for its last children", async () => {
-  const children = jobs.addAll(upTo(64).map((value) => ({ value })))
+  const children = jobs.addMany(upTo(64).map((value) => ({ value })))
   const rounds = await roundsOf(
     Effect.flatMap(children, (added) => jobs.add(0, { children: added.map(({ id }) => jobs.ref(id)) }))
   )

@@ -17,7 +17,7 @@ describe.each([
   it("has one limit of concurrency for all partitions, which take turns, and takes no job that it can't start", () => {
     const Shards = new Servers().partitions(8)
     const test = Effect.gen(function* () {
-      for (let index = 0; index < 8; index++) yield* Effect.provide(queue.addAll(many(15, index)), Shards.at(index))
+      for (let index = 0; index < 8; index++) yield* Effect.provide(queue.addMany(many(15, index)), Shards.at(index))
       const begin = yield* Clock.currentTimeMillis
       const started: Array<number> = []
       let [running, most] = [0, 0]

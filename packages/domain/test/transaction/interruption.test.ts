@@ -120,7 +120,7 @@ const interruptAt = (at: number, options: { readonly sync: boolean; readonly han
       const reason = unknown === undefined ? undefined : (unknown.error as StoreError).reason
       hanging = false
       if (reason?._tag === "CommitUnknown") {
-        outcome = (yield* Store.outcome({ session: reason.session, sequence: reason.sequence }))._tag
+        outcome = (yield* Store.outcome({ client: reason.client, sequence: reason.sequence }))._tag
       }
       const cells = yield* inner.read({ keys: ["a", "b"], ranges: [] })
       const [a, b] = cells.cells.map((cell) =>

@@ -121,7 +121,7 @@ for (const [what, isApplied] of [
     new Sim().run(
       Effect.gen(function* () {
         const inner = later(MemoryBackend.make())
-        const lost = StoreError.make(new StoreError.CommitUnknown({ message: "no reply", session: "", sequence: 0 }))
+        const lost = StoreError.make(new StoreError.CommitUnknown({ message: "no reply", client: "", sequence: 0 }))
         const corrupted = StoreError.make(new StoreError.Corrupt({ message: "a corrupted cell" }))
         let batches = 0
         const refusing: Backend["Service"] = {

@@ -18,7 +18,7 @@ const foreign = (backend: Backend["Service"], key: string, n: number) =>
     const { version } = yield* backend.read({ keys: [], ranges: [] })
     yield* backend.commit([
       {
-        id: { session: "somebody else", sequence: ++sequence },
+        id: { client: "somebody else", sequence: ++sequence },
         resolvedBelow: 0,
         base: version,
         atMillis: 0,

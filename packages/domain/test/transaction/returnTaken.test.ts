@@ -121,7 +121,7 @@ describe("items of a caller that was interrupted before its result arrived", () 
       afterCommit = Effect.sync(() => {
         afterCommit = Effect.void
         sync!.commitOne({
-          id: { session: "another process", sequence: 0 },
+          id: { client: "another process", sequence: 0 },
           resolvedBelow: 0,
           base: sync!.version,
           atMillis: 0,
@@ -194,7 +194,7 @@ describe("work that is finished in the background", () => {
       const self: Effect.Effect<void, StoreError, Store> = Effect.suspend(() => {
         if (runs.count++ > 0) return count.increment
         const sequence = engine.sequence + 1
-        const unknown = storeError(new CommitUnknown({ message: "not answered", session: engine.clientId, sequence }))
+        const unknown = storeError(new CommitUnknown({ message: "not answered", client: engine.clientId, sequence }))
         if (takesEffect) return Effect.andThen(count.increment, unknown)
         engine.sequence++
         return unknown

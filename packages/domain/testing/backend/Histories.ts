@@ -44,7 +44,7 @@ export class BatchMaker {
   private readonly weights: Weights
   private readonly sent: Array<CommitRequest> = []
   private readonly sequences = new Map<string, number>()
-  private readonly sessions: ReadonlyArray<string>
+  private readonly clients: ReadonlyArray<string>
   /** Versions at which a snapshot may have been taken. */
   private readonly pastVersions: Array<Version.Version>
 
@@ -64,7 +64,7 @@ export class BatchMaker {
       invalid: weightUpTo(0.05),
       maxBatchSize: prng.pick([1, 1, 2, 4, 8])
     }
-    this.sessions = ["x", "y", "z"].map((one) => `${name}-${one}`.padEnd(22, "."))
+    this.clients = ["x", "y", "z"].map((one) => `${name}-${one}`.padEnd(22, "."))
     this.pastVersions = [model.version]
   }
 
@@ -87,9 +87,9 @@ export class BatchMaker {
 
   private drawRequest(batch: ReadonlyArray<CommitRequest>): CommitRequest {
     const { prng, weights } = this
-    const session = prng.pick(this.sessions)
-    const sequence = (this.sequences.get(session) ?? -1) + prng.between(1, 2)
-    this.sequences.set(session, sequence)
+    const client = prng.pick(this.clients)
+    const sequence = (this.sequences.get(client) ?? -1) + prng.between(1, 2)
+    this.sequences.set(client, sequence)
     const reads = Array.from({ length: prng.below(3) }, () => this.drawReadCheck(batch))
     const ranges = prng.chance(weights.ranges) ? [this.drawRangeCheck(batch)] : []
     const writes = Array.from({ length: prng.chance(weights.manyWrites) ? prng.below(24) : prng.below(3) }, () =>
@@ -97,7 +97,7 @@ export class BatchMaker {
     )
     const isSeal = prng.chance(weights.seals)
     return {
-      id: writes.length === 0 && !isSeal && prng.chance(0.7) ? undefined : { session, sequence },
+      id: writes.length === 0 && !isSeal && prng.chance(0.7) ? undefined : { client, sequence },
       resolvedBelow: prng.chance(weights.resolvedBelow) ? Math.max(0, sequence - prng.below(6)) : 0,
       base: this.drawBase(),
       atMillis: prng.below(1_000_000),

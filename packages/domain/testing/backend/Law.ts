@@ -43,7 +43,7 @@ export const law = (name: string, run: Law["run"]): Law => ({ name, run })
 /** Makes a law for stores with a limit that is small enough to exceed in a test. */
 export const lawWithSmallLimit = (
   name: string,
-  limit: "recentCommits" | "outcomesPerSession" | "sessions" | "deleteRangeKeys" | "batchRequests" | "requestWrites",
+  limit: "recentCommits" | "outcomesPerClient" | "clients" | "deleteRangeKeys" | "batchRequests" | "requestWrites",
   run: Law["run"]
 ): Law => ({
   name,
@@ -88,20 +88,20 @@ export const append = (prefix: Key, index: number, value: string, suffix: Key = 
 /** The parts of a request that matter to a law. `Client` adds the rest. */
 export type RequestParts = Partial<CommitRequest>
 
-/** A session with a store. It makes ids and complete requests. */
+/** A client of a store. It makes ids and complete requests. */
 export class Client {
   readonly store: Store
-  readonly session: string
+  readonly name: string
   sequence = 0
 
-  constructor(store: Store, session: string) {
+  constructor(store: Store, name: string) {
     this.store = store
-    this.session = session.padEnd(22, "-")
+    this.name = name.padEnd(22, "-")
   }
 
-  /** Returns the same session on a store that was opened again. */
+  /** Returns the same client on a store that was opened again. */
   onStore(store: Store): Client {
-    const client = new Client(store, this.session)
+    const client = new Client(store, this.name)
     client.sequence = this.sequence
     return client
   }
@@ -109,7 +109,7 @@ export class Client {
   /** Makes a request with the next id. */
   request(base: Version, parts: RequestParts): CommitRequest {
     return {
-      id: { session: this.session, sequence: this.sequence++ },
+      id: { client: this.name, sequence: this.sequence++ },
       resolvedBelow: 0,
       base,
       atMillis: 0,

@@ -77,14 +77,14 @@ export class Model implements Apply.View {
     }
     this.commits.push(...delta.commits)
     for (const { committed, id, resolvedBelow, version } of delta.outcomes) {
-      const client = this.clients.get(id.session) ?? { sequenceWatermark: 0, known: new Map<number, Apply.Known>() }
+      const client = this.clients.get(id.client) ?? { sequenceWatermark: 0, known: new Map<number, Apply.Known>() }
       client.sequenceWatermark = Math.max(
         client.sequenceWatermark,
         resolvedBelow,
-        id.sequence - this.limits.outcomesPerSession + 1
+        id.sequence - this.limits.outcomesPerClient + 1
       )
       client.known.set(id.sequence, { committed, version })
-      this.clients.set(id.session, client)
+      this.clients.set(id.client, client)
     }
     return replies
   }

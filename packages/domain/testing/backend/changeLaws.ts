@@ -79,7 +79,7 @@ export const changeLaws: ReadonlyArray<Law> = [
         { writes: [deleteKey("x")] },
         { writes: [add("a", 1)] }
       )
-      yield* store.outcome({ session: "never".padEnd(22), sequence: 0 })
+      yield* store.outcome({ client: "never".padEnd(22), sequence: 0 })
       yield* client.write(set("b", "1"))
       const found = yield* changesAfter(store, v, 2)
       assert.deepEqual(

@@ -139,7 +139,7 @@ export const durabilityLaws: ReadonlyArray<Law> = [
         const { batchRequests, recentCommits } = store.capabilities.limits
         const batch = Array.from({ length: Math.min(batchRequests, recentCommits) }, () => ({ writes: [add("x", 1)] }))
         for (let left = 2 * recentCommits; left > 0; left -= batch.length) yield* other.commit(...batch)
-        // The store still knows the session.
+        // The store still knows the client.
         yield* client.write(add("n", 1))
         yield* other.onStore(yield* reopen!).write(set("a", "1"))
         const again = yield* reopen!

@@ -13,8 +13,8 @@ export const historyLaws: ReadonlyArray<Law> = [
   law("random histories give the same replies, cells and changes as the reference store", ({ scale, seed, store }) =>
     Effect.gen(function* () {
       const draw = new Prng(seed)
-      // Each history has four sessions. The store must not forget any, because the reference never does.
-      const histories = Math.min(12 * scale, Math.floor(store.capabilities.limits.sessions / 4))
+      // Each history has four clients. The store must not forget any, because the reference never does.
+      const histories = Math.min(12 * scale, Math.floor(store.capabilities.limits.clients / 4))
       for (let historyIndex = 0; historyIndex < histories; historyIndex++) {
         yield* store.commit([deleteEverything(historyIndex, yield* versionOf(store))])
         const begin = yield* versionOf(store)
@@ -40,8 +40,8 @@ export const historyLaws: ReadonlyArray<Law> = [
           changes.map((change) => [change._tag, "id" in change && change.id]),
           model.commits.map(({ _tag, id }) => [_tag, id])
         )
-        for (const session of ["x", "y"]) {
-          const id = { session: `h${historyIndex}-${session}`.padEnd(22, "."), sequence: draw.below(20) }
+        for (const client of ["x", "y"]) {
+          const id = { client: `h${historyIndex}-${client}`.padEnd(22, "."), sequence: draw.below(20) }
           assert.deepEqual(yield* store.outcome(id), model.outcome(id), JSON.stringify(id))
         }
       }
@@ -51,7 +51,7 @@ export const historyLaws: ReadonlyArray<Law> = [
 
 /** Empties the store between histories. */
 const deleteEverything = (historyIndex: number, base: number) => ({
-  id: { session: `wipe-${historyIndex}`.padEnd(22, "."), sequence: 0 },
+  id: { client: `wipe-${historyIndex}`.padEnd(22, "."), sequence: 0 },
   resolvedBelow: 0,
   base,
   atMillis: 0,

@@ -145,11 +145,11 @@ export const idLaws: ReadonlyArray<Law> = [
       expectRefused(yield* client.commitOne({ id: undefined, seal: true }), "InvalidInput")
       for (const sequence of [-1, 0.5, NaN])
         expectRefused(
-          yield* client.commitOne({ id: { session: "s", sequence }, writes: [set("a", "1")] }),
+          yield* client.commitOne({ id: { client: "s", sequence }, writes: [set("a", "1")] }),
           "InvalidInput"
         )
       expectRefused(
-        yield* client.commitOne({ id: { session: "", sequence: 0 }, writes: [set("a", "1")] }),
+        yield* client.commitOne({ id: { client: "", sequence: 0 }, writes: [set("a", "1")] }),
         "InvalidInput"
       )
       assert.deepEqual(yield* keysIn(store), [])
@@ -202,11 +202,11 @@ export const idLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* contents(store, "n"), [3])
     })
   ),
-  law("the last outcomesPerSession ids of a client may arrive in any order", ({ store }) =>
+  law("the last outcomesPerClient ids of a client may arrive in any order", ({ store }) =>
     Effect.gen(function* () {
       const client = new Client(store, "one")
       const base = yield* versionOf(store)
-      const requests = Array.from({ length: Math.min(40, store.capabilities.limits.outcomesPerSession) }, () =>
+      const requests = Array.from({ length: Math.min(40, store.capabilities.limits.outcomesPerClient) }, () =>
         client.request(base, { writes: [add("n", 1)] })
       )
       const order = requests.map((_, i) => requests[(i * 7) % requests.length]!)
@@ -217,17 +217,17 @@ export const idLaws: ReadonlyArray<Law> = [
     })
   ),
   lawWithSmallLimit(
-    "an id is forgotten and refused after outcomesPerSession later ones",
-    "outcomesPerSession",
+    "an id is forgotten and refused after outcomesPerClient later ones",
+    "outcomesPerClient",
     ({ store }) =>
       Effect.gen(function* () {
         const client = new Client(store, "one")
-        const { outcomesPerSession } = store.capabilities.limits
+        const { outcomesPerClient } = store.capabilities.limits
         const base = yield* versionOf(store)
         const first = client.request(base, { writes: [add("n", 1)] })
         const second = client.request(base, { writes: [add("n", 1)] })
         yield* store.commit([first, second])
-        client.sequence = outcomesPerSession
+        client.sequence = outcomesPerClient
         expectCommitted(yield* client.commitOne({ writes: [add("n", 1)] }))
         expectTooOld((yield* store.commit([first]))[0])
         assert.deepEqual(yield* store.outcome(first.id!), { _tag: "Forgotten" })
@@ -237,16 +237,16 @@ export const idLaws: ReadonlyArray<Law> = [
   ),
   lawWithSmallLimit(
     "a late duplicate from a forgotten client is never applied, and new clients still work",
-    "sessions",
+    "clients",
     ({ store }) =>
       Effect.gen(function* () {
-        const { sessions } = store.capabilities.limits
+        const { clients } = store.capabilities.limits
         const base = yield* versionOf(store)
         const first = new Client(store, "first")
         const request = first.request(base, { writes: [add("n", 1)] })
         const rejected = first.request(base, { reads: [{ key: "n", version: 9 }], writes: [add("n", 1)] })
         yield* store.commit([request, rejected])
-        for (let i = 0; i <= sessions; i++)
+        for (let i = 0; i <= clients; i++)
           expectCommitted(yield* new Client(store, `s${i}`).commitOne({ writes: [set("a", `${i}`)] }))
         for (const late of [request, rejected])
           assert.notEqual((yield* store.commit([late]))[0]!._tag === "Committed" && late === rejected, true)
@@ -259,17 +259,17 @@ export const idLaws: ReadonlyArray<Law> = [
   ),
   lawWithSmallLimit(
     "a forgotten client that comes back does not repeat its old requests",
-    "sessions",
+    "clients",
     ({ reopen, store }) =>
       Effect.gen(function* () {
-        const { batchRequests, sessions } = store.capabilities.limits
+        const { batchRequests, clients } = store.capabilities.limits
         const client = new Client(store, "first")
         const old = client.request(yield* versionOf(store), { writes: [add("n", 1)] })
         const delayed = client.sequence++
         expectCommitted((yield* store.commit([old]))[0])
-        for (let i = 0; i <= sessions;) {
+        for (let i = 0; i <= clients;) {
           const base = yield* versionOf(store)
-          const batch = Array.from({ length: Math.min(batchRequests, sessions + 1 - i) }, () =>
+          const batch = Array.from({ length: Math.min(batchRequests, clients + 1 - i) }, () =>
             new Client(store, `s${i++}`).request(base, { writes: [add("x", 1)] })
           )
           yield* store.commit(batch)
@@ -281,7 +281,7 @@ export const idLaws: ReadonlyArray<Law> = [
         expectTooOld(replies[1])
         expectTooOld((yield* store.commit([old]))[0])
         assert.deepEqual(yield* store.outcome(old.id!), { _tag: "Forgotten" })
-        const id = { session: client.session, sequence: delayed }
+        const id = { client: client.name, sequence: delayed }
         expectCommitted((yield* store.commit([client.request(base, { id, writes: [add("n", 100)] })]))[0])
         const again = reopen === undefined ? store : yield* reopen
         yield* again.commit([old])
@@ -291,11 +291,11 @@ export const idLaws: ReadonlyArray<Law> = [
   ),
   lawWithSmallLimit(
     "a new client can commit after any number of clients that changed nothing",
-    "sessions",
+    "clients",
     ({ store }) =>
       Effect.gen(function* () {
         yield* new Client(store, "first").write(set("a", "1"))
-        for (let i = 0; i <= 2 * store.capabilities.limits.sessions; i++)
+        for (let i = 0; i <= 2 * store.capabilities.limits.clients; i++)
           expectCommitted(yield* new Client(store, `s${i}`).commitOne({ writes: [deleteKey("absent")] }))
         expectCommitted(yield* new Client(store, "fresh").commitOne({ writes: [set("a", "2")] }))
       })

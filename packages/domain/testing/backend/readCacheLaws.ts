@@ -80,7 +80,7 @@ export const readCacheLaws: ReadonlyArray<Law> = [
       Effect.gen(function* () {
         const prng = new Prng(context.seed)
         let { store } = context
-        const sessions = [new Client(store, "one"), new Client(store, "two")]
+        const clients = [new Client(store, "one"), new Client(store, "two")]
         const compared = { cells: 0, ranges: 0 }
         const compareAndCount = Effect.suspend(() =>
           Effect.map(compare(store), ({ cells, ranges }) => {
@@ -95,10 +95,10 @@ export const readCacheLaws: ReadonlyArray<Law> = [
             yield* versionOf(store)
             yield* compareAndCount
           }
-          const sessionIndex = prng.below(sessions.length)
-          sessions[sessionIndex] = sessions[sessionIndex]!.onStore(store)
+          const clientIndex = prng.below(clients.length)
+          clients[clientIndex] = clients[clientIndex]!.onStore(store)
           const requests = Array.from({ length: prng.between(1, 3) }, () => ({ writes: drawWrites(prng) }))
-          yield* sessions[sessionIndex].commit(...requests)
+          yield* clients[clientIndex].commit(...requests)
           yield* compareAndCount
           // A read may fill the read cache.
           yield* store.read({ keys, ranges })

@@ -20,7 +20,7 @@ const makeWriter = (sync: SyncLane) => {
   let sequence = 0
   return (...writes: ReadonlyArray<Write>) => {
     const request: CommitRequest = {
-      id: { session: "sync".padEnd(22), sequence: sequence++ },
+      id: { client: "sync".padEnd(22), sequence: sequence++ },
       resolvedBelow: 0,
       base: sync.version,
       atMillis: 0,

@@ -78,7 +78,7 @@ const restoreFromBusyStore = Effect.gen(function* () {
     yield* orders.offerAll(["held", "waiting"])
     yield* news.publish("read")
     const { position } = yield* Tx.transact((yield* news.subscribe("reader", { from: "start" })).take)
-    yield* orders.takeAcknowledged
+    yield* orders.takeLeased
     const { token } = yield* printer.scoped
     return { backup: yield* backupOf(), position, token }
   })

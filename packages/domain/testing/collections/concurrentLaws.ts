@@ -146,7 +146,7 @@ export const concurrentLaws: ReadonlyArray<Law> = [
           queue.takeN(limit),
           queue.deadLetters({ limit }),
           queue.delayed(limit),
-          queue.reviveDeadLetters(limit),
+          queue.retryDeadLetters(limit),
           Stream.runHead(map.changes({ from: limit })),
           Stream.runHead(Store.changes({ from: limit }))
         ]) {

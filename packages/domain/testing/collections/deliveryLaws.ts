@@ -22,7 +22,7 @@ const idsOf = (jobs: ReadonlyArray<{ readonly id: number }>): string => jobs.map
 
 export const deliveryLaws: ReadonlyArray<Law> = [
   {
-    name: "a dead letter outlives the time to live of its item, and can be revived and exported after it",
+    name: "a dead letter outlives the time to live of its item, and can be retried and exported after it",
     run: Effect.gen(function* () {
       const queue = DQueue.make("law-dead", { value: Schema.Int, maxDeliveries: 1, timeToLive: "1 minute" })
       yield* queue.offer(1)
@@ -30,8 +30,8 @@ export const deliveryLaws: ReadonlyArray<Law> = [
       yield* TestClock.adjust("2 minutes")
       const lines = yield* Stream.runCollect(Archive.export([queue]))
       ensure(lines.join("").includes('"isDead":true'), `exported: ${lines.join("")}`)
-      ensure((yield* queue.reviveDeadLetters()) === 1, "there is no dead letter")
-      ensure(Option.isSome(yield* queue.poll), "the revived item is gone")
+      ensure((yield* queue.retryDeadLetters()) === 1, "there is no dead letter")
+      ensure(Option.isSome(yield* queue.poll), "the retried item is gone")
     })
   },
   {
@@ -80,8 +80,8 @@ export const deliveryLaws: ReadonlyArray<Law> = [
       const invalid = yield* Effect.flip(queue.deadLetters({ after: { version: -1, index: 0 } }))
       ensure(invalid.reason._tag === "InvalidInput", invalid.message)
       // A list may name it twice, and stamps may come from JSON.
-      const revived = yield* queue.reviveDeadLetters([dead!.stamp, { ...dead!.stamp }])
-      ensure(revived === 1 && (yield* queue.size) === 1 && (yield* queue.take) === 1, "it did not come back once")
+      const retried = yield* queue.retryDeadLetters([dead!.stamp, { ...dead!.stamp }])
+      ensure(retried === 1 && (yield* queue.size) === 1 && (yield* queue.take) === 1, "it did not come back once")
     })
   },
   {
@@ -130,7 +130,7 @@ export const deliveryLaws: ReadonlyArray<Law> = [
         `dead: ${JSON.stringify(dead)}`
       )
       ensure(
-        (yield* newer.reviveDeadLetters()) === 1 && (yield* newer.take).note === "new",
+        (yield* newer.retryDeadLetters()) === 1 && (yield* newer.take).note === "new",
         "it did not come back whole"
       )
     })

@@ -103,7 +103,7 @@ const objectsOf = (name: string, part: AnyCodec, initial: unknown): ReadonlyArra
   ]
 }
 
-const addAll = (holders: ReadonlyArray<Holder>, values: ReadonlyArray<unknown>): Run<void> =>
+const addMany = (holders: ReadonlyArray<Holder>, values: ReadonlyArray<unknown>): Run<void> =>
   Effect.forEach(holders, ({ add }) => Effect.forEach(values, add), { discard: true })
 
 /**
@@ -137,7 +137,7 @@ export const checkGeneratedExports = Effect.fnUntraced(function* (count: number)
     const plan = drawPlan(random)
     const { drawValue, schema } = build(plan)
     const holders = [...holdersOf(`exact-${i}`, schema), ...objectsOf(`exact-${i}`, schema, drawValue(random))]
-    yield* addAll(holders, [drawValue(random), drawValue(random)])
+    yield* addMany(holders, [drawValue(random), drawValue(random)])
     const label = `${formatPlan(plan)}. Replay: WEFT_SEED=${random.seed}`
     assert.doesNotMatch(yield* checkCopies(holders, label), /"\$weft":"stored"/, `Not readable: ${label}`)
   }
@@ -180,7 +180,7 @@ export const exactExportLaws: ReadonlyArray<Law> = [
         own
       ])
       const holders = [...holdersOf("alike", value), ...objectsOf("alike", value, null)]
-      yield* addAll(holders, [
+      yield* addMany(holders, [
         "007",
         7n,
         "Room 12",
@@ -197,9 +197,9 @@ export const exactExportLaws: ReadonlyArray<Law> = [
     name: "export: values that have no JSON of their own are exported as their bytes",
     run: Effect.gen(function* () {
       const holders = holdersOf("raw", Schema.Record(Schema.String, Schema.String)).slice(0, 1)
-      yield* addAll(holders, [{ $weft: "stored", value: "AwAAYQ==" }])
+      yield* addMany(holders, [{ $weft: "stored", value: "AwAAYQ==" }])
       const opaque = holdersOf("opaque", Schema.declare(Schema.is(Schema.Int), { toCodecJson: () => undefined }))
-      yield* addAll(opaque, [7])
+      yield* addMany(opaque, [7])
       yield* checkCopies([...holders, ...opaque], "bytes")
     })
   },
@@ -243,7 +243,7 @@ export const exactExportLaws: ReadonlyArray<Law> = [
           (set) => set.values()
         )
       ]
-      yield* addAll(holders, [
+      yield* addMany(holders, [
         "7",
         7n,
         7,
@@ -263,14 +263,14 @@ export const exactExportLaws: ReadonlyArray<Law> = [
     name: "export: old values keep their Schema, so their migration runs once, also in a store with other schema numbers",
     run: Effect.gen(function* () {
       const [before, after] = [holdersOf("old", Old), holdersOf("old", New, migrations)]
-      yield* addAll(before, [{ price: 1, phone: "123" }])
-      yield* addAll(
+      yield* addMany(before, [{ price: 1, phone: "123" }])
+      yield* addMany(
         after.filter(({ handle }) => handle.name !== "old-ref"),
         [{ price: 200 }]
       )
       const text = yield* checkCopies(after, "into an empty store")
       assert.match(text, /"value":\{"phone":"123","price":1\},"schema":1\}/)
-      yield* checkCopies(after, "into a store that knows only the new Schema", addAll(after, [{ price: 5 }]))
+      yield* checkCopies(after, "into a store that knows only the new Schema", addMany(after, [{ price: 5 }]))
       assert.deepEqual(yield* after[2]!.read, [{ price: 100, phones: ["123"] }, { price: 200 }])
       // The old program can't read the new values, but it exports them.
       assert.equal(
@@ -304,7 +304,7 @@ export const exactExportLaws: ReadonlyArray<Law> = [
         )
       ]
       yield* checkCopies(holders, "before the migration")
-      yield* addAll(holders, [["456"]])
+      yield* addMany(holders, [["456"]])
       yield* checkCopies(holders, "after the migration")
       for (const { read } of holders) assert.deepEqual(yield* read, { price: 100, phones: ["456"] })
     })

@@ -20,9 +20,9 @@ import type { Law } from "./concurrentLaws.ts"
 
 /** The collections to take from, on a store or over RPC. */
 export interface Handles<R> {
-  readonly queue: Omit<DQueue.DQueue<number, R>, "process" | "takeAcknowledged">
-  readonly bounded: Omit<DQueue.DQueue<number, R>, "process" | "takeAcknowledged">
-  readonly priority: Omit<DPriorityQueue.DPriorityQueue<number, R>, "process" | "takeAcknowledged">
+  readonly queue: Omit<DQueue.DQueue<number, R>, "process" | "takeLeased">
+  readonly bounded: Omit<DQueue.DQueue<number, R>, "process" | "takeLeased">
+  readonly priority: Omit<DPriorityQueue.DPriorityQueue<number, R>, "process" | "takeLeased">
   readonly map: DMap.DMap<number, number, R>
   readonly set: DSet.DSet<number, R>
 }

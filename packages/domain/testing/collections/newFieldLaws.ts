@@ -119,13 +119,13 @@ export const newFieldLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "items and jobs keep a new field when an older version fails, revives or offers them again",
+    name: "items and jobs keep a new field when an older version fails, retries or offers them again",
     run: Effect.gen(function* () {
       const queue = DQueue.make("law-field-queue", { ...older, maxDeliveries: 1 })
       const next = DQueue.make(queue.name, newer)
       yield* next.offer(ada)
       yield* gives(Effect.flip(queue.process(Effect.fail)), seen)
-      yield* queue.reviveDeadLetters()
+      yield* queue.retryDeadLetters()
       yield* Effect.flatMap(queue.take, (item) => queue.offer(item))
       yield* gives(next.take, ada)
       const jobs = DJobs.make("law-field-jobs", { ...older, retry: Schedule.recurs(0) })

@@ -47,7 +47,7 @@ const capacityLaw = (kind: string, make: typeof DQueue.make): Law => ({
       } else if (count > 9) {
         yield* queue.clear
         waiting = 0
-      } else dead -= yield* queue.clearDeadLetters(1)
+      } else dead -= yield* queue.removeDeadLetters(1)
       assert.deepEqual([yield* queue.size, yield* queue.isFull], [waiting, waiting + dead >= max], where)
     }
   })

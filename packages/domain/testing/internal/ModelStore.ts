@@ -116,7 +116,7 @@ export const runOperation = <A>(
 }
 
 const requestOf = ({ version }: ModelStore, { journal }: Attempt, writes: CommitRequest["writes"]): CommitRequest => ({
-  id: { session: "model".padEnd(22, "-"), sequence: 0 },
+  id: { client: "model".padEnd(22, "-"), sequence: 0 },
   resolvedBelow: 0,
   base: version,
   atMillis: 0,

@@ -26,7 +26,7 @@ export const finishedLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const jobs = make("law-await")
       const ids = ["failing", "twice", "cancelled", "removed"]
-      yield* jobs.addAll(ids.map((id) => ({ id, value: 1 })))
+      yield* jobs.addMany(ids.map((id) => ({ id, value: 1 })))
       const waiting = yield* Effect.forkChild(
         Effect.forEach([...ids, "unknown"], (id) => outcomeOf(jobs, id), { concurrency: "unbounded" }),
         { startImmediately: true }
@@ -45,7 +45,7 @@ export const finishedLaws: ReadonlyArray<Law> = [
     run: Effect.gen(function* () {
       const jobs = make("law-keep-result", { keepCompleted: 0 })
       const keepResult = "1 minute"
-      yield* jobs.addAll([1, 2, 3].map((value) => ({ value, id: `j${value}`, ...(value > 1 && { keepResult }) })))
+      yield* jobs.addMany([1, 2, 3].map((value) => ({ value, id: `j${value}`, ...(value > 1 && { keepResult }) })))
       yield* drain(jobs, (value) => value)
       yield* expectStates(jobs, { j1: undefined, j2: undefined })
       const text = yield* exportText([jobs])
@@ -61,9 +61,9 @@ export const finishedLaws: ReadonlyArray<Law> = [
     name: "retrying all dead jobs keeps their priorities, and joins a transaction",
     run: Effect.gen(function* () {
       const jobs = make("law-retry-all")
-      yield* jobs.addAll([-1, 1, 3].map((priority) => ({ value: 0, id: `dead ${priority}`, priority })))
+      yield* jobs.addMany([-1, 1, 3].map((priority) => ({ value: 0, id: `dead ${priority}`, priority })))
       yield* Effect.replicateEffect(failNext(jobs), 3)
-      yield* jobs.addAll([0, 2].map((priority) => ({ value: 0, id: `new ${priority}`, priority })))
+      yield* jobs.addMany([0, 2].map((priority) => ({ value: 0, id: `new ${priority}`, priority })))
       yield* Effect.flip(Tx.transact(Effect.andThen(jobs.removeAll("dead"), Effect.fail("undone"))))
       assert.equal(yield* jobs.retryAll("dead"), 3)
       assert.equal((yield* drain(jobs, () => 0)).join(), "dead -1,new 0,dead 1,new 2,dead 3")
@@ -77,9 +77,9 @@ export const finishedLaws: ReadonlyArray<Law> = [
       const jobs = make("law-all")
       const many = Array.from({ length: 300 }, (_, value) => ({ value, id: `j${value}` }))
       const cancelAll = Tx.transact(Effect.forEach(many, ({ id }) => jobs.cancel(id)))
-      yield* Tx.transact(Effect.andThen(jobs.addAll(many), cancelAll))
+      yield* Tx.transact(Effect.andThen(jobs.addMany(many), cancelAll))
       assert.deepEqual([yield* jobs.retryAll("cancelled"), (yield* jobs.counts).waiting], [300, 300])
-      yield* Tx.transact(Effect.andThen(jobs.addAll(many), cancelAll))
+      yield* Tx.transact(Effect.andThen(jobs.addMany(many), cancelAll))
       assert.deepEqual([yield* jobs.removeAll("dead"), yield* jobs.removeAll("cancelled")], [0, 300])
       assert.deepEqual(new Set(Object.values(yield* jobs.counts)), new Set([0]))
     })
@@ -90,7 +90,7 @@ export const finishedLaws: ReadonlyArray<Law> = [
       Effect.gen(function* () {
         const jobs = make("law-keep-count", { maxCompleted: 2, maxDead: 1 })
         const parents = make("law-keep-count-parents")
-        yield* jobs.addAll([1, 2, 3, 4, 5, 6].map((value) => ({ value, id: `j${value}` })))
+        yield* jobs.addMany([1, 2, 3, 4, 5, 6].map((value) => ({ value, id: `j${value}` })))
         yield* parents.add(0, { id: "parent", children: [jobs.ref("j1")] })
         for (let i = 1; i <= 6; i++) {
           yield* i <= 2 ? failNext(jobs) : jobs.process(Effect.succeed)

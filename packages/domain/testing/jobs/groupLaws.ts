@@ -16,7 +16,7 @@ const make = (name: string, retries = 0) =>
   DJobs.make(name, { value: Schema.Int, retry: Schedule.upTo(Schedule.spaced(100), { times: retries }) })
 
 /** Adds jobs to the groups that the first letters of their ids name. */
-const addAll = (jobs: ReturnType<typeof make>, ids: string, concurrency = 1) =>
+const addMany = (jobs: ReturnType<typeof make>, ids: string, concurrency = 1) =>
   Effect.forEach(ids.split(" "), (id) => jobs.add(0, { id, group: { key: id[0]!, concurrency } }))
 
 export const groupLaws: ReadonlyArray<Law> = [
@@ -24,8 +24,8 @@ export const groupLaws: ReadonlyArray<Law> = [
     name: "the jobs of a group run in their order, and groups take turns",
     run: Effect.gen(function* () {
       const jobs = make("law-turns")
-      yield* Tx.transact(addAll(jobs, "a1 a2 a3 a4"))
-      yield* addAll(jobs, "b1 b2 c1")
+      yield* Tx.transact(addMany(jobs, "a1 a2 a3 a4"))
+      yield* addMany(jobs, "b1 b2 c1")
       assert.deepEqual(yield* jobs.counts, { ...(yield* jobs.counts), waiting: 3, blocked: 4 })
       const page = yield* jobs.list("blocked", { limit: 2 })
       const rest = yield* jobs.list("blocked", { after: page[1] })
@@ -49,7 +49,7 @@ export const groupLaws: ReadonlyArray<Law> = [
     name: "a job holds up its group between its attempts, and a dead or removed one does not",
     run: Effect.gen(function* () {
       const jobs = make("law-group-retry", 1)
-      yield* addAll(jobs, "a1 a2 a3 a4")
+      yield* addMany(jobs, "a1 a2 a3 a4")
       yield* failNext(jobs)
       yield* expectStates(jobs, { a1: "delayed", a2: "blocked" })
       yield* TestClock.adjust(100)
@@ -79,9 +79,9 @@ export const groupLaws: ReadonlyArray<Law> = [
     name: "a group runs as many jobs at once as the lowest concurrency among them allows",
     run: Effect.gen(function* () {
       const jobs = make("law-group-limit")
-      yield* addAll(jobs, "a1 a2 a3", 2)
-      yield* addAll(jobs, "a4", 1)
-      yield* addAll(jobs, "a5 a6 a7 a8", 3)
+      yield* addMany(jobs, "a1 a2 a3", 2)
+      yield* addMany(jobs, "a4", 1)
+      yield* addMany(jobs, "a5 a6 a7 a8", 3)
       const startable = Effect.map(jobs.list("waiting"), (all) => all.map(({ id }) => id).join(" "))
       for (const expected of ["a1 a2", "a2 a3", "a3", "a4", "a5 a6 a7", "a6 a7 a8"]) {
         assert.equal(yield* startable, expected)
@@ -116,10 +116,10 @@ export const groupLaws: ReadonlyArray<Law> = [
     name: "groups go on in another store after an export",
     run: Effect.gen(function* () {
       const jobs = make("law-group-export")
-      yield* addAll(jobs, "a9 a5 a7 b1")
+      yield* addMany(jobs, "a9 a5 a7 b1")
       const text = yield* exportText([jobs])
       yield* TestClock.adjust(1)
-      const moved = Effect.andThen(importText([jobs], text), Effect.andThen(addAll(jobs, "a1 b2"), drain(jobs)))
+      const moved = Effect.andThen(importText([jobs], text), Effect.andThen(addMany(jobs, "a1 b2"), drain(jobs)))
       assert.equal((yield* inNewStore(moved)).join(" "), "a9 b1 a5 b2 a7 a1")
     })
   },

@@ -89,7 +89,7 @@ export const idLaws: ReadonlyArray<Law> = [
     name: "a replaced job keeps its place in its group, and one that is debounced or changes its group gives it up",
     run: Effect.gen(function* () {
       const jobs = make("law-duplicate-groups")
-      const addFour = jobs.addAll([1, 2, 3, 4].map((value) => ({ value, id: `j${value}`, group: "g" })))
+      const addFour = jobs.addMany([1, 2, 3, 4].map((value) => ({ value, id: `j${value}`, group: "g" })))
       yield* addFour
       for (const n of [2, 1]) yield* jobs.add(10 * n, { id: `j${n}`, group: "g", ...replace })
       yield* expectStates(jobs, { j1: "waiting", j2: "blocked" })
@@ -106,7 +106,7 @@ export const idLaws: ReadonlyArray<Law> = [
     name: "a replaced or debounced job keeps its parents and children, and a job with children replaces none",
     run: Effect.gen(function* () {
       const jobs = make("law-duplicate-flows")
-      yield* jobs.addAll([
+      yield* jobs.addMany([
         { value: 1, id: "child" },
         { value: 2, id: "other" },
         { value: 3, id: "parent", children: [jobs.ref("child")] }
@@ -123,14 +123,14 @@ export const idLaws: ReadonlyArray<Law> = [
     })
   },
   {
-    name: "`addAll` adds its jobs in their order, all or none, also inside a transaction",
+    name: "`addMany` adds its jobs in their order, all or none, also inside a transaction",
     run: Effect.gen(function* () {
       const jobs = make("law-add-all")
-      const refused = jobs.addAll([{ value: 1 }, { value: 2, priority: Number.NaN }])
+      const refused = jobs.addMany([{ value: 1 }, { value: 2, priority: Number.NaN }])
       yield* Tx.transact(expectRefusal(refused, "InvalidInput", /priority/))
-      const added = yield* jobs.addAll([{ value: 3, id: "a" }, { value: 4 }, { value: 5, id: "a", ...replace }])
+      const added = yield* jobs.addMany([{ value: 3, id: "a" }, { value: 4 }, { value: 5, id: "a", ...replace }])
       assert.equal(added.map(({ outcome }) => outcome).join(), "added,added,replaced")
-      assert.deepEqual(yield* jobs.addAll([]), [])
+      assert.deepEqual(yield* jobs.addMany([]), [])
       yield* expectRuns(jobs, [5, 4])
     })
   },

@@ -147,8 +147,8 @@ const queueParts = (queue: DQueue.DQueue<unknown>, fields: (value: unknown) => R
         const after = cursor === undefined ? {} : { after: yield* stampOf(cursor) }
         return pageOf((yield* queue.deadLetters({ limit: limit + 1, ...after })).map(rowOf))
       }),
-      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.reviveDeadLetters([stamp]), isAny)),
-      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.clearDeadLetters([stamp]), isAny))
+      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.retryDeadLetters([stamp]), isAny)),
+      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(queue.removeDeadLetters([stamp]), isAny))
     }
   ]
 }

@@ -33,7 +33,7 @@ export const Commit = Schema.Struct({
   /** `undefined`: an administrator, or the server itself. */
   user: Schema.optionalKey(Schema.String),
   /** The client id and the number of the transaction, as in `Store.changes`. */
-  session: Schema.String,
+  client: Schema.String,
   sequence: Schema.Int,
   /** When the server got the commit, by its own clock, in milliseconds since 1970. */
   atMillis: Schema.Finite,

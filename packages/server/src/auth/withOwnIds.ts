@@ -13,10 +13,10 @@ import type { Change, CommitId } from "@weft/domain/core/commits/Commit"
 export const withOwnIds = (backend: Backend["Service"], user: string): Backend["Service"] => {
   // All servers of a store must use the same, because a client may retry a commit at another one.
   const prefix = createHash("sha256").update(user).digest().toString("latin1", 0, 16)
-  const toStored = (id: CommitId): CommitId => ({ ...id, session: prefix + id.session })
+  const toStored = (id: CommitId): CommitId => ({ ...id, client: prefix + id.client })
   const toGiven = (change: Change): Change =>
-    change._tag === "Commit" && change.id.session.startsWith(prefix)
-      ? { ...change, id: { ...change.id, session: change.id.session.slice(prefix.length) } }
+    change._tag === "Commit" && change.id.client.startsWith(prefix)
+      ? { ...change, id: { ...change.id, client: change.id.client.slice(prefix.length) } }
       : change
   return {
     capabilities: backend.capabilities,

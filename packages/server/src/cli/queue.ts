@@ -75,18 +75,18 @@ const list = Command.make(
   }, showStoreError)
 ).pipe(Command.withDescription("Prints the items that wait, without taking them"))
 
-const revive = Command.make(
-  "revive",
+const retry = Command.make(
+  "retry",
   { ...target, name, limit },
   Effect.fnUntraced(function* ({ json, limit, name, ...options }) {
-    const write = Effect.flatMap(openQueue(name), ({ handle }) => handle.reviveDeadLetters(limit))
+    const write = Effect.flatMap(openQueue(name), ({ handle }) => handle.retryDeadLetters(limit))
     const count = yield* onStore(options, write)
-    yield* printRows(json, [{ revived: count }])
+    yield* printRows(json, [{ retried: count }])
     yield* noteLimit(limit, count)
   }, showStoreError)
 ).pipe(Command.withDescription("Requeues dead letters"))
 
 export const queue = Command.make("queue").pipe(
   Command.withDescription("Offers, takes and lists the items of queues"),
-  Command.withSubcommands([offer, take, list, revive])
+  Command.withSubcommands([offer, take, list, retry])
 )

@@ -182,5 +182,5 @@ const unknownOutcome = (tag: string, { sequence, series }: CallId, loss: string)
   commitUnknown(
     `${tag} was sent and not answered: ${loss}. It has taken effect once or not at all; ` +
       `look at what it should have changed before you do it again`,
-    { session: series, sequence }
+    { client: series, sequence }
   )

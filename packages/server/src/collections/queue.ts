@@ -112,8 +112,8 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     deadLetters: rpc("read", { ...limitField, after: Schema.optionalKey(StampWire) }, undelivered, (p) =>
       h.deadLetters(p)
     ),
-    reviveDeadLetters: rpc("write", which, Schema.Int, (p) => h.reviveDeadLetters(p.which)),
-    clearDeadLetters: rpc("write", which, Schema.Int, (p) => h.clearDeadLetters(p.which)),
+    retryDeadLetters: rpc("write", which, Schema.Int, (p) => h.retryDeadLetters(p.which)),
+    removeDeadLetters: rpc("write", which, Schema.Int, (p) => h.removeDeadLetters(p.which)),
     ...leaseTable(h, value),
     requeue,
     changes: changesFeed(changeOf(StampWire, value), (p) => h.changes(p))
@@ -173,12 +173,12 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     clear: send("clear", {}),
     stream: Stream.fromEffectRepeat(take),
     process: (handler) => handle(({ item }) => handler(item.value, item)),
-    takeAcknowledged: Effect.map(scoped(undefined), ({ item }) => item),
+    takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
     delayed: (limit) => send("delayed", limitPayload(limit)),
     deadLetters: ({ after, limit } = {}) =>
       send("deadLetters", { ...limitPayload(limit), ...(after === undefined ? {} : { after }) }),
-    reviveDeadLetters: (which) => send("reviveDeadLetters", which === undefined ? {} : { which }),
-    clearDeadLetters: (which) => send("clearDeadLetters", which === undefined ? {} : { which }),
+    retryDeadLetters: (which) => send("retryDeadLetters", which === undefined ? {} : { which }),
+    removeDeadLetters: (which) => send("removeDeadLetters", which === undefined ? {} : { which }),
     changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }

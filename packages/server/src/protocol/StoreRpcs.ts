@@ -42,7 +42,7 @@ const StoredValue = Schema.Uint8Array
 const StoredCell = wire<OnWire<Cell>>(Schema.Struct({ value: StoredValue, version: Version }))
 const EntryLists = Schema.Array(Schema.Array(Schema.Struct({ key: Key, cell: StoredCell })))
 const Bounds = { start: Key, end: Key }
-const Id = Schema.Struct({ session: Schema.String, sequence: Schema.Number })
+const Id = Schema.Struct({ client: Schema.String, sequence: Schema.Number })
 
 const Read = wire<ReadRequest>(
   Schema.Struct({

@@ -142,7 +142,7 @@ export const mapValues = <K, V, W>(given: Change<K, V>, convert: (key: K, value:
 }
 
 /** The id of the commit that made a change. */
-export const Origin = Schema.Struct({ session: Schema.String, sequence: Schema.Int })
+export const Origin = Schema.Struct({ client: Schema.String, sequence: Schema.Int })
 
 /** Commits that a stream has missed. */
 export const Gap = Schema.TaggedStruct("Gap", {

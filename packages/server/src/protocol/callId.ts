@@ -41,7 +41,7 @@ export const fromHeaders = (headers: Headers): CallId | undefined | StoreError =
 export const late = ({ sequence, series }: CallId): Effect.Effect<never, StoreError> =>
   Effect.fail(
     commitUnknown(`Call ${sequence} came after its client had its response or had given it up. This copy did nothing`, {
-      session: series,
+      client: series,
       sequence
     })
   )

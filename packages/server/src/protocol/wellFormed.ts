@@ -44,7 +44,7 @@ export const isChanges = ({ from, ranges = [] }: ChangesRequest): boolean => isW
 
 export const isVersion = (version: number): boolean => isWhole(version) && version >= 0
 
-export const isId = ({ session }: CommitId): boolean => isBytes(session)
+export const isId = ({ client }: CommitId): boolean => isBytes(client)
 
 export const isCommit = ({ atMillis, base, id, ranges, reads, resolvedBelow, writes }: CommitRequest): boolean =>
   (id === undefined || isId(id)) &&

@@ -258,7 +258,7 @@ interface Options<A> {
 const unreadable = ({ sequence, series }: CallId, why: string): StoreError =>
   commitUnknown(
     `Call ${sequence} has taken effect, but its response does not fit this server's Schema: ${why}. Do not repeat it`,
-    { session: series, sequence }
+    { client: series, sequence }
   )
 
 /**

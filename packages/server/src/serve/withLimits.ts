@@ -48,7 +48,7 @@ export const withLimits = (
       const changes = Stream.suspend(() => backend.changes(request))
       return streams.stream("Store.changes", workload.stream(work, changes))
     },
-    outcome: (id) => workload.call(workOf("Store.outcome", "upkeep", id.session.length), () => backend.outcome(id))
+    outcome: (id) => workload.call(workOf("Store.outcome", "upkeep", id.client.length), () => backend.outcome(id))
   }
 }
 

@@ -117,7 +117,7 @@ describe("jobs", () => {
       assert.deepStrictEqual(dead?.parents, [{ queue: "mails", id: "parent" }])
       assert.deepInclude((yield* admin["Admin.job"]({ queue: "mails", id: "parent" }))?.children[0], { id: "m1" })
 
-      yield* mails.addAll(Array.range(1, 52).map((n) => ({ id: `w${n}`, value: "x".repeat(1_000) })))
+      yield* mails.addMany(Array.range(1, 52).map((n) => ({ id: `w${n}`, value: "x".repeat(1_000) })))
       const first = yield* admin["Admin.jobs"]({ queue: "mails", state: "waiting" })
       assert.isBelow(String(first.jobs[0]!.value).length, 300)
       yield* mails.remove("w50")
@@ -129,7 +129,7 @@ describe("jobs", () => {
   it.live("of other processes are counted, although none is kept", () =>
     Effect.gen(function* () {
       const admin = yield* client
-      yield* mails.addAll(Array.range(1, 5).map((n) => ({ value: `${n}` })))
+      yield* mails.addMany(Array.range(1, 5).map((n) => ({ value: `${n}` })))
       const sums = Effect.map(admin["Admin.throughput"]({ queues: ["mails"] }), ([queue]) =>
         [queue!.completed, queue!.failed].map((steps) => steps.reduce<number>((sum, n) => sum + n!, 0))
       )
@@ -268,7 +268,7 @@ it.live("no view reads more cells of a larger store", () => {
     yield* news.subscribe("archive")
     for (const ids of Array.chunksOf(Array.range(1, size), 1_000)) {
       yield* people.setMany(ids.map(person))
-      yield* mails.addAll(ids.map((id) => ({ id: `${id}`, value: "hello" })))
+      yield* mails.addMany(ids.map((id) => ({ id: `${id}`, value: "hello" })))
       yield* news.publishAll(ids.map(String))
     }
     const views: ReadonlyArray<Effect.Effect<unknown, StoreError | RpcClientError>> = [

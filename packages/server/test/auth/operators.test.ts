@@ -140,7 +140,7 @@ it("refused clients, calls and logins are counted and logged, without their toke
 
 let sequence = 0
 const request = () => ({
-  id: { session: "s", sequence: ++sequence },
+  id: { client: "s", sequence: ++sequence },
   resolvedBelow: 0,
   base: 0,
   atMillis: 0,

@@ -70,7 +70,7 @@ const served = Effect.fnUntraced(function* (ofAda: Rights, ofBob: Rights = reade
     const does = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.provideContext(self, context)
     let sequence = 0
     const send = (writes: ReadonlyArray<Write>, reads: CommitRequest["reads"] = []) => {
-      const id = { session: "raw", sequence: ++sequence }
+      const id = { client: "raw", sequence: ++sequence }
       const request = { id, resolvedBelow: 0, base: store.sync!.version, atMillis: 0, reads, ranges: [], writes }
       return Effect.map(backend.commit([request]), ([reply]) =>
         reply!._tag === "Refused" ? reply!.reason : reply!._tag

@@ -45,7 +45,7 @@ const total = DCounter.make("total")
 const commit = (sequence: number, write: Write) =>
   Effect.gen(function* () {
     const { commit } = yield* Backend
-    const id = { session: "raw", sequence }
+    const id = { client: "raw", sequence }
     const [reply] = yield* commit([
       { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }
     ])

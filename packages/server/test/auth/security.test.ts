@@ -196,7 +196,7 @@ it("a client that does not read its responses takes little memory, and gets them
         yield* Layer.build(RemoteStore.layer({ url: `weft://127.0.0.1:${slowPort}` }))
       )
       const write = { _tag: "Set", key: "k", value: new Value(new Uint8Array(1_000_000)) } as const
-      const id = { session: "s", sequence: 1 }
+      const id = { client: "s", sequence: 1 }
       yield* commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }])
       const before = memory()
       hold(true)

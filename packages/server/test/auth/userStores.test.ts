@@ -47,7 +47,7 @@ const served = Effect.gen(function* () {
       Effect.orDie(Effect.provideService(rights.set("ada", { read, write: [] }), Store, store)),
     set: (key: Key) =>
       backend.commit([
-        request({ id: { session: "admin", sequence: ++sequence }, writes: [{ _tag: "Set", key, value }] })
+        request({ id: { client: "admin", sequence: ++sequence }, writes: [{ _tag: "Set", key, value }] })
       ])
   }
 })
@@ -184,7 +184,7 @@ describe("a user of a store", () => {
     run(
       Effect.gen(function* () {
         const gap = { _tag: "Gap", from: 0, to: 5, reason: "overrun" } as const
-        const commit = { _tag: "Commit", version: 6, id: { session: "", sequence: 0 }, atMillis: 0 } as const
+        const commit = { _tag: "Commit", version: 6, id: { client: "", sequence: 0 }, atMillis: 0 } as const
         const { adaOn, mayRead } = yield* served
         const ada = adaOn({
           // The store gives what it is asked for.

@@ -198,7 +198,7 @@ it("an administrator can give the first right on the command line", () =>
   ))
 
 it("a command without a response says what to do on the command line", async () => {
-  const reason = new StoreError.CommitUnknown({ message: "Ask Store.outcome", session: "s", sequence: 1 })
+  const reason = new StoreError.CommitUnknown({ message: "Ask Store.outcome", client: "s", sequence: 1 })
   const error = await Effect.runPromise(Effect.flip(showStoreError(Effect.fail(StoreError.make(reason)))))
   expect(String(error.cause)).toContain("Store.outcome")
   expect(error[CliError.userMessage]).toContain("Look at the data")
@@ -283,7 +283,7 @@ it("a commit that one server refused and the next finds too old is tried again, 
       ]
       const ports = yield* Effect.forEach(stores, (each) => serve({}, Layer.succeed(Backend, each)))
       const url = `weft://${ports.map((port) => `127.0.0.1:${port}`).join(",")}`
-      const id = { session: "s", sequence: 1 }
+      const id = { client: "s", sequence: 1 }
       const empty = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [] }
       const commit = Effect.provide(
         Effect.flatMap(Backend, (backend) => backend.commit([empty])),

@@ -22,7 +22,7 @@ import { run } from "../support/served.ts"
 let sequence = 0
 
 const set = (store: Backend["Service"], key: string, size = 3, reads: ReadonlyArray<ReadCheck> = []) => {
-  const id = { session: "test", sequence: ++sequence }
+  const id = { client: "test", sequence: ++sequence }
   const writes = [{ _tag: "Set", key, value: new Value(new Uint8Array(size)) } as const]
   return store.commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads, ranges: [], writes }])
 }

@@ -179,9 +179,9 @@ it("a response that is too long for a message arrives in chunks, and other calls
 it("commits that are too long for one message only together fail as a whole, so that each is sent alone", async () => {
   const value = new Value(new Uint8Array(40 * 1024 * 1024))
   const rest = { resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [] }
-  const commits = ["a", "b"].map((session) => ({
-    id: { session, sequence: 1 },
-    writes: [{ _tag: "Set", key: session, value } as const],
+  const commits = ["a", "b"].map((client) => ({
+    id: { client, sequence: 1 },
+    writes: [{ _tag: "Set", key: client, value } as const],
     ...rest
   }))
   const { reason } = await Effect.flatMap(Backend, ({ commit }) => Effect.flip(commit(commits))).pipe(

@@ -84,7 +84,7 @@ it("a long answer arrives, however slow the line is, and a silent connection is 
         const { commit, read } = yield* Backend
         const value = new Value(new Uint8Array(100_000))
         const write = { _tag: "Set", key: "a", value } as const
-        const id = { session: "s", sequence: 1 }
+        const id = { client: "s", sequence: 1 }
         const request = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [write] }
         expect(yield* commit([request])).toMatchObject([{ _tag: "Committed" }])
         line.slow()

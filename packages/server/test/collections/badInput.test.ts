@@ -49,7 +49,7 @@ it("a server refuses keys and numbers that only a foreign client sends, because 
         Effect.map(Effect.flip(call), ({ reason }) => expect(reason._tag).toBe("InvalidInput"))
       // On disk, it would be the key "k".
       const key = "\u016b"
-      const id = { session: "s", sequence: 1 }
+      const id = { client: "s", sequence: 1 }
       const empty = { id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [] }
       const malformed: ReadonlyArray<Partial<CommitRequest>> = [
         { writes: [{ _tag: "Delete", key }] },
@@ -58,7 +58,7 @@ it("a server refuses keys and numbers that only a foreign client sends, because 
         { reads: [{ key, version: 0 }] },
         { reads: [{ key: "k", version: Number.NaN }] },
         { ranges: [{ start: "a", end: "b", version: 0, entries: [{ key, version: 0 }] }] },
-        { id: { ...id, session: key } },
+        { id: { ...id, client: key } },
         { resolvedBelow: Number.NaN },
         { atMillis: Number.NaN }
       ]
@@ -66,7 +66,7 @@ it("a server refuses keys and numbers that only a foreign client sends, because 
       yield* refused(read({ keys: [key], ranges: [] }))
       yield* refused(read({ keys: [], ranges: [{ start: "a", end: key }] }))
       yield* refused(Stream.runDrain(changes({ from: 0.5, values: false })))
-      yield* refused(outcome({ ...id, session: key }))
+      yield* refused(outcome({ ...id, client: key }))
       expect(yield* commit([empty])).toMatchObject([{ _tag: "Committed" }])
     })
   ))

@@ -43,7 +43,7 @@ it("a client replaces a job, learns that it is dead, retries it and waits for it
     Effect.flatMap(serve, ({ user }) =>
       Effect.gen(function* () {
         const options = { id: "a", onDuplicate: "replace", maxAttempts: 1, keepResult: "1 hour" } as const
-        const added = yield* jobs.addAll([1, 2].map((value) => ({ value, ...options })))
+        const added = yield* jobs.addMany([1, 2].map((value) => ({ value, ...options })))
         expect(added.map(({ outcome }) => outcome)).toEqual(["added", "replaced"])
         expect(yield* jobs.submit(3, { id: "a" })).toEqual({ id: "a", outcome: "kept" })
         yield* Effect.flip(jobs.process(() => Effect.fail("no")))
@@ -64,7 +64,7 @@ it("a user who may only read waits for a job, but changes none", () =>
       yield* Effect.gen(function* () {
         yield* expectDenied(plain.retryAll("dead"))
         yield* expectDenied(plain.removeAll("dead"))
-        yield* expectDenied(jobs.addAll([{ value: 1 }, { value: 2, children: [plain.ref(id)] }]))
+        yield* expectDenied(jobs.addMany([{ value: 1 }, { value: 2, children: [plain.ref(id)] }]))
         const waiting = yield* Effect.forkChild(plain.awaitResult(id), { startImmediately: true })
         yield* Effect.provide(plain.process(Effect.succeed), admin)
         expect(yield* Fiber.join(waiting)).toBeUndefined()

@@ -98,7 +98,7 @@ describe("a tuple space in a store", () => {
         yield* local(Rights.rights.set("ada", { read: ["other"], write: ["space"] }))
         yield* local(all.other.out(["n", 1]))
         const refused = [other.take([any, any]), other.takeLeased([any, any]), space.collect([any, any], other)]
-        for (const call of [...refused, queue.takeAcknowledged, chores.process(() => Effect.void)])
+        for (const call of [...refused, queue.takeLeased, chores.process(() => Effect.void)])
           expect(yield* Effect.flip(use(Effect.asVoid(call)))).toMatchObject({ reason: { _tag: "Denied" } })
         expect(yield* use(other.copyCollect([any, any], space))).toBe(1)
 
@@ -189,9 +189,9 @@ it("a queue delivers the item of a failed handler again, and then makes it a dea
       const { use } = yield* (yield* twoServers(all)).client()
       yield* Effect.gen(function* () {
         yield* queue.offerAll([1, 2])
-        expect(yield* Effect.scoped(queue.takeAcknowledged)).toMatchObject({ value: 1, deliveries: 1 })
+        expect(yield* Effect.scoped(queue.takeLeased)).toMatchObject({ value: 1, deliveries: 1 })
         expect(yield* Effect.flip(queue.process((_, { deliveries }) => Effect.fail(deliveries)))).toBe(1)
-        yield* Effect.flip(Effect.scoped(Effect.andThen(queue.takeAcknowledged, new Hopeless({ message: "no" }))))
+        yield* Effect.flip(Effect.scoped(Effect.andThen(queue.takeLeased, new Hopeless({ message: "no" }))))
         expect(yield* queue.deadLetters()).toMatchObject([
           { value: Option.some(2), deliveries: 2, failure: "Hopeless: no" }
         ])

@@ -45,19 +45,19 @@ it.each(Object.entries(subjects))(
             Effect.sync(() => seen.length),
             (now) => now >= length
           )
-        const addAll = (...ns: ReadonlyArray<number>) => local(Tx.transact(Effect.forEach(ns, (n) => add(n))))
-        yield* addAll(0)
+        const addMany = (...ns: ReadonlyArray<number>) => local(Tx.transact(Effect.forEach(ns, (n) => add(n))))
+        yield* addMany(0)
         const reading = yield* Effect.forkChild(use(Stream.runForEach(numbers, (n) => Effect.sync(() => seen.push(n)))))
         // The stream has begun when later calls are answered.
         yield* use(Effect.replicateEffect(map.size, 5))
         yield* disconnect
-        yield* addAll(1, 2)
+        yield* addMany(1, 2)
         yield* failOver
         yield* Effect.raceFirst(count(2), Fiber.join(reading))
         yield* disconnect
-        yield* addAll(3)
+        yield* addMany(3)
         yield* failOver
-        yield* addAll(4)
+        yield* addMany(4)
         yield* Effect.raceFirst(count(4), Fiber.join(reading))
         expect(seen).toEqual([1, 2, 3, 4])
       })

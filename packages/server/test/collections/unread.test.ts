@@ -49,8 +49,8 @@ describe("items that are not delivered", () => {
             yield* Effect.exit(hopeless.process(() => Effect.fail("never")))
             const [two, three] = yield* client.inbox.deadLetters()
             expect(yield* client.inbox.deadLetters({ after: two!.stamp, limit: 5 })).toEqual([three])
-            expect(yield* client.inbox.reviveDeadLetters([three!.stamp])).toBe(1)
-            expect(yield* client.inbox.clearDeadLetters()).toBe(1)
+            expect(yield* client.inbox.retryDeadLetters([three!.stamp])).toBe(1)
+            expect(yield* client.inbox.removeDeadLetters()).toBe(1)
             expect(yield* client.inbox.take).toBe(3)
           }),
         { format }

@@ -14,7 +14,7 @@ const value = new Value(new Uint8Array(50 * 1024 * 1024))
 const commit = (version: number, values: number): Change => ({
   _tag: "Commit",
   version,
-  id: { session: "s", sequence: version },
+  id: { client: "s", sequence: version },
   atMillis: 0,
   changes: Array.from({ length: values }, (_, i) => ({ key: String(i), before: { value, version: 1 } }))
 })

@@ -88,7 +88,7 @@ it("a store without one of the calls", () =>
       )
       const opened = yield* Layer.build(RemoteBackend.layer().pipe(Layer.provide(protocol(port, "binary"))))
       const backend = Context.get(opened, Backend)
-      expect(yield* reasonOf(backend.outcome({ session: "s", sequence: 1 }))).toBe("Denied")
+      expect(yield* reasonOf(backend.outcome({ client: "s", sequence: 1 }))).toBe("Denied")
       expect(yield* reasonOf(backend.commit([]))).toBe("Denied")
     }).pipe(Effect.provide(MemoryBackend.layer()))
   ))

@@ -340,7 +340,7 @@ describe("a defect ends only its own call, with a typed error", () => {
         const program = Effect.gen(function* () {
           const { outcome, read } = yield* Backend
           const reads = yield* Effect.forkChild(read({ keys: [], ranges: [] }))
-          expect(yield* reasonOf(outcome({ session: "s", sequence: 1 }))).toBe("Unavailable")
+          expect(yield* reasonOf(outcome({ client: "s", sequence: 1 }))).toBe("Unavailable")
           expect(yield* Fiber.join(reads)).toMatchObject({ version: 0 })
         })
         yield* Effect.provide(program, RemoteStore.layer({ url, timeout: "20 seconds" }))

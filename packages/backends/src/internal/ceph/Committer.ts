@@ -320,9 +320,9 @@ const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreE
   const message = "The commit was sent to Ceph, and its outcome is unknown. It took effect once, or not at all."
   const cause = error instanceof OutcomeUnknown ? error.cause : error
   if (id === undefined) return unavailable(message, { cause })
-  const { sequence, session } = id
+  const { sequence, client } = id
   const advice = "Send it again under the same id, or ask Store.outcome."
-  return commitUnknown(`${message} ${advice}`, { session, sequence, cause })
+  return commitUnknown(`${message} ${advice}`, { client, sequence, cause })
 }
 
 /**

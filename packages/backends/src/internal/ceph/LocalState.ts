@@ -227,7 +227,7 @@ export class LocalState implements Apply.View {
   /** Records the outcomes of requests. */
   recordOutcomes(outcomes: Apply.Delta["outcomes"]): void {
     for (const { committed, id, resolvedBelow, tookNumber, version } of outcomes)
-      this.outcomes.record(id.session, id.sequence, resolvedBelow, committed, version, tookNumber)
+      this.outcomes.record(id.client, id.sequence, resolvedBelow, committed, version, tookNumber)
     this.outcomes.trim(this.version)
   }
 
@@ -245,7 +245,7 @@ export class LocalState implements Apply.View {
     for (const commit of commits) {
       const { id, resolvedBelow, version } = commit
       if (version > this.version) this.applyCommit(commit, seq)
-      this.outcomes.record(id.session, id.sequence, resolvedBelow, true, version, true)
+      this.outcomes.record(id.client, id.sequence, resolvedBelow, true, version, true)
     }
     this.recordOutcomes(outcomes)
     this.endRow(seq, version, body.length)

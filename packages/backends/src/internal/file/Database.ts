@@ -26,7 +26,7 @@ import * as SqliteError from "./sqliteError.ts"
 import * as SyncFailure from "./syncFailure.ts"
 
 /** Default of `walPages`. */
-export const walPagesDefault = 1000
+export const defaultWalPages = 1000
 
 type Row = ReadonlyArray<unknown>
 
@@ -82,7 +82,7 @@ export class Database {
     this.presence = presence
     this.files = new OpenedFiles(options.journal === "wal" ? [file, `${file}-wal`] : [file])
     this.pageBytes = Number(pragma(this.db, "page_size"))
-    this.walPages = options.walPages ?? walPagesDefault
+    this.walPages = options.walPages ?? defaultWalPages
     this.logCheckpoint = new LogCheckpoint(db, this.walPages)
   }
 

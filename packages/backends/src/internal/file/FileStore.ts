@@ -398,10 +398,10 @@ export class FileStore implements Apply.View {
         for (const change of changes) if (isFlush || this.unflushed.apply(change)) this.table.forget(change.key)
       }
       if (detail !== "ids") this.recent.pushKeys(id, atMillis, changes)
-      this.outcomes.record(id.session, id.sequence, resolvedBelow, true, version, true)
+      this.outcomes.record(id.client, id.sequence, resolvedBelow, true, version, true)
     }
     for (const { committed, id, resolvedBelow, version } of outcomes) {
-      this.outcomes.record(id.session, id.sequence, resolvedBelow, committed, version, false)
+      this.outcomes.record(id.client, id.sequence, resolvedBelow, committed, version, false)
     }
     this.recent.trim()
     this.outcomes.trim(this.version)
@@ -441,7 +441,7 @@ export class FileStore implements Apply.View {
     for (const { atMillis, changes, id } of delta.commits) this.recent.pushKeys(id, atMillis, changes)
     this.version = delta.version
     for (const { committed, id, resolvedBelow, tookNumber, version } of delta.outcomes) {
-      this.outcomes.record(id.session, id.sequence, resolvedBelow, committed, version, tookNumber)
+      this.outcomes.record(id.client, id.sequence, resolvedBelow, committed, version, tookNumber)
     }
     this.recent.trim()
   }

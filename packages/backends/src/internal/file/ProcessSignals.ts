@@ -14,7 +14,7 @@ import * as SyncFailure from "./syncFailure.ts"
 import { turnEntries, type TurnList } from "./WriterTurns.ts"
 
 /** Default of `pollMillis`, in milliseconds. */
-export const pollMillisDefault = 250
+export const defaultPollMillis = 250
 
 /**
  * After this many own commits while nothing in this process waits for changes, it stops watching `-wake`. Each event

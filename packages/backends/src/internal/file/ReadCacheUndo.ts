@@ -30,9 +30,9 @@ export class ReadCacheUndo {
       })
     }
     for (const { id } of outcomes) {
-      if (this.clients.has(id.session)) continue
-      this.clients.add(id.session)
-      this.steps.push(this.outcomes.save(id.session))
+      if (this.clients.has(id.client)) continue
+      this.clients.add(id.client)
+      this.steps.push(this.outcomes.save(id.client))
     }
   }
 

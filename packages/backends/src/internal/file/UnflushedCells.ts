@@ -18,7 +18,7 @@ import type { LoggedChange } from "../shared/logCodec.ts"
 import { afterAllKeys } from "./Block.ts"
 
 /** Default of `flushCells`. The more cells a flush has, the more of them share the cost of rewriting a block. */
-export const flushCellsDefault = 16_384
+export const defaultFlushCells = 16_384
 
 /** A flush of `flushCells` cells takes about so many steps. */
 const flushSteps = 16

@@ -320,7 +320,7 @@ export class Writer {
           ? SqliteError.toStoreError(this.store.database.path, "commit", error)
           : commitUnknown(
               `The store in ${this.store.database.path} failed during a commit: ${why}. The commit may have taken effect or not. Open the store again and ask for its outcome.`,
-              { session: id.session, sequence: id.sequence }
+              { client: id.client, sequence: id.sequence }
             )
       respond(Effect.fail(failure))
     }

@@ -165,7 +165,7 @@ export class PostgresStore {
     return {
       params: [...params, ...(changes?.params ?? changeParameters.map(() => null))],
       accept: (row) => {
-        this.knownClient.withSql = request.id?.session
+        this.knownClient.withSql = request.id?.client
         if (row.replies === null) return this.acceptChanges([request], changes!, row, seen)
         if (changes !== undefined) this.fastPath.failed()
         return accept(row)
@@ -180,7 +180,7 @@ export class PostgresStore {
 
   /** Returns the changes if the fast path is worth a try. */
   private changesOf(requests: ReadonlyArray<CommitRequest>, knownClient: string | undefined): Changes | undefined {
-    const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.session === knownClient
+    const mayBeFast = this.fastPath.isOpen() && requests[0]?.id?.client === knownClient
     return mayBeFast ? changesOf(requests, this.options.limits, this.knowledge) : undefined
   }
 
@@ -228,7 +228,7 @@ export class PostgresStore {
     return Effect.flatMap(this.send<CommitRow>(requests, call, mayBeCommitted), ({ isResent, rows }) => {
       const replies = accept(rows[0]!)
       const id = firstId(requests)
-      if (id !== undefined) this.knownClient.ofBatches = id.session
+      if (id !== undefined) this.knownClient.ofBatches = id.client
       const isForgotten = (mayBeCommitted || isResent) && replies.some(({ _tag }) => _tag === "TooOld")
       // The engine sends the batch again, and asks for the outcomes of these ids.
       return id && isForgotten
@@ -361,7 +361,7 @@ const recordsOf = (row: LogRow): ReadonlyArray<CommitRecord> => {
   return row.clients.map((client, i) => ({
     _tag: "Commit",
     version: first + i,
-    id: { session: keyOf(client), sequence: row.sequences[i]! },
+    id: { client: keyOf(client), sequence: row.sequences[i]! },
     atMillis: row.times[i]!,
     changes: changes[i]!.sort((a, b) => (a.key < b.key ? -1 : 1))
   }))

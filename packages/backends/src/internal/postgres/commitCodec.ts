@@ -23,8 +23,8 @@ import { existsAfter } from "../shared/existsAfter.ts"
 import { arrayText, bytesOf, keyOf, valueOf } from "./columns.ts"
 
 export const settingFields = [
-  "outcomesPerSession",
-  "sessions",
+  "outcomesPerClient",
+  "clients",
   "recentCommits",
   "recentBytes",
   "deleteRangeKeys",
@@ -104,7 +104,7 @@ class BatchWriter {
   request({ base, id, ranges, reads, resolvedBelow, seal, writes }: CommitRequest): void {
     const { program } = this
     const start = program.length
-    program.push(0, id === undefined ? 0 : this.text(id.session), id?.sequence ?? 0)
+    program.push(0, id === undefined ? 0 : this.text(id.client), id?.sequence ?? 0)
     program.push(whole(resolvedBelow), whole(base))
     if (seal === true) program.push(1, 0, 0, 0)
     else {

@@ -238,7 +238,7 @@ const recordOutcome = `
       client_sequences := array_append(client_sequences, request_sequence);
       client_outcomes := array_append(client_outcomes, coalesce(committed_at[request] + 1, -1));
       client.sequence_watermark := greatest(
-        client.sequence_watermark, ${request.resolvedBelow}, request_sequence - ${setting.outcomesPerSession} + 1, 0);
+        client.sequence_watermark, ${request.resolvedBelow}, request_sequence - ${setting.outcomesPerClient} + 1, 0);
       client.version_watermark := greatest(
         client.version_watermark, current_version + case when change_requests[change_count] = request then 0 else 1 end);
       if client.first_sequence is null then
@@ -271,11 +271,11 @@ const saveChanges = (schema: string): string => `
 
 /** The version watermark must not exceed the version, or new clients could not commit at all. */
 const forgetClients = (schema: string): string => `
-  if head.client_count > ${setting.sessions} then
+  if head.client_count > ${setting.clients} then
     with forgotten as (
       delete from ${schema}.clients c
       where c.store = head.id and c.version_watermark <= current_version and c.name = any (array(
-        select name from ${schema}.clients where store = head.id order by used_at limit head.client_count - ${setting.sessions}
+        select name from ${schema}.clients where store = head.id order by used_at limit head.client_count - ${setting.clients}
       ))
       returning c.version_watermark
     )

@@ -21,7 +21,7 @@ export const writeRequests = (to: Writer, requests: ReadonlyArray<CommitRequest>
   for (const request of requests) {
     const { id } = request
     writeOptional(to, id?.sequence)
-    if (id !== undefined) to.text(id.session)
+    if (id !== undefined) to.text(id.client)
     to.number(request.resolvedBelow).number(request.base).number(request.atMillis)
     to.number(request.seal === true ? 1 : 0)
     to.array(request.reads.length)
@@ -40,7 +40,7 @@ export const readRequests = (from: Reader): ReadonlyArray<CommitRequest> => read
 
 const readRequest = (from: Reader): CommitRequest => {
   const sequence = readOptional(from)
-  const id = sequence === undefined ? undefined : { session: from.text(), sequence }
+  const id = sequence === undefined ? undefined : { client: from.text(), sequence }
   const resolvedBelow = from.number()
   const base = from.number()
   const atMillis = from.number()

@@ -297,7 +297,7 @@ const readBatch = ({ value }: Pick<StreamEntry, "value">): Batch => {
 const readRecord = (from: Reader): CommitRecord => {
   const length = from.array()
   const version = from.number()
-  const id = { session: from.text(), sequence: from.number() }
+  const id = { client: from.text(), sequence: from.number() }
   const atMillis = from.number()
   const changes = Array.from({ length: (length - 4) / 3 }, (): KeyChange => ({
     key: from.text(),

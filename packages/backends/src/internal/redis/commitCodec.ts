@@ -82,7 +82,7 @@ const writesLength = (writes: ReadonlyArray<Write>): number => {
 const writeRequest = (to: Writer, batch: ReadonlyArray<CommitRequest>, request: CommitRequest): void => {
   const { id, ranges, reads, writes } = request
   if (id === undefined) to.boolean(false).number(0)
-  else to.text(id.session).number(id.sequence)
+  else to.text(id.client).number(id.sequence)
   to.number(request.resolvedBelow).number(request.base).number(request.atMillis)
   to.boolean(request.seal === true)
   to.number(reads.length * 3)

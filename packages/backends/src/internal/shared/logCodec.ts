@@ -80,7 +80,7 @@ export class LogWriter {
     const { to } = this
     to.f64(version)
     to.f64(atMillis)
-    this.session(id.session)
+    this.client(id.client)
     to.f64(id.sequence)
     to.f64(resolvedBelow)
     to.u32(changes.length)
@@ -94,7 +94,7 @@ export class LogWriter {
 
   private outcome({ committed, id, resolvedBelow, version }: OutcomeRecord): void {
     const { to } = this
-    this.session(id.session)
+    this.client(id.client)
     to.f64(id.sequence)
     to.f64(resolvedBelow)
     to.u8(committed ? 1 : 0)
@@ -115,7 +115,7 @@ export class LogWriter {
     if (!omit) to.value(after.value)
   }
 
-  private session(name: string): void {
+  private client(name: string): void {
     this.to.u8(name.length)
     this.to.latin1(name)
   }
@@ -135,7 +135,7 @@ export const decodeBatch = (row: Uint8Array, detail: DecodeDetail = "cells"): Ba
   for (let n = from.u32(); n > 0; n--) {
     const version = from.f64()
     const atMillis = from.f64()
-    const id = { session: from.latin1(from.u8()), sequence: from.f64() }
+    const id = { client: from.latin1(from.u8()), sequence: from.f64() }
     const resolvedBelow = from.f64()
     const changes: Array<LoggedChange> = []
     for (let m = from.u32(); m > 0; m--) {
@@ -150,7 +150,7 @@ export const decodeBatch = (row: Uint8Array, detail: DecodeDetail = "cells"): Ba
   }
   const outcomes: Array<OutcomeRecord> = []
   for (let n = from.u32(); n > 0; n--) {
-    const id = { session: from.latin1(from.u8()), sequence: from.f64() }
+    const id = { client: from.latin1(from.u8()), sequence: from.f64() }
     outcomes.push({ id, resolvedBelow: from.f64(), committed: from.u8() === 1, tookNumber: false, version: from.f64() })
   }
   return { commits, outcomes }

@@ -4,7 +4,7 @@ import * as path from "node:path"
 import { Effect } from "effect"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { textOf } from "../support.ts"
-import { session } from "./worker.ts"
+import { client } from "./worker.ts"
 
 export type Journal = "wal" | "rollback"
 export const calls = ["pwrite64", "fdatasync", "fsync", "ftruncate"] as const
@@ -160,6 +160,6 @@ const outcomeOf = (file: string, journal: Journal, n: number) =>
   Effect.scoped(
     Effect.gen(function* () {
       const backend = yield* FileBackend.make({ path: file, journal })
-      return (yield* backend.outcome({ session, sequence: n + 1 }))._tag
+      return (yield* backend.outcome({ client, sequence: n + 1 }))._tag
     })
   )

@@ -13,7 +13,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import * as FileBackend from "../../../src/FileBackend.ts"
 import { value } from "../support.ts"
 
-export const session = "faults"
+export const client = "faults"
 
 /** Two cells that must exist together, a list entry that shows a commit that was applied twice, and ballast. */
 export const writesOf = (n: number): ReadonlyArray<Write> => [
@@ -24,7 +24,7 @@ export const writesOf = (n: number): ReadonlyArray<Write> => [
 ]
 
 export const requestOf = (n: number): CommitRequest => ({
-  id: { session, sequence: n + 1 },
+  id: { client, sequence: n + 1 },
   resolvedBelow: 0,
   base: 0,
   atMillis: 0,

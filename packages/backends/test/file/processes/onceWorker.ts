@@ -50,7 +50,7 @@ if (process.argv[1] === import.meta.filename) {
         for (const request of requests) {
           const item = itemOf(request)
           if (item !== undefined && request.id !== undefined)
-            note(`sent ${item} ${request.id.session} ${request.id.sequence}`)
+            note(`sent ${item} ${request.id.client} ${request.id.sequence}`)
         }
         const isLast = --callsLeft === 0
         if (isLast && prng.chance(0.35)) die("before")
@@ -66,13 +66,13 @@ if (process.argv[1] === import.meta.filename) {
   /** What is certain of earlier lives: asks for the commits that were sent and never heard of. */
   const resolve = Effect.gen(function* () {
     const done = new Set<number>()
-    const open = new Map<number, { readonly session: string; readonly sequence: number }>()
+    const open = new Map<number, { readonly client: string; readonly sequence: number }>()
     for (const line of past) {
-      const [word, item, session, sequence] = line.split(" ")
-      if (word === "sent") open.set(Number(item), { session: session!, sequence: Number(sequence) })
+      const [word, item, client, sequence] = line.split(" ")
+      if (word === "sent") open.set(Number(item), { client: client!, sequence: Number(sequence) })
       else if (word === "heard") done.add(Number(item))
       else if (word === "asked") {
-        if (session === "Committed") done.add(Number(item))
+        if (client === "Committed") done.add(Number(item))
         else open.delete(Number(item))
       }
     }

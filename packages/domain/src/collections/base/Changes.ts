@@ -183,7 +183,7 @@ const readChange = <K, V>(
 const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...record }: CommitRecord): boolean =>
   record.version === version &&
   index < changes.length &&
-  (origin === undefined || (origin.session === id.session && origin.sequence === id.sequence))
+  (origin === undefined || (origin.client === id.client && origin.sequence === id.sequence))
 
 /**
  * Streams what `changesOf` makes of each commit within `ranges`: at most one element for each changed key. It numbers them
@@ -212,7 +212,7 @@ export const commits = <C>(
     if (expiring !== undefined)
       engine.evictor.scheduleEviction(expiring, clock.currentTimeMillisUnsafe(), clock, "foreignWrite")
     const after = (record: CommitRecord, handledIndex: number) =>
-      changesOf(record, handledIndex, record.id.session === engine.clientId)
+      changesOf(record, handledIndex, record.id.client === engine.clientId)
     const convert = (change: StoreChange): Effect.Effect<ReadonlyArray<C | Gap>, StoreError, any> => {
       const saved = position
       if (change._tag === "Gap" || change.version > from) position = undefined

@@ -393,7 +393,7 @@ const withFailure = (tx: TxView, value: Value, failure: string): Value => {
 
 /**
  * In a bounded queue a dead letter occupies capacity until it is deleted. It has no expiry time any more. Otherwise it
- * would expire as soon as it is revived.
+ * would expire as soon as it is retried.
  */
 const requeueOrMakeDead = (
   tx: TxView,

@@ -1,5 +1,5 @@
 /**
- * Takes queue items that must be acknowledged, for `DQueue.process` and `takeAcknowledged`.
+ * Takes queue items that must be acknowledged, for `DQueue.process` and `takeLeased`.
  *
  * A taken item moves to an "in flight" cell. The session of this process stores a cleanup action, which requeues
  * the item if the process dies before it acknowledges the item.

@@ -345,7 +345,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     }))
   }
 
-  get takeAcknowledged() {
+  get takeLeased() {
     return Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(restore(this.#handlers.take), (held) =>
         Effect.as(
@@ -409,8 +409,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return [...new Map(found.map((item) => [item.key, item])).values()]
   }
 
-  readonly reviveDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) => {
-    return this.base.operation("reviveDeadLetters", (tx) => {
+  readonly retryDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) => {
+    return this.base.operation("retryDeadLetters", (tx) => {
       const items = this.#selectDeadLetters(tx, which)
       for (const { key, value } of items) {
         tx.delete(key)
@@ -421,8 +421,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     })
   }
 
-  readonly clearDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) => {
-    return this.base.operation("clearDeadLetters", (tx) => {
+  readonly removeDeadLetters = (which: number | ReadonlyArray<Stamp> = defaultPageItems) => {
+    return this.base.operation("removeDeadLetters", (tx) => {
       const items = this.#selectDeadLetters(tx, which)
       for (const { key } of items) this.cells.removeTaken(tx, key)
       return items.length

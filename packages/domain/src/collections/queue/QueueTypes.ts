@@ -89,7 +89,7 @@ export interface Undelivered<out A> {
 }
 
 /**
- * A queue in a store. Each method is a transaction, or joins the one that it runs in. `process` and `takeAcknowledged`
+ * A queue in a store. Each method is a transaction, or joins the one that it runs in. `process` and `takeLeased`
  * can't run inside a transaction.
  *
  * If you interrupt a take, a poll or a stream, no item is lost. An item whose commit was in flight goes back to its
@@ -250,7 +250,7 @@ export interface DQueue<in out A, out R = Store> {
    * - Conflicts: as `take`.
    * - Cost: 2 transactions, and a session for the process.
    */
-  readonly takeAcknowledged: Effect.Effect<Delivery<A>, StoreError, R | Scope.Scope>
+  readonly takeLeased: Effect.Effect<Delivery<A>, StoreError, R | Scope.Scope>
   /**
    * Returns up to `limit` (256) items that are not due yet, earliest first. They were offered with a delay, or wait for
    * their next delivery.
@@ -272,19 +272,19 @@ export interface DQueue<in out A, out R = Store> {
   }) => Effect.Effect<ReadonlyArray<Undelivered<A>>, StoreError, R>
   /**
    * Requeues dead letters at their old positions and resets their deliveries. Takes a number (256 by default) or a list
-   * of stamps. Returns how many it revived.
+   * of stamps. Returns how many it retried.
    *
    * - Conflicts: writers of these dead letters.
    * - Cost: 1 range, or 1 per stamp. 2 writes per item.
    */
-  readonly reviveDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  readonly retryDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
   /**
    * Deletes dead letters. Takes a number (256 by default) or a list of stamps. Returns how many it deleted.
    *
    * - Conflicts: writers of these dead letters.
    * - Cost: 1 range, or 1 per stamp. 1 write per item, and additions to the counters.
    */
-  readonly clearDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  readonly removeDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
   /**
    * Streams items that become available (`Added`) and that are taken (`Deleted`), in commit order. The key is the
    * stamp. An item with a delay, or after a failed delivery, does not come back into this stream.

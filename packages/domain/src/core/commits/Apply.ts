@@ -107,7 +107,7 @@ export const needs = (batch: ReadonlyArray<CommitRequest>): Needs => {
   const ranges: Array<{ readonly start: Key; readonly end: Key }> = []
   const clients = new Set<string>()
   for (const request of batch) {
-    if (request.id !== undefined) clients.add(request.id.session)
+    if (request.id !== undefined) clients.add(request.id.client)
     for (const read of request.reads) keys.add(read.key)
     for (const { end, start } of request.ranges) ranges.push({ start, end })
     for (const write of request.writes) {
@@ -192,7 +192,7 @@ class BatchState {
     return false
   }
 
-  clientOf({ session: name }: CommitId): Client {
+  clientOf({ client: name }: CommitId): Client {
     let { client } = this
     if (client?.name === name) return client
     client = this.clients.get(name)
@@ -209,7 +209,7 @@ class BatchState {
     const { id, resolvedBelow } = request
     if (id === undefined) return
     this.outcomes.push({ id, resolvedBelow, committed, tookNumber, version })
-    const sequenceWatermark = Math.max(resolvedBelow, id.sequence - this.view.limits.outcomesPerSession + 1)
+    const sequenceWatermark = Math.max(resolvedBelow, id.sequence - this.view.limits.outcomesPerClient + 1)
     this.clientOf(id).recordOutcome(id.sequence, sequenceWatermark, { committed, version })
   }
 }

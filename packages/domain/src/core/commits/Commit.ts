@@ -54,8 +54,8 @@ export type RecentKeys = ReadonlyArray<ReadonlyArray<Key>>
 /** Identifies one commit. `sequence` rises for each client. A request that is sent again keeps its id. */
 export interface CommitId {
   /** Identifies one engine in one run of a process: 22 random latin1 characters. */
-  /** The client id: a random name of the opened store. It has nothing to do with the leases of `Sessions`. */
-  readonly session: string
+  /** The client id: a random name of the opened store. */
+  readonly client: string
   readonly sequence: number
 }
 

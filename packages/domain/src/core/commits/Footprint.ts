@@ -80,17 +80,17 @@ export class Footprint {
   }
 
   /** Encodes the read set and its client for a cell. */
-  toValue(session: string): Value {
+  toValue(client: string): Value {
     const isAll = this.coversAll || this.keys.size + this.ranges.length > maxStoredKeys
     const stored = isAll
-      ? { session }
-      : { session, keys: [...this.keys], ranges: this.ranges.map(({ end, start }) => [start, end]) }
+      ? { client }
+      : { client, keys: [...this.keys], ranges: this.ranges.map(({ end, start }) => [start, end]) }
     return new Value(encodeString(JSON.stringify(stored), 0, codecBytes.json))
   }
 }
 
 /** Decodes a cell. An unreadable one covers nothing. That is safe, because read sets only affect fairness. */
-export const fromValue = (value: Value): { readonly session: string; readonly footprint: Footprint } | undefined => {
+export const fromValue = (value: Value): { readonly client: string; readonly footprint: Footprint } | undefined => {
   try {
     const stored: unknown = JSON.parse(decodeString(value.bytes, codecBytes.json))
     if (!isStored(stored)) return undefined
@@ -98,17 +98,17 @@ export const fromValue = (value: Value): { readonly session: string; readonly fo
     if (stored.keys === undefined) footprint.coverAll()
     for (const key of stored.keys ?? []) footprint.addKey(key)
     for (const [start, end] of stored.ranges ?? []) footprint.addRange(start, end)
-    return { session: stored.session, footprint }
+    return { client: stored.client, footprint }
   } catch {
     return undefined
   }
 }
 
 interface Stored {
-  readonly session: string
+  readonly client: string
   readonly keys?: ReadonlyArray<Key>
   readonly ranges?: ReadonlyArray<readonly [Key, Key]>
 }
 
 const isStored = (u: unknown): u is Stored =>
-  typeof u === "object" && u !== null && "session" in u && typeof u.session === "string"
+  typeof u === "object" && u !== null && "client" in u && typeof u.client === "string"

@@ -22,9 +22,9 @@ export interface Limits {
   /** Keys that one `DeleteRange` may remove. */
   readonly deleteRangeKeys: number
   /** Recorded outcomes per client, counted back from its highest sequence. */
-  readonly outcomesPerSession: number
+  readonly outcomesPerClient: number
   /** Client ids with recorded outcomes. */
-  readonly sessions: number
+  readonly clients: number
   /** Commits kept for `changes`, for checks of ranges, and for reads at older versions. */
   readonly recentCommits: number
 }
@@ -37,8 +37,8 @@ export const defaults: Limits = {
   requestWrites: 100_000,
   batchRequests: 4096,
   deleteRangeKeys: 20_000,
-  outcomesPerSession: 4096,
-  sessions: 10_000,
+  outcomesPerClient: 4096,
+  clients: 10_000,
   recentCommits: 16_384
 }
 
@@ -125,7 +125,7 @@ export const check = (limits: Limits, request: CommitRequest, index: number): Re
       return invalid("A request that writes or seals needs an id, so that it takes effect at most once")
   } else if (!isValidId(id)) {
     return invalid(
-      `("${id.session.slice(0, maxClientIdBytes)}", ${id.sequence}) is not a valid id. It needs a client id ` +
+      `("${id.client.slice(0, maxClientIdBytes)}", ${id.sequence}) is not a valid id. It needs a client id ` +
         `(1 to ${maxClientIdBytes} bytes) and a sequence of at least 0`
     )
   } else if (id.sequence < request.resolvedBelow) {
@@ -136,8 +136,8 @@ export const check = (limits: Limits, request: CommitRequest, index: number): Re
   return undefined
 }
 
-const isValidId = ({ sequence, session }: CommitId): boolean =>
-  Number.isSafeInteger(sequence) && sequence >= 0 && session.length > 0 && session.length <= maxClientIdBytes
+const isValidId = ({ sequence, client }: CommitId): boolean =>
+  Number.isSafeInteger(sequence) && sequence >= 0 && client.length > 0 && client.length <= maxClientIdBytes
 
 const isEarlier = (after: number, index: number): boolean => Number.isInteger(after) && after >= 0 && after < index
 

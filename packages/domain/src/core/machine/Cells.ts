@@ -18,10 +18,10 @@ import type { Value } from "../values/Value.ts"
 import type { Version } from "../commits/Version.ts"
 
 /** Default number of older states kept for open snapshots. */
-export const historyStatesDefault = 200_000
+export const defaultHistoryStates = 200_000
 
 /** Default size of the values kept for open snapshots: 256 MiB. */
-export const historyBytesDefault = 256 * 1024 * 1024
+export const defaultHistoryBytes = 256 * 1024 * 1024
 
 /** Slots of absent keys kept in addition to a quarter of the present ones. */
 const minSlotsToRemove = 1024

@@ -78,7 +78,7 @@ export const commit = (
   const isOfThisEpoch = base <= machine.version && isSameEpoch(base, machine.version)
   let isKnown = false
   if (id !== undefined) {
-    const client = machine.outcomes.client(id.session)
+    const client = machine.outcomes.client(id.client)
     if (client !== undefined) {
       const mark = client.mark(id.sequence)
       if (mark > 0) return { _tag: "Committed", version: mark - 1 }
@@ -109,7 +109,7 @@ const isSameEpoch = (a: Version.Version, b: Version.Version): boolean =>
   (a <= Version.maxNumber && b <= Version.maxNumber) || Version.epochOf(a) === Version.epochOf(b)
 
 const reject = (machine: Machine, { id, resolvedBelow }: CommitRequest, reply: Conflict | Refused): Reply => {
-  if (id !== undefined) machine.outcomes.record(id.session, id.sequence, resolvedBelow, false, machine.version, false)
+  if (id !== undefined) machine.outcomes.record(id.client, id.sequence, resolvedBelow, false, machine.version, false)
   return reply
 }
 
@@ -233,12 +233,12 @@ const writeOne = (machine: Machine, request: CommitRequest, write: Write): Reply
 }
 
 const committed = (machine: Machine, { id, resolvedBelow }: CommitRequest, version: Version.Version): Reply => {
-  machine.outcomes.record(id!.session, id!.sequence, resolvedBelow, true, version, true)
+  machine.outcomes.record(id!.client, id!.sequence, resolvedBelow, true, version, true)
   return { _tag: "Committed", version }
 }
 
 const committedWithoutChange = (machine: Machine, { id, resolvedBelow }: CommitRequest): Reply => {
-  if (id !== undefined) machine.outcomes.record(id.session, id.sequence, resolvedBelow, true, machine.version, false)
+  if (id !== undefined) machine.outcomes.record(id.client, id.sequence, resolvedBelow, true, machine.version, false)
   return { _tag: "Committed", version: machine.version }
 }
 

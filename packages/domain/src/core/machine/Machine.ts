@@ -20,11 +20,11 @@ import type {
 } from "../commits/Commit.ts"
 import type { Key } from "../keys/Key.ts"
 import * as Apply from "../commits/Apply.ts"
-import { Cells, historyBytesDefault, historyStatesDefault } from "./Cells.ts"
+import { Cells, defaultHistoryBytes, defaultHistoryStates } from "./Cells.ts"
 import { cellAt } from "./History.ts"
 import * as Limits from "../commits/Limits.ts"
 import { Outcomes, type ClientState } from "./Outcomes.ts"
-import { RecentCommits, recentBytesDefault } from "./RecentCommits.ts"
+import { RecentCommits, defaultRecentBytes } from "./RecentCommits.ts"
 import * as FastPath from "./FastPath.ts"
 import * as Version from "../commits/Version.ts"
 
@@ -74,9 +74,9 @@ export class Machine implements Apply.View {
   constructor(options: Options = {}) {
     this.limits = Limits.make(options.limits)
     this.version = options.version ?? Version.none
-    this.cells = new Cells(options.historyStates ?? historyStatesDefault, options.historyBytes ?? historyBytesDefault)
+    this.cells = new Cells(options.historyStates ?? defaultHistoryStates, options.historyBytes ?? defaultHistoryBytes)
     this.outcomes = new Outcomes(this.limits)
-    this.recentBytes = options.recentBytes ?? recentBytesDefault
+    this.recentBytes = options.recentBytes ?? defaultRecentBytes
     this.recent = this.makeRecent()
   }
 
@@ -153,7 +153,7 @@ export class Machine implements Apply.View {
       this.recent.push(id, atMillis, changes)
     }
     for (const { committed, id, resolvedBelow, tookNumber, version } of delta.outcomes) {
-      this.outcomes.record(id.session, id.sequence, resolvedBelow, committed, version, tookNumber)
+      this.outcomes.record(id.client, id.sequence, resolvedBelow, committed, version, tookNumber)
     }
     this.endBatch()
   }

@@ -139,10 +139,10 @@ export class Outcomes {
   versionWatermark: Version
 
   /** `since`: the version from which on outcomes will be recorded, if there were commits before. */
-  constructor(limits: { readonly outcomesPerSession: number; readonly sessions: number }, since: Version = 0) {
+  constructor(limits: { readonly outcomesPerClient: number; readonly clients: number }, since: Version = 0) {
     this.versionWatermark = since
-    this.window = limits.outcomesPerSession
-    this.maxClients = limits.sessions
+    this.window = limits.outcomesPerClient
+    this.maxClients = limits.clients
   }
 
   get size(): number {

@@ -18,7 +18,7 @@ import type { Version } from "../commits/Version.ts"
 const minSize = 256
 
 /** Default limit of the bytes of keys and values in the kept commits: 64 MiB. */
-export const recentBytesDefault = 64 * 1024 * 1024
+export const defaultRecentBytes = 64 * 1024 * 1024
 
 /** The changes of a commit: for each key in order, the key, the value and version before, and the value after. */
 export type Changes = ReadonlyArray<Key | Version | Value | undefined>
@@ -61,7 +61,7 @@ export class RecentCommits {
   private maxDeletions: number
 
   /** `slack`: commits that may arrive between two trims. */
-  constructor(version: Version, kept: number, slack: number, maxBytes: number = recentBytesDefault) {
+  constructor(version: Version, kept: number, slack: number, maxBytes: number = defaultRecentBytes) {
     this.version = version
     this.lowWatermark = version
     this.maxCommits = kept
@@ -261,7 +261,7 @@ export class RecentCommits {
   /** Returns the commit at a version that is still kept. */
   record(version: Version): CommitRecord {
     const i = this.indexOf(version)
-    const id = { session: this.clients[i]!, sequence: this.sequences[i]! }
+    const id = { client: this.clients[i]!, sequence: this.sequences[i]! }
     return { _tag: "Commit", version, id, atMillis: this.atMillis[i]!, changes: this.changes(version) }
   }
 
@@ -299,7 +299,7 @@ export class RecentCommits {
     const i = this.next
     this.next = i + 1 === this.size ? 0 : i + 1
     this.version++
-    this.clients[i] = id.session
+    this.clients[i] = id.client
     this.sequences[i] = id.sequence
     this.atMillis[i] = atMillis
     this.sizes[i] = bytes

@@ -73,7 +73,7 @@ export interface AddOptions extends JobOptions {
   readonly keepResult?: Duration.Input | undefined
 }
 
-/** A job for `addAll`. */
+/** A job for `addMany`. */
 export interface NewJob<out A> extends AddOptions {
   readonly value: A
 }

@@ -76,7 +76,7 @@ const event = {
   atMillis: Schema.Number,
   version: Schema.Int,
   index: Schema.Int,
-  origin: Schema.Struct({ session: Schema.String, sequence: Schema.Int })
+  origin: Schema.Struct({ client: Schema.String, sequence: Schema.Int })
 }
 
 export const JobEvent = Schema.Union([

@@ -208,7 +208,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Conflicts: as `add`, for each job.
    * - Cost: as `add` for each job, in one commit.
    */
-  readonly addAll: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
+  readonly addMany: (jobs: Iterable<NewJob<A>>) => Effect.Effect<ReadonlyArray<Added>, StoreError, R>
   /**
    * Waits until the job with this id is done, and returns its result, or `undefined` if the queue has no Schema for
    * results. If a newer job has replaced or followed it, the result is that of the newer one. Fails with `NoJobResult`

@@ -269,7 +269,7 @@ export class GroupCommit {
       pending.batchIndex = batch.length
       batch.push(pending)
       requests.push({
-        id: writes.length > 0 ? { session: engine.clientId, sequence: pending.sequence } : undefined,
+        id: writes.length > 0 ? { client: engine.clientId, sequence: pending.sequence } : undefined,
         resolvedBelow,
         base: base >= 0 ? base : Math.max(engine.lastVersion, 0),
         atMillis: atMillis < 0 ? nowMillis : atMillis,
@@ -287,7 +287,7 @@ export class GroupCommit {
   /** The store may forget outcomes below this sequence. It must keep those that became unknown recently. */
   private resolvedBelow(next: number): number {
     let lowest = next
-    const window = Math.floor(this.engine.limits.outcomesPerSession / 2)
+    const window = Math.floor(this.engine.limits.outcomesPerClient / 2)
     for (const sequence of this.unknownSequences) {
       if (sequence < next - window) this.unknownSequences.delete(sequence)
       else if (sequence < lowest) lowest = sequence
@@ -334,7 +334,7 @@ export class GroupCommit {
         const reply = replies[i]!
         if (reply._tag !== "TooOld" || pending.sequence < 0) return Effect.succeed(reply)
         return Effect.map(
-          Effect.exit(backend.outcome({ session: clientId, sequence: pending.sequence })),
+          Effect.exit(backend.outcome({ client: clientId, sequence: pending.sequence })),
           (exit): Reply | StoreError => {
             if (Exit.isSuccess(exit) && exit.value._tag === "Committed") return exit.value
             if (Exit.isSuccess(exit) && exit.value._tag === "Rejected") return reply

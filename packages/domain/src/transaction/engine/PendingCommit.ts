@@ -234,7 +234,7 @@ const rangeCheckOf = (
  * small enough by themselves.
  */
 export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Limits, max = Infinity): number => {
-  const maxCommits = Math.min(queue.length, max, limits.batchRequests, Math.ceil(limits.outcomesPerSession / 4))
+  const maxCommits = Math.min(queue.length, max, limits.batchRequests, Math.ceil(limits.outcomesPerClient / 4))
   let bytes = 0
   for (let count = 0; count < maxCommits; count++) {
     bytes += queue[count]!.bytes
@@ -276,15 +276,11 @@ export const unconfirmedReads = (cause: { readonly cause?: unknown }): StoreErro
   unavailable("The store did not confirm that the data read is still current. Nothing was written. Try again.", cause)
 
 /** Returns the error for a commit whose outcome did not arrive in time. */
-export const unknownCommit = (
-  session: string,
-  sequence: number,
-  cause: { readonly cause?: unknown } = {}
-): StoreError =>
+export const unknownCommit = (client: string, sequence: number, cause: { readonly cause?: unknown } = {}): StoreError =>
   commitUnknown(
     "The commit was sent, but its outcome did not arrive in time. It took effect completely, or not at all, or still will. " +
-      `Before you retry it, ask Store.outcome with the session "${session}" and the sequence ${sequence}.`,
-    { session, sequence, ...cause }
+      `Before you retry it, ask Store.outcome with the client "${client}" and the sequence ${sequence}.`,
+    { client, sequence, ...cause }
   )
 
 /** Returns the error for a commit that finds `max` others in the queue. */

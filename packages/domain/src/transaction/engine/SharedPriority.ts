@@ -25,7 +25,7 @@ import type { StoreClient } from "./StoreClient.ts"
 interface SeenCell {
   readonly key: Key
   readonly cell: Cell
-  readonly session: string
+  readonly client: string
   readonly footprint: Footprint
   /** When this engine first saw this version of the cell, by its monotonic clock. */
   readonly sinceNanos: bigint
@@ -127,7 +127,7 @@ export class SharedPriority {
   }
 
   private publishFootprints(): void {
-    const foreign = [...this.seen.values()].filter(({ session }) => session !== this.engine.clientId)
+    const foreign = [...this.seen.values()].filter(({ client }) => client !== this.engine.clientId)
     this.localPriority.setForeignFootprints(foreign.map(({ footprint }) => footprint))
   }
 

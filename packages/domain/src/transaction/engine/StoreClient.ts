@@ -61,7 +61,7 @@ export class StoreClient {
   /** The clock with which the store was opened. */
   readonly clock: Clock.Clock
   /** Identifies this engine in commit ids. */
-  /** The `session` of the ids of its commits. */
+  /** The `client` of the ids of its commits. */
   readonly clientId: string
   /** Sequence of the newest commit id. */
   sequence = 0

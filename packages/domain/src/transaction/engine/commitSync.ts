@@ -19,7 +19,7 @@ const sendCommit = (engine: StoreClient, journal: Journal, version: Version): Re
   // If there was no commit since the snapshot, all reads are valid and need no check.
   const isCurrent = version === sync.version
   const reply = sync.commitOne({
-    id: { session: engine.clientId, sequence },
+    id: { client: engine.clientId, sequence },
     resolvedBelow: sequence,
     base: version < 0 ? sync.version : version,
     atMillis: engine.clock.currentTimeMillisUnsafe(),

@@ -29,21 +29,21 @@ const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule
 
 /** The ids of an engine's external commits. They arrive in any order, so they can't share a client id with its batches. */
 class ExternalIds {
-  private readonly session: string
+  private readonly client: string
   private readonly window: number
   private sequence = 0
   /** Sequences whose outcome the store must remember, rising. */
   private readonly open = new Set<number>()
 
   constructor(engine: Engine) {
-    this.session = `${engine.clientId}.x`
-    this.window = engine.limits.outcomesPerSession
+    this.client = `${engine.clientId}.x`
+    this.window = engine.limits.outcomesPerClient
   }
 
   next(): { readonly id: CommitId; readonly resolvedBelow: number } {
     const sequence = ++this.sequence
     this.open.add(sequence).delete(sequence - this.window)
-    return { id: { session: this.session, sequence }, resolvedBelow: this.open.values().next().value! }
+    return { id: { client: this.client, sequence }, resolvedBelow: this.open.values().next().value! }
   }
 
   resolve({ sequence }: CommitId): void {
@@ -123,7 +123,7 @@ export class ExternalCommit {
       }
       const outcome = yield* this.outcomeOf(id)
       if (outcome._tag === "Forgotten") {
-        this.failure = unknownCommit(id.session, id.sequence, { cause: Cause.squash(exit.cause) })
+        this.failure = unknownCommit(id.client, id.sequence, { cause: Cause.squash(exit.cause) })
         this.decide(Exit.fail(this.failure))
         return yield* this.failure
       }

@@ -23,7 +23,7 @@ const run = (
     const writes = next
     next = []
     if (writes.length === 0) return Effect.void
-    const id = { session: "another process", sequence: ++sequence }
+    const id = { client: "another process", sequence: ++sequence }
     return backend.commit([{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes }])
   })
   const slow = later(backend)

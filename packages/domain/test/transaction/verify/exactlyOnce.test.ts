@@ -27,7 +27,7 @@ const commit = (item: number): Effect.Effect<Heard, never, Store> =>
     for (const reason of exit.cause.reasons) {
       if (!Cause.isFailReason(reason) || !(reason.error instanceof StoreError)) throw Cause.squash(exit.cause)
       const why = reason.error.reason
-      if (why._tag === "CommitUnknown") return { session: why.session, sequence: why.sequence }
+      if (why._tag === "CommitUnknown") return { client: why.client, sequence: why.sequence }
     }
     return "failed"
   })

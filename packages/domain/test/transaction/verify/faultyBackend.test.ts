@@ -15,7 +15,7 @@ import * as FaultyBackend from "../../../testing/FaultyBackend.ts"
 import * as Sim from "../../../testing/Sim.ts"
 
 const request = (sequence: number, writes: ReadonlyArray<Write>): CommitRequest => ({
-  id: { session: "client", sequence },
+  id: { client: "client", sequence },
   resolvedBelow: sequence,
   base: 0,
   atMillis: 0,
@@ -82,7 +82,7 @@ describe("single faults at chosen commits", () => {
       const once = Effect.flatMap(Backend, (b) => b.commit([request(7, [{ _tag: "Add", key: "n", delta: 1 }])]))
       return Sim.make().run(Effect.flip(once).pipe(Effect.provide(faulty.layer(MemoryBackend.layer()))))
     }
-    expect((await failure("dropReply")).reason).toMatchObject({ _tag: "CommitUnknown", session: "client", sequence: 7 })
+    expect((await failure("dropReply")).reason).toMatchObject({ _tag: "CommitUnknown", client: "client", sequence: 7 })
     expect((await failure("refuse")).reason._tag).toBe("Unavailable")
   })
 
@@ -118,7 +118,7 @@ describe("random faults", () => {
   it("end with heal and start again with resume", async () => {
     const faulty = FaultyBackend.make({ seed: 3, rates: { refuse: 1 } })
     const outcome = (sequence: number) =>
-      Effect.flatMap(Backend, (b) => b.outcome({ session: "client", sequence })).pipe(
+      Effect.flatMap(Backend, (b) => b.outcome({ client: "client", sequence })).pipe(
         Effect.map(() => "answered"),
         Effect.catchReason("StoreError", "Unavailable", () => Effect.succeed("refused"))
       )

@@ -86,7 +86,7 @@ const add = Command.make(
     const write = Effect.gen(function* () {
       const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
       const jobs = yield* Effect.forEach(values, (text) => fromText("value", schema, text))
-      return yield* handle.addAll(jobs.map((value: unknown) => ({ ...options, value })))
+      return yield* handle.addMany(jobs.map((value: unknown) => ({ ...options, value })))
     })
     for (const { id, outcome } of yield* onStore(given, write)) {
       yield* printValue(json, id)

@@ -68,8 +68,8 @@ export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
     add: rpc("write", job, JobSchemas.Added, (p, server) =>
       Effect.andThen(requireChildren(server, [p]), addedBy(p.trace, h.submit(p.value, p)))
     ),
-    addAll: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
-      Effect.andThen(requireChildren(server, p.jobs), addedBy(p.jobs[0]?.trace, h.addAll(p.jobs)))
+    addMany: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
+      Effect.andThen(requireChildren(server, p.jobs), addedBy(p.jobs[0]?.trace, h.addMany(p.jobs)))
     ),
     repeat: rpc("write", { id: Schema.String, times: Times, value, ...jobOptions, ...bounds }, Schema.Void, (p) =>
       h.repeat(p.id, fromTimes(p.times), p.value, p)
@@ -118,15 +118,15 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
 
 export const addingHandle = <A, B>(
   send: Caller<ReturnType<typeof addingTable<A, B>>>["send"]
-): Pick<DJobs<A, B, Remote>, "add" | "addAll" | "repeat" | "schedules" | "submit"> => {
+): Pick<DJobs<A, B, Remote>, "add" | "addMany" | "repeat" | "schedules" | "submit"> => {
   const submit = (value: A, options?: AddOptions) => Effect.flatMap(addPayload(value, options), (p) => send("add", p))
   return {
     submit,
     add: (value, options?: AddOptions) => Effect.map(submit(value, options), ({ id }) => id),
-    addAll: (given) =>
+    addMany: (given) =>
       Effect.flatMap(
         Effect.forEach(Array.from(given), (job) => addPayload(job.value, job)),
-        (jobs) => send("addAll", { jobs })
+        (jobs) => send("addMany", { jobs })
       ),
     repeat: (id, times, value, options = {}) =>
       Effect.gen(function* () {

@@ -11,7 +11,7 @@ import { afterAllKeys } from "../Block.ts"
 import { Database } from "../Database.ts"
 import { decodeBatch } from "../../shared/logCodec.ts"
 import { isInUse } from "../Presence.ts"
-import { flushCellsDefault, UnflushedCells } from "../UnflushedCells.ts"
+import { defaultFlushCells, UnflushedCells } from "../UnflushedCells.ts"
 
 /** The result of an integrity check. */
 export interface Integrity {
@@ -56,7 +56,7 @@ export const integrity = (database: Database): Integrity => {
       cells += block?.entries().length ?? 0
       start = block?.end ?? tryOrAddCorruption(() => database.startAfter(at))
     }
-    const unflushed = new UnflushedCells(flushCellsDefault)
+    const unflushed = new UnflushedCells(defaultFlushCells)
     const flushedTo = database.flushedTo()
     for (let seq = 0; corruptions.length < maxCorruptions;) {
       const at = tryOrAddCorruption(() => database.firstRow("SELECT min(seq) FROM batches WHERE seq > ?", seq)?.[0])

@@ -88,14 +88,14 @@ const hasConsecutiveIds = (batch: ReadonlyArray<CommitRequest>, limits: Limits.L
   if (first === undefined) return false
   const watermark = watermarkOf(batch, limits)
   if (!Number.isSafeInteger(watermark) || watermark > first.sequence) return false
-  return batch.every(({ id }, i) => id?.session === first.session && id.sequence === first.sequence + i)
+  return batch.every(({ id }, i) => id?.client === first.client && id.sequence === first.sequence + i)
 }
 
 /** After the batch, the store may forget the outcomes of its client below this sequence. */
 const watermarkOf = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits): number =>
   batch.reduce(
     (max, { resolvedBelow }) => Math.max(max, resolvedBelow),
-    batch[0]!.id!.sequence + batch.length - limits.outcomesPerSession
+    batch[0]!.id!.sequence + batch.length - limits.outcomesPerClient
   )
 
 interface Counter {
@@ -160,7 +160,7 @@ class ChangeList {
     for (const [start, end] of emptyRanges) assumedKeys.push(bytesOf(start), bytesOf(end))
     const minBase = batch.reduce((min, { base }) => Math.min(min, base), Infinity)
     return [
-      bytesOf(batch[0]!.id!.session),
+      bytesOf(batch[0]!.id!.client),
       arrayText(batch.map(({ id }) => id!.sequence)),
       arrayText(batch.map(({ atMillis }) => atMillis)),
       String(watermarkOf(batch, limits)),

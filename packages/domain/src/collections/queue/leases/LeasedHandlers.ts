@@ -132,7 +132,7 @@ const sourceOf = <H extends LeasedItem>({
  */
 const dieInsideTransaction = Effect.die(
   new Error(
-    "`process`, `worker` and `takeAcknowledged` can't run inside a transaction, because they are transactions of their own. Use `take` of a queue there. If the transaction fails, the item stays in the queue"
+    "`process`, `worker` and `takeLeased` can't run inside a transaction, because they are transactions of their own. Use `take` of a queue there. If the transaction fails, the item stays in the queue"
   )
 )
 

@@ -45,7 +45,7 @@ export const mover =
         }
       }
       const reads = keys.map((name, i) => ({ key: Cells.key(name), version: cells[i]!.version }))
-      const id = { session: "foreign", sequence: ++sequence }
+      const id = { client: "foreign", sequence: ++sequence }
       const request: CommitRequest = {
         id,
         resolvedBelow: sequence,
