@@ -36,7 +36,7 @@ const startServer = async (store: string): Promise<Server> => {
   const module = join(root, "apps", "billing", "src", "data.ts")
   const server = spawn(
     process.execPath,
-    [weft, "serve", "--port", "0", "--http-port", "0", "--module", module, "--json"],
+    [weft, "serve", "--port", "0", "--http-port", "0", "--module", module, "--raw-store", "--json"],
     {
       stdio: ["ignore", "pipe", "ignore"],
       env: { ...process.env, WEFT_STORE: store }

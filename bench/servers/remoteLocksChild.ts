@@ -14,7 +14,7 @@ export const locks = { desk: Lock.make("desk") }
 const api = {
   /** Returns the port. */
   listen: (): Promise<number> =>
-    Layer.build(Layer.provide(StoreServer.layerWith(locks, { port: 0 }), MemoryBackend.layer())).pipe(
+    Layer.build(Layer.provide(StoreServer.layerWith(locks, { port: 0, rawStore: true }), MemoryBackend.layer())).pipe(
       Effect.map((context) => {
         const { address } = Context.get(context, SocketServer)
         return "port" in address ? address.port : 0

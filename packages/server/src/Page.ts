@@ -29,6 +29,7 @@ import { headers, type LoginOptions, makeLogin } from "./admin/login.ts"
 import { OwnHandles } from "./admin/maps.ts"
 import { pageFiles } from "./admin/pageFiles.ts"
 import type { Identity } from "./auth/Authenticator.ts"
+import { OfferedNames, reachesRawStore } from "./auth/rawStore.ts"
 import { duplicateProblem, refuseFor } from "./auth/safety.ts"
 import type * as Tokens from "./auth/Tokens.ts"
 import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
@@ -119,7 +120,8 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
         Stream.filter((update) => update.token !== undefined || update.users !== undefined)
       )
       const { authenticator } = yield* openCredentials({ token, users, updates })
-      const { guard, login } = makeLogin(authenticator, options)
+      const rawStore = (yield* OfferedNames) === undefined
+      const { guard, login } = makeLogin(authenticator, options, (who) => reachesRawStore({ token, rawStore }, who))
       const servers = yield* serversOf(options)
       const folder = (options.path ?? "").replace(/\/+$/, "")
       const here = folder === "" ? router : router.prefixed(folder)

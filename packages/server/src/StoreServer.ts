@@ -21,6 +21,7 @@ import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Identity } from "./auth/Authenticator.ts"
+import { layerRawStoreGuard, RawStoreGuard } from "./auth/rawStore.ts"
 import { checkSafety } from "./auth/safety.ts"
 import { listen, type ListenOptions } from "./serve/listen.ts"
 import { withLimits } from "./serve/withLimits.ts"
@@ -81,15 +82,25 @@ export const layer = (options: Options = {}): Layer.Layer<SocketServer.SocketSer
     Layer.provide(layerRawHandlers),
     Layer.provide(RpcServer.layerProtocolSocketServer),
     Layer.provide(layerSerialization),
-    Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept(options)))
+    Layer.provideMerge(Layer.effect(SocketServer.SocketServer, accept({ ...options, rawStore: true })))
   )
 
-/** Options of a server that also offers collections. */
-export interface OptionsWithCollections extends Options, WebSocketOptions {}
+/** Options of a server that offers collections. */
+export interface OptionsWithCollections extends Options, WebSocketOptions {
+  /**
+   * Also offers the whole store to every client, as `layer` does. Without tokens, whoever connects can then read and
+   * change all collections, also from a web page. Users still need their rights. Default: only an administrator's token
+   * or certificate reaches more than the record.
+   */
+  readonly rawStore?: boolean | undefined
+}
 
 /**
- * As `layer`, and also offers a record of collections, locks, tuple spaces and functions to `Client` and `BrowserClient`.
- * The one port takes TCP and WebSockets, with the same tokens, certificates and limits. `Store` is that of `Backend`.
+ * Offers a record of collections, locks, tuple spaces and functions to `Client` and `BrowserClient`. The one port takes
+ * TCP and WebSockets, with the same tokens, certificates and limits. `Store` is that of `Backend`.
+ *
+ * The server offers nothing else: `RemoteStore` and the commands of `weft` fail with `Denied`, unless they have an
+ * administrator's token, or you set `rawStore`.
  *
  * - Errors: as `layer`.
  * - Cost: as `layer`. The operations of these clients run in this process.
@@ -110,10 +121,13 @@ export const layerWith = <const C extends Readonly<Record<string, unknown>>>(
       const storeOf = yield* transactionStoresOf(options)
       const typed = collectionHandlers.layerHandlers<C>(collections, options)
       const handlers = yield* Layer.build(
-        Layer.provide(Layer.merge(layerRawHandlers, typed), Layer.effect(Store, storeOf(undefined)))
+        Layer.provide(
+          Layer.mergeAll(layerRawHandlers, layerRawStoreGuard, typed),
+          Layer.effect(Store, storeOf(undefined))
+        )
       )
       const server = yield* accept(options, options)
-      const serving = serveGroup(raw.merge(group), server, {
+      const serving = serveGroup(raw.middleware(RawStoreGuard).merge(group), server, {
         disableTracing: options.traces !== true,
         around: (connection) => Effect.provideServiceEffect(connection, Store, Effect.flatMap(User, storeOf))
       })
@@ -138,7 +152,7 @@ const transactionStoresOf = Effect.fnUntraced(function* ({ audit }: Options) {
 })
 
 /** Listens, and gives each client the store as it may use it. */
-const accept = Effect.fnUntraced(function* (options: Options, webSockets?: WebSocketOptions) {
+const accept = Effect.fnUntraced(function* (options: OptionsWithCollections, webSockets?: WebSocketOptions) {
   const { maxSubscriptions = 1024, port = defaultPort } = options
   yield* checkSafety(options)
   yield* checkFailover(options.failoverMillis)

@@ -12,6 +12,7 @@ import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import * as UrlParams from "effect/http/UrlParams"
 import { isLoopback } from "@weft/raft/internal"
 import type { Authenticator, Identity } from "../auth/Authenticator.ts"
+import { notOffered } from "../auth/rawStore.ts"
 import { hashOf, presented } from "../protocol/tokenProof.ts"
 import { refusals } from "../serve/refusals.ts"
 
@@ -94,8 +95,12 @@ export interface LoginOptions {
   readonly allowAnyone?: boolean | undefined
 }
 
-/** Returns the handlers of the login, and a guard for all others. */
-export const makeLogin = (authenticator: Authenticator, { allowAnyone, names, secret }: LoginOptions) => {
+/** Returns the handlers of the login, and a guard for all others. The guard refuses callers that `admits` does not. */
+export const makeLogin = (
+  authenticator: Authenticator,
+  { allowAnyone, names, secret }: LoginOptions,
+  admits: (identity: Identity) => boolean = () => true
+) => {
   const refused = refusals()
   const key = (secret && Redacted.value(secret)) || randomBytes(32)
   const cookieOf = (hash: Buffer) => createHmac("sha256", key).update(hash).digest("base64url")
@@ -110,25 +115,31 @@ export const makeLogin = (authenticator: Authenticator, { allowAnyone, names, se
             HttpServerResponse.text(crossSiteMessage, { status: 403 })
           )
 
+  const refuse = (request: HttpServerRequest, message: string) =>
+    Effect.as(
+      refused({ what: "client", reason: "Denied", who: addressOf(request), message }),
+      authenticator.needsToken ? loginPage(403, message) : HttpServerResponse.text(message, { status: 403 })
+    )
+
   /** Others get the form of the login, with this status. */
   const guard = <E, R>(
     status: number,
     answer: (request: HttpServerRequest, identity: Identity) => Effect.Effect<Response, E, R>
   ) =>
     fromThisPage((request) => {
-      if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request)) {
-        return Effect.as(
-          refused({ what: "client", reason: "Denied", who: addressOf(request), message: noTokenMessage }),
-          HttpServerResponse.text(noTokenMessage, { status: 403 })
-        )
-      }
+      if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request))
+        return refuse(request, noTokenMessage)
       const cookie = request.cookies[cookieName(request)] ?? ""
       const socket = request.source instanceof IncomingMessage ? request.source.socket : undefined
       // Only a WebSocket must be closed when its token is revoked. A proxy may use other connections for several people.
       const lasting = request.headers["upgrade"] === undefined ? undefined : socket
       return Effect.matchEffect(
         authenticator.identify(lasting, (hash) => isEqualText(cookie, cookieOf(hash))),
-        { onFailure: () => Effect.succeed(loginPage(status)), onSuccess: (identity) => answer(request, identity) }
+        {
+          onFailure: () => Effect.succeed(loginPage(status)),
+          onSuccess: (identity) =>
+            admits(identity) ? answer(request, identity) : refuse(request, notOffered("this page").reason.message)
+        }
       )
     })
 

@@ -25,6 +25,8 @@ import { SocketServer } from "effect/socket/SocketServer"
 import * as Backends from "@weft/backends/Backends"
 import { splitAddress } from "@weft/backends/Settings"
 import { Backend } from "@weft/domain/Backend"
+import { Description } from "@weft/domain/internal"
+import { OfferedNames } from "../auth/rawStore.ts"
 import { tokenProblem } from "../auth/safety.ts"
 import * as Monitoring from "../Monitoring.ts"
 import * as Page from "../Page.ts"
@@ -69,9 +71,13 @@ const options = {
   ),
   module: Flag.String("module").pipe(
     Flag.withDescription(
-      "A module that exports collections, locks, tuple spaces and functions. The port offers them, also over WebSockets"
+      "A module that exports collections, locks, tuple spaces and functions. The port offers only them, also over WebSockets"
     ),
     Flag.optional
+  ),
+  rawStore: Flag.Boolean("raw-store").pipe(
+    Flag.withDescription("With --module: offers the whole store and the web page to all, not only to administrators"),
+    Flag.withDefault(false)
   ),
   origins: Flag.String("origin").pipe(
     Flag.withDescription(
@@ -182,6 +188,10 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const hasPage = token !== undefined || users !== undefined || (admin === undefined && tls?.ca === undefined)
   const pageTokens = updates.pipe(Stream.filter((update) => tokenProblem({ ...update, host: httpHost }) === undefined))
   const collections = Object.values(members ?? {}).filter(Predicate.isObject)
+  const offered =
+    members === undefined || given.rawStore
+      ? undefined
+      : new Set(collections.flatMap((handle) => Description.of(handle)?.base.name ?? []))
   const path = fileOf(store)?.path
   const file = store.startsWith("raft:")
     ? (new URLSearchParams(splitAddress(store).query).get("path") ?? undefined)
@@ -210,7 +220,7 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
     yield* Console.log(
       json
         ? JSON.stringify({ url, httpUrl, store: shownStore })
-        : `Serving ${shownStore}${isNew ? " (new)" : ""} on ${url}${httpUrl === undefined ? "" : `, and ${hasPage ? "a web page" : "metrics"} on ${httpUrl}`}. Ctrl-C stops the server.`
+        : `Serving ${shownStore}${isNew ? " (new)" : ""} on ${url}${httpUrl === undefined ? "" : `, and ${hasPage && (offered === undefined || token !== undefined) ? "a web page" : "metrics"} on ${httpUrl}`}. Ctrl-C stops the server.`
     )
     if (members !== undefined && !json)
       yield* Console.log(`Offering ${Object.keys(members).join(", ")} there, and on ${url.replace("weft", "ws")}`)
@@ -219,7 +229,7 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const telemetry = Layer.provideMerge(given.traces ? Monitoring.layerTraces : Layer.empty, collector)
   const servers = Layer.merge(server, monitoring).pipe(
     Layer.provideMerge(Backends.layer(store)),
-    Layer.provide(telemetry)
+    Layer.provide([telemetry, Layer.succeed(OfferedNames, offered)])
   )
   return yield* Effect.provide(serving, servers)
 })

@@ -44,6 +44,10 @@ export interface ServerCall {
   orNone<A, E>(operation: Effect.Effect<A, E, any>): Effect.Effect<Option.Option<A>, E | StoreError, any>
   /** Fails with `Denied` unless the calling user may also write these collections. */
   requireWrite(names: ReadonlyArray<string>): Effect.Effect<void, StoreError>
+  /** Returns whether the caller may know of a job queue in the member's store. It checks no right. */
+  readonly offersQueue: Effect.Effect<(name: string) => boolean>
+  /** Fails with `Denied` unless `offersQueue` accepts all these names. */
+  requireQueues(names: ReadonlyArray<string>): Effect.Effect<void, StoreError>
   /** Lets a call that reads do something that writes, such as build an index. Does nothing unless the user may write. */
   ifWriter(write: Effect.Effect<unknown, StoreError, any>): Effect.Effect<void, StoreError, any>
   /** Inside a transaction: waits for a change unless the condition holds. */

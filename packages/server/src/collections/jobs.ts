@@ -3,11 +3,11 @@
  * The server decides all else: limits, retries and schedules.
  */
 import * as Effect from "effect/Effect"
-import type * as Option from "effect/Option"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import type * as Changes from "@weft/domain/Changes"
-import type { DJobs, JobEvent, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
+import type { DJobs, Job, JobEvent, JobTimedOut, Run, WorkerOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import {
   CancelWatch,
@@ -29,7 +29,7 @@ import { changesFeed, withoutStart } from "./changes.ts"
 import { limitPayload } from "./fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
 import { addingHandle, addingTable } from "./jobs/adding.ts"
-import { type Caller, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import { type Caller, collectionKind, type KindTypes, rpc, type ServerCall, type Types } from "./Kind.ts"
 import { endIfPermitted, ending, endOf, type Lease, LeaseId, leasing, remoteHandlers } from "./leases.ts"
 
 /** A result that the queue does not keep is not sent. */
@@ -95,6 +95,13 @@ const workerTable = <A, B>(h: LocalJobs<A, B>, value: Wire<A>, result: Wire<B>, 
 export const completeRun = <B>(run: Run<any, any>, result: B) =>
   (run.complete as (result: B) => ReturnType<typeof run.complete>)(result) // its type hides the parameter then
 
+/** Returns a function that leaves out the parents of a job in queues that the server does not offer. */
+const shownBy = <A, B>(server: ServerCall) =>
+  Effect.map(server.offersQueue, (offers) => (job: Job<A, B>) => ({
+    ...job,
+    parents: job.parents.filter(({ queue }) => offers(queue))
+  }))
+
 /** `result` is `undefined` if the queue keeps no results. */
 export const jobsTable = <A, B>(
   h: LocalJobs<A, B>,
@@ -111,18 +118,23 @@ export const jobsTable = <A, B>(
     ...workerTable(h, value, result, error),
     ...addingTable(h, value),
     awaitResult: rpc("wait", id, result, (p) => h.awaitResult(p.id), { error: NoJobResult }),
-    get: rpc("read", id, Schema.Option(job), (p) => h.get(p.id)),
+    get: rpc("read", id, Schema.Option(job), (p, server) =>
+      Effect.zipWith(h.get(p.id), shownBy<A, B>(server), (found, shown) => Option.map(found, shown))
+    ),
     list: rpc(
       "read",
       { state: JobSchemas.State, after: Schema.optional(job), limit: Schema.optionalKey(Schema.Int) },
       Schema.Array(job),
-      ({ state, ...page }) => h.list(state, page)
+      ({ state, ...page }, server) =>
+        Effect.zipWith(h.list(state, page), shownBy<A, B>(server), (all, shown) => all.map(shown))
     ),
     failures: rpc("read", id, Schema.Array(JobSchemas.failureOf(error)), (p) => h.failures(p.id)),
     events: changesFeed(wire<JobEvent | Changes.Gap>(Schema.Union([JobSchemas.JobEvent, Gap])), (p) => h.events(p)),
     oldestAgeMillis: rpc("read", {}, Schema.Number, () => h.oldestAgeMillis),
     counts: rpc("read", {}, JobSchemas.Counts, () => h.counts),
-    childrenOf: rpc("read", JobSchemas.JobRef.fields, Schema.Array(JobSchemas.childOf(result)), (p) => h.childrenOf(p)),
+    childrenOf: rpc("read", JobSchemas.JobRef.fields, Schema.Array(JobSchemas.childOf(result)), (p, server) =>
+      Effect.andThen(server.requireQueues([p.queue]), h.childrenOf(p))
+    ),
     cancel: rpc("write", id, Schema.Boolean, (p) => h.cancel(p.id)),
     remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
     retry: rpc("write", id, Schema.Boolean, (p) => h.retry(p.id)),

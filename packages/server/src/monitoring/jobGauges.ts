@@ -1,4 +1,4 @@
-/** Measures every job queue of a served store for `/metrics`. So dead jobs raise an alert, although no worker runs. */
+/** Measures every job queue that a server offers for `/metrics`. So dead jobs raise an alert, although no worker runs. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Metric from "effect/Metric"
@@ -6,6 +6,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
 import * as DJobs from "@weft/domain/DJobs"
 import { Store } from "@weft/domain/Store"
+import { OfferedNames } from "../auth/rawStore.ts"
 
 /** Time in which the store must answer for all queues, in milliseconds. Prometheus waits 10 seconds. */
 const answerMillis = 4_000
@@ -21,9 +22,10 @@ const isMeasured = Metric.gauge("weft_jobs_measured", { description: "1 if all j
 /** Gives an effect that sets the gauges, in the registry of whoever runs it. */
 export const jobGauges: Effect.Effect<Effect.Effect<void>, never, Backend> = Effect.gen(function* () {
   const store = Store.layer(Layer.succeed(Backend, yield* Backend))
+  const offered = yield* OfferedNames
   const read = Effect.flatMap(Catalog.jobQueues, (queues) =>
     Effect.forEach(
-      queues,
+      queues.filter(({ name }) => offered?.has(name) ?? true),
       ({ counts, name, oldestAgeMillis }) =>
         Effect.map(Effect.option(Effect.all({ counts, age: oldestAgeMillis })), (measured) => ({ name, measured })),
       { concurrency }

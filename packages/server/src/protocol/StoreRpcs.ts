@@ -224,6 +224,7 @@ export class StoreRpcs extends RpcGroup.make(
   Rpc.make("Store.changes", { payload: { request: Changes }, success: AnyChange, error: StoreError, stream: true }),
   // For the web page of the server.
   Rpc.make("Store.contended", {
-    payload: { transactions: Schema.Array(Contended).check(Schema.isMaxLength(maxContended)) }
+    payload: { transactions: Schema.Array(Contended).check(Schema.isMaxLength(maxContended)) },
+    error: StoreError
   })
 ) {}

@@ -7,11 +7,12 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Rpc from "effect/rpc/Rpc"
 import type { StoreKey } from "@weft/domain/extension"
-import { type InTurn, IsYielding, outsideTransactions } from "@weft/domain/internal"
+import { Description, type InTurn, IsYielding, outsideTransactions } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
+import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
 import type { Call, Member, Operation, ServerCall, Undo } from "../collections/Kind.ts"
 import type { Check, Rpcs, Services } from "../collections/kinds.ts"
@@ -77,6 +78,23 @@ class MemberCall implements ServerCall {
     if (needs.length === 0) return Effect.void
     // A transaction on another store can't read the rights.
     return this.#member.store === Store ? requireRights(needs) : outsideTransactions(requireRights(needs))
+  }
+
+  get offersQueue() {
+    const isQueue = (found?: Description.Description) =>
+      found?.kind === "DJobs" && found.base.store === this.#member.store
+    return Effect.map(
+      ReachesRawStore,
+      (reaches) => (name: string) =>
+        reaches || this.named(name).some((handle) => isQueue(Description.of(handle as object)))
+    )
+  }
+
+  requireQueues(names: ReadonlyArray<string>) {
+    return Effect.flatMap(this.offersQueue, (offers) => {
+      const other = names.find((name) => !offers(name))
+      return other === undefined ? Effect.void : Effect.fail(notOffered(`the job queue ${JSON.stringify(other)}`))
+    })
   }
 
   ifWriter(write: Effect.Effect<unknown, StoreError, any>) {

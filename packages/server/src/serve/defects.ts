@@ -7,6 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, make as storeError, type StoreError, Unavailable } from "@weft/domain/StoreError"
+import { ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
 import { defectOf, faultName } from "../protocol/protocolError.ts"
 
@@ -20,15 +21,15 @@ const reasonOf = (name: string, defect: unknown, commit: CommitId | undefined) =
     : new CommitUnknown({ message: `${what}. The commit took effect once or not at all`, ...commit })
 }
 
-/** A function runs with the server's rights, so its defect may quote what the user may not read. */
+/** A function runs with the server's rights, so its defect may quote what the caller may not read. */
 const hidden = "it has a defect, which only administrators see"
 
 /** `commit`: the call may have made this commit before the defect. */
 const failed = (name: string, defect: unknown, commit?: CommitId): Effect.Effect<never, StoreError> =>
   Effect.andThen(
     Effect.logError(`${name} has a defect`, Cause.die(defect)),
-    Effect.flatMap(User, (user) =>
-      Effect.fail(storeError(reasonOf(name, user === undefined ? defect : hidden, commit)))
+    Effect.flatMap(Effect.all([User, ReachesRawStore]), ([user, reaches]) =>
+      Effect.fail(storeError(reasonOf(name, user === undefined && reaches ? defect : hidden, commit)))
     )
   )
 

@@ -17,6 +17,7 @@ import {
 } from "./connectionLimits.ts"
 import { signsOfLife } from "./signsOfLife.ts"
 import type { Identity } from "../auth/Authenticator.ts"
+import { ReachesRawStore, reachesRawStore } from "../auth/rawStore.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
 import { refusals } from "./refusals.ts"
 import { acceptWebSockets, type WebSocketOptions } from "./webSockets.ts"
@@ -31,7 +32,11 @@ export interface ListenOptions extends CredentialOptions, ConnectionLimits {
  * is taken, and with `InvalidInput` if there is no such port. `state` tells clients how the server is.
  */
 export const listen = Effect.fnUntraced(function* (
-  options: ListenOptions & { readonly port: number; readonly webSockets?: WebSocketOptions | undefined },
+  options: ListenOptions & {
+    readonly port: number
+    readonly rawStore?: boolean | undefined
+    readonly webSockets?: WebSocketOptions | undefined
+  },
   contextOf: (identity: Identity) => Context.Context<never>,
   state: () => ServerState = () => ({})
 ): Effect.fn.Return<SocketServer.SocketServer["Service"], StoreError, Scope.Scope> {
@@ -72,7 +77,7 @@ export const listen = Effect.fnUntraced(function* (
     handshakeMillis,
     maxConnections,
     identify: (socket, knowsToken) => authenticator.identify(socket, knowsToken),
-    contextOf
+    contextOf: (identity) => Context.add(contextOf(identity), ReachesRawStore, reachesRawStore(options, identity))
   })
 })
 

@@ -52,7 +52,7 @@ const collections = { secrets, space, both, tree: Lock.make("default") }
 
 const served = Effect.fnUntraced(function* (backend: Backend["Service"] = MemoryBackend.make()) {
   const { admin: token, ...users } = tokens
-  const server = StoreServer.layerWith(collections, { port: 0, token, users })
+  const server = StoreServer.layerWith(collections, { port: 0, token, users, rawStore: true })
   const { address } = Context.get(
     yield* Layer.build(Layer.provide(server, Layer.succeed(Backend, backend))),
     SocketServer

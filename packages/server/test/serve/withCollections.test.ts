@@ -186,7 +186,7 @@ it("a client says what is wrong if its Layer lacks a member, or the server has n
 it("over WebSockets, a client with another Schema gets its values as they are, or an error", () =>
   run(
     Effect.gen(function* () {
-      const port = yield* serve()
+      const port = yield* serve({ rawStore: true })
       const other = {
         letters: DQueue.make("letters", { value: Schema.NullOr(Schema.String) }),
         accounts: DMap.make("accounts", { key: Schema.String, value: Schema.Boolean })

@@ -42,8 +42,10 @@ const fromTimes = (times: typeof Times.Type) => (typeof times === "number" ? tim
 const toTimes = (times: Cron.Cron | number) => (typeof times === "number" ? times : storedCron(times))
 
 /** A flow changes its children, which may be in other queues. */
-const requireChildren = (server: ServerCall, jobs: ReadonlyArray<AddOptions>) =>
-  server.requireWrite([...new Set(jobs.flatMap(({ children = [] }) => children.map(({ queue }) => queue)))])
+const requireChildren = (server: ServerCall, jobs: ReadonlyArray<AddOptions>) => {
+  const queues = [...new Set(jobs.flatMap(({ children = [] }) => children.map(({ queue }) => queue)))]
+  return queues.length === 0 ? Effect.void : Effect.andThen(server.requireQueues(queues), server.requireWrite(queues))
+}
 
 /** Lets jobs name the client's span that added them. */
 const addedBy = <A, E, R>(trace: string | undefined, self: Effect.Effect<A, E, R>) =>

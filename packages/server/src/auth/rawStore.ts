@@ -1,0 +1,48 @@
+/**
+ * Keeps the callers of a server that offers collections away from the rest of its store, the raw store. Only an
+ * administrator who has proved it gets past the record, unless the owner has set `rawStore`.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as RpcMiddleware from "effect/rpc/RpcMiddleware"
+import { denied } from "@weft/domain/internal/errors"
+import { StoreError } from "@weft/domain/StoreError"
+import { refusals } from "../serve/refusals.ts"
+import type { Identities, Identity } from "./Authenticator.ts"
+import { reportDenial } from "./withRefusals.ts"
+
+/** Whether the caller may use more of the store than the server's record. A user still needs its rights. */
+export const ReachesRawStore = Context.Reference<boolean>("@weft/server/ReachesRawStore", { defaultValue: () => false })
+
+/** A server without tokens gives an anonymous caller the identity of an administrator, so the identity is not enough. */
+export const reachesRawStore = (
+  { admin, rawStore, token }: Identities & { readonly rawStore?: boolean | undefined },
+  identity: Identity
+): boolean => rawStore === true || (identity === undefined && (token ?? admin) !== undefined)
+
+export const notOffered = (what: string): StoreError =>
+  denied(
+    `This server offers only its record of collections, and not ${what}. Nothing was read or written. Use an administrator's token, or start the server with the option \`rawStore\` (--raw-store)`
+  )
+
+/** Guards a whole group of RPCs, so a call that joins the group later is refused, too. */
+export class RawStoreGuard extends RpcMiddleware.Service<RawStoreGuard>()("@weft/server/RawStoreGuard", {
+  error: StoreError
+}) {}
+
+export const layerRawStoreGuard: Layer.Layer<RawStoreGuard> = Layer.sync(RawStoreGuard, () => {
+  const report = reportDenial(refusals())
+  return (call, { rpc }) =>
+    Effect.flatMap(ReachesRawStore, (reaches) =>
+      reaches ? call : Effect.tapError(Effect.fail(notOffered(`the raw store (${rpc._tag})`)), report)
+    )
+})
+
+/**
+ * The names of the collections that `weft serve --module` offers, for its HTTP port. `undefined` if the server offers
+ * the raw store.
+ */
+export const OfferedNames = Context.Reference<ReadonlySet<string> | undefined>("@weft/server/OfferedNames", {
+  defaultValue: () => undefined
+})

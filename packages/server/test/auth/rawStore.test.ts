@@ -1,0 +1,268 @@
+/** A server that is given collections offers those and nothing else. */
+import * as fs from "node:fs"
+import * as os from "node:os"
+import * as path from "node:path"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Redacted from "effect/Redacted"
+import * as RpcClient from "effect/rpc/RpcClient"
+import type * as RpcGroup from "effect/rpc/RpcGroup"
+import * as Schema from "effect/Schema"
+import { SocketServer } from "effect/socket/SocketServer"
+import * as Stream from "effect/Stream"
+import { describe, expect, it } from "vitest"
+import { DJobs, DMap, Store, type StoreError } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import * as Rights from "../../src/auth/Rights.ts"
+import * as BrowserClient from "../../src/BrowserClient.ts"
+import * as Client from "../../src/Client.ts"
+import * as Collections from "../../src/Collections.ts"
+import { CatalogRpcs } from "../../src/protocol/CatalogRpcs.ts"
+import { MemberRpcs } from "../../src/protocol/MemberRpcs.ts"
+import { StoreRpcs } from "../../src/protocol/StoreRpcs.ts"
+import * as RemoteStore from "../../src/RemoteStore.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
+import * as StoreServer from "../../src/StoreServer.ts"
+import { ada as ofAda, authority, bob as ofBob, server as ofServer } from "../support/certificates.ts"
+import { mails } from "../support/flowModule.ts"
+import { run } from "../support/served.ts"
+import { serveHere } from "../support/serveHere.ts"
+
+const [token, ada] = [Redacted.make("secret"), Redacted.make("ada's")]
+
+const passwords = DMap.make("passwords", { key: Schema.String, value: Schema.String })
+const payouts = DJobs.make("payouts", { value: Schema.Int, result: Schema.Int })
+const spaceOf = (name: string) => StoreTupleSpace.make(name, { tuple: Schema.Tuple([Schema.String]) })
+
+const offered = {
+  mails,
+  board: spaceOf("board"),
+  // The name of a query does not offer the queue with that name.
+  size: ServerQuery.make("payouts", { payload: {}, success: Schema.Int, run: () => passwords.size }),
+  broken: ServerQuery.make("broken", { payload: {}, success: Schema.Int, run: () => Effect.die("her hash") })
+}
+const remote = Collections.remote(offered)
+
+const serve = Effect.fnUntraced(function* (options: StoreServer.OptionsWithCollections = {}) {
+  const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+  const server = yield* Layer.build(Layer.provide(StoreServer.layerWith(offered, { port: 0, ...options }), backend))
+  const { address } = Context.get(server, SocketServer)
+  const local = Effect.provideContext(yield* Layer.build(Store.layer(backend)))
+  yield* local(
+    Effect.andThen(passwords.set("ada", "her hash"), Rights.rights.set("ada", { write: ["*"], functions: ["*"] }))
+  )
+  return { local, at: `localhost:${"port" in address ? address.port : 0}` }
+})
+
+const refusal = { reason: { _tag: "Denied", message: expect.stringContaining("`rawStore` (--raw-store)") } }
+
+const everything = { keys: [], ranges: [{ start: "", end: "\xff" }] }
+const id = { client: "s", sequence: 1 }
+const wipe = { _tag: "DeleteRange", start: "", end: "\xff" }
+const payloads: Readonly<Record<string, unknown>> = {
+  "Store.open": { protocol: 1 },
+  "Store.read": { request: everything },
+  "Store.readInChunks": { request: everything, ticket: "" },
+  "Store.commit": { requests: [{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [wipe] }] },
+  "Store.outcome": { id },
+  "Store.raiseEpoch": { above: 0 },
+  "Store.changes": { request: { from: 0, values: true } },
+  "Store.contended": { transactions: [] },
+  "Members.remove": { id: "a" },
+  "Members.transfer": {}
+}
+const raw: RpcGroup.RpcGroup<any> = StoreRpcs.merge(MemberRpcs, CatalogRpcs)
+
+it("this file knows all groups of RPCs", () => {
+  const sources = path.join(import.meta.dirname, "../../src")
+  const groups = fs
+    .globSync("**/*.ts", { cwd: sources })
+    .filter((file) => fs.readFileSync(path.join(sources, file), "utf8").includes("RpcGroup.make("))
+  // `plan.ts` makes the group of a record. Only the page serves `AdminRpcs`.
+  expect(groups.map((file) => path.basename(file, ".ts")).toSorted()).toEqual([
+    "AdminRpcs",
+    "CatalogRpcs",
+    "MemberRpcs",
+    "StoreRpcs",
+    "plan"
+  ])
+})
+
+const transports = {
+  TCP: (at: string, token?: Redacted.Redacted) => RemoteStore.layerConnection({ url: `weft://${at}`, token }),
+  WebSockets: (at: string, token?: Redacted.Redacted) => BrowserClient.layerConnection(`ws://${at}`, { token })
+}
+
+describe.each(Object.entries(transports))("over %s", (_, connect) => {
+  it.each([
+    ["a caller without a token", {}, undefined],
+    ["a user with all rights", { token, users: { ada } }, ada]
+  ])("a server refuses every call of the raw store to %s", (_, options, given) =>
+    run(
+      Effect.gen(function* () {
+        const { at, local } = yield* serve(options)
+        const connection = yield* Layer.build(connect(at, given))
+        const client: any = yield* Effect.provideContext(RpcClient.make(raw, { flatten: true }), connection)
+        for (const tag of raw.requests.keys()) {
+          const sent: Effect.Effect<unknown, StoreError> | Stream.Stream<unknown, StoreError> = client(
+            tag,
+            payloads[tag]
+          )
+          const error = yield* Effect.flip(Stream.isStream(sent) ? Stream.runHead(sent) : sent)
+          expect(error, tag).toMatchObject(refusal)
+        }
+        expect(yield* local(passwords.get("ada"))).toEqual(Option.some("her hash"))
+        expect(
+          yield* Effect.provide(
+            remote.size({}),
+            Collections.layerRemote(offered).pipe(Layer.provide(connect(at, given)))
+          )
+        ).toBe(1)
+      }) as Effect.Effect<void>
+    )
+  )
+})
+
+it("an administrator reaches the raw store, and others do with the option", () =>
+  run(
+    Effect.gen(function* () {
+      const reads = Effect.fnUntraced(function* (
+        options: StoreServer.OptionsWithCollections,
+        client: Partial<RemoteStore.Options> = {}
+      ) {
+        const url = `${options.tls === undefined ? "weft" : "wefts"}://${(yield* serve(options)).at}`
+        const read = Effect.provide(passwords.has("ada"), Store.layer(RemoteStore.layer({ ...client, url })))
+        return yield* Effect.catch(read, (error) => Effect.sync(() => (expect(error).toMatchObject(refusal), false)))
+      })
+      const tls = { ...ofServer, ca: authority }
+      expect(yield* reads({})).toBe(false)
+      expect(yield* reads({}, { token })).toBe(false)
+      expect(yield* reads({ rawStore: true })).toBe(true)
+      expect(yield* reads({ token }, { token })).toBe(true)
+      expect(yield* reads({ users: { ada } }, { token: ada })).toBe(false)
+      expect(yield* reads({ users: { ada }, rawStore: true }, { token: ada })).toBe(true)
+      expect(yield* reads({ tls }, { tls: { ca: authority, ...ofAda } })).toBe(false)
+      expect(yield* reads({ tls, admin: "ada" }, { tls: { ca: authority, ...ofAda } })).toBe(true)
+      expect(yield* reads({ tls, admin: "ada" }, { tls: { ca: authority, ...ofBob } })).toBe(false)
+    })
+  ))
+
+it("a flow reaches no queue outside the record", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, local } = yield* serve()
+      const child = payouts.ref(yield* local(payouts.add(1)))
+      const mail = yield* local(mails.add(1))
+      const parent = payouts.ref(yield* local(payouts.add(2, { children: [mails.ref(mail)] })))
+      yield* Effect.gen(function* () {
+        for (const children of [[child], [payouts.ref("missing")], [mails.ref(mail), child]]) {
+          expect(yield* Effect.flip(remote.mails.add(0, { children }))).toMatchObject(refusal)
+          expect(yield* Effect.flip(remote.mails.addMany([{ value: 0 }, { value: 0, children }]))).toMatchObject(
+            refusal
+          )
+        }
+        expect(yield* Effect.flip(remote.mails.childrenOf(parent))).toMatchObject(refusal)
+        const own = mails.ref(yield* remote.mails.add(0, { children: [mails.ref(mail)] }))
+        expect(yield* remote.mails.get(mail)).toMatchObject({ value: { parents: [own] } })
+        expect(yield* remote.mails.list("waiting")).toMatchObject([{ parents: [own] }])
+      }).pipe(Effect.provide(Client.layer(offered, `ws://${at}`)))
+      expect(yield* local(payouts.get(child.id))).toMatchObject({ value: { parents: [] } })
+    })
+  ))
+
+it("an administrator's flow may have children outside the record", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, local } = yield* serve({ token })
+      const children = [payouts.ref(yield* local(payouts.add(1)))]
+      yield* Effect.provide(remote.mails.add(0, { children }), Client.layer(offered, `weft://${at}`, { token }))
+      expect(yield* local(mails.counts)).toMatchObject({ blocked: 1 })
+    })
+  ))
+
+it("tuples move into no space outside the record", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, local } = yield* serve()
+      const vault = spaceOf("vault")
+      const into = Collections.remote({ vault }).vault
+      yield* local(Effect.andThen(offered.board.out(["a"]), vault.out(["b"])))
+      for (const move of [remote.board.collect, remote.board.copyCollect]) {
+        const error = yield* Effect.flip(Effect.provide(move(["a"], into), Client.layer(offered, `ws://${at}`)))
+        expect(error.message).toContain('has no space "vault"')
+      }
+      expect(yield* local(vault.count(["a"]))).toBe(0)
+    })
+  ))
+
+it("a caller without a token does not get the message of a defect", () =>
+  run(
+    Effect.gen(function* () {
+      const messageOf = Effect.fnUntraced(function* (options: { readonly token?: Redacted.Redacted }) {
+        const client = Client.layer(offered, `ws://${(yield* serve(options)).at}`, options)
+        return JSON.stringify(yield* Effect.flip(Effect.provide(remote.broken({}), client)))
+      })
+      expect(yield* messageOf({})).not.toContain("her hash")
+      expect(yield* messageOf({ token })).toContain("her hash")
+    })
+  ))
+
+describe("weft serve --module", () => {
+  const module = ["--module", path.join(import.meta.dirname, "../support/flowModule.ts")]
+
+  /** Returns the responses of the page and of its RPCs, after a login with a token. */
+  const visit = (url: string, token?: string) =>
+    Effect.promise(async () => {
+      const body = new URLSearchParams({ token: token ?? "" })
+      const login = await fetch(`${url}/login`, { method: "POST", body, redirect: "manual" })
+      const headers = { cookie: login.headers.get("set-cookie")?.split(";")[0] ?? "" }
+      const status = JSON.stringify({ _tag: "Request", id: "1", tag: "Admin.status", payload: null, headers: [] })
+      const responses = [
+        await fetch(url, { headers }),
+        await fetch(`${url}/rpc`, { method: "POST", headers, body: status })
+      ]
+      return Promise.all(responses.map(async (each) => [each.status, (await each.text()).includes("--raw-store")]))
+    })
+  const [shown, refused] = [
+    [200, false],
+    [403, true]
+  ].map((each) => [each, each])
+
+  it("shows its page only to administrators, unless it has --raw-store", () =>
+    run(
+      Effect.gen(function* () {
+        const folder = yield* Effect.acquireRelease(
+          Effect.sync(() => fs.mkdtempSync(path.join(os.tmpdir(), "weft-"))),
+          (made) => Effect.sync(() => fs.rmSync(made, { recursive: true }))
+        )
+        const users = path.join(folder, "users.tokens")
+        fs.writeFileSync(users, "ada:hers\n")
+        expect(yield* visit((yield* serveHere({}, ...module)).httpUrl)).toEqual(refused)
+        expect(yield* visit((yield* serveHere({}, ...module, "--raw-store")).httpUrl)).toEqual(shown)
+        const { httpUrl } = yield* serveHere({ WEFT_TOKEN: "secret" }, ...module, "--users", users)
+        expect(yield* visit(httpUrl, "secret")).toEqual(shown)
+        expect(yield* visit(httpUrl, "hers")).toEqual(refused)
+      })
+    ))
+
+  it("opens the store with --raw-store, and else measures only the queues of the module", () =>
+    run(
+      Effect.gen(function* () {
+        const measured = Effect.fnUntraced(function* (token: Redacted.Redacted | undefined, ...flags: Array<string>) {
+          const { get, url } = yield* serveHere(token ? { WEFT_TOKEN: Redacted.value(token) } : {}, ...module, ...flags)
+          yield* Effect.provide(
+            Effect.all([mails.add(1), payouts.add(1)]),
+            Store.layer(RemoteStore.layer({ url, token }))
+          )
+          const text = yield* get("/metrics")
+          return ["mails", "payouts"].filter((name) => text.includes(name))
+        })
+        expect(yield* Effect.flip(measured(undefined))).toMatchObject(refusal)
+        expect(yield* measured(token)).toEqual(["mails"])
+        expect(yield* measured(undefined, "--raw-store")).toEqual(["mails", "payouts"])
+      })
+    ))
+})
