@@ -2,21 +2,26 @@
  * Decides which commit requests succeed, and what they change. Takes the state of a store and a batch of requests.
  * Returns a reply to each request and the changes to store. A pure function.
  *
- * In-memory, file and Raft stores run this code. Redis repeats it in Lua and PostgreSQL in SQL. The laws check all.
+ * In-memory, file and Raft stores run this code. Redis repeats it in Lua and PostgreSQL in SQL. The tests of
+ * `testing/BackendSuite.ts` check that all of them agree.
  *
- * Each request sees the requests before it in the batch. The first of these rules that applies gives the reply:
+ * Each request sees the effects of the requests before it in the batch. The first of these rules that applies gives the
+ * reply:
  * 1. `Refused`: the request itself is invalid, or exceeds a limit. Its id is not recorded.
- * 2. The id is known: `Committed` at its version, or `Conflict` without keys if it was rejected.
- * 3. `TooOld`: the request may be a duplicate whose outcome is forgotten. Its sequence is below its client's
- *    `sequenceWatermark`. Or the client is unknown, or was until a later sequence came, and `base`, the version that
- *    was read, is below the `versionWatermark`. Or `base` is newer than the store or from another epoch: commits may be
- *    lost (a `seal` passes).
+ * 2. The id is known, so the request is a duplicate: `Committed` at its version, or `Conflict` without keys if it was
+ *    rejected.
+ * 3. `TooOld`: the request may be a duplicate whose outcome the store has forgotten. That is so if its sequence is
+ *    below its client's `sequenceWatermark`. It is also so if its `base`, the version that was read, is below the
+ *    `versionWatermark`, and the store does not know the client, or knows it only from later sequences. Finally,
+ *    `TooOld` answers a `base` that is newer than the store or from another epoch, because the commits that the request
+ *    has read may be lost. A `seal` is exempt from that last case.
  * 4. The request is a `seal`: the id is rejected from now on.
- * 5. `Conflict`: lists every read and range that has changed, and the first request that it depends on and that failed.
+ * 5. `Conflict`: lists every read and range that has changed. If the request has read from earlier requests that
+ *    failed, also names the first of these.
  * 6. `Refused`: an `Add` or `Count` on a cell that is not a counter, or with a result outside the safe integers; a
  *    `DeleteRange` of too many keys; two appends with the same key; a `Take` that would make a key too long. The id is
  *    rejected.
- * 7. `Committed`: at the next version, or at the current one if no cell changes.
+ * 7. `Committed`: at the next version, or at the current version if no cell changes.
  *
  * Invariants: There is one reply per request, in order. The version rises by one for each request that changes a cell.
  * Only a `Committed` request changes cells.
@@ -57,23 +62,32 @@ export type { Known, ClientView }
 /** The state of a store before the batch. It must answer at least for `needs(batch)`. */
 export interface View {
   readonly version: Version.Version
-  /** Lowest base that is accepted from an unknown client. */
+  /** The store refuses a request from a client that it does not know, if the request's `base` is below this version. */
   readonly versionWatermark: Version.Version
   readonly limits: Limits.Limits
   readonly cell: (key: Key) => Cell | undefined
   /** Returns all entries of [start, end) in key order, or at least the first `limit`. */
   readonly entries: (start: Key, end: Key, limit?: number) => ReadonlyArray<Entry>
-  /** Whether a commit after `since` changed a key in [start, end), or `undefined` if some of them are forgotten. */
+  /**
+   * Whether a commit after `since` changed a key in [start, end). `undefined` if the store has forgotten some of these
+   * commits.
+   */
   readonly changed: (start: Key, end: Key, since: Version.Version) => boolean | undefined
   readonly client: (client: string) => ClientView | undefined
 }
 
-/** An outcome to record, in order. Raises the sequence watermark of its client to `resolvedBelow`. */
+/**
+ * The outcome of one request, which the store must record in the order of the batch. Recording it also raises the
+ * client's sequence watermark to `resolvedBelow`.
+ */
 export interface OutcomeRecord {
   readonly id: CommitId
   readonly resolvedBelow: number
   readonly committed: boolean
-  /** Whether the request changed cells, so that `version` is its own. */
+  /**
+   * Whether the request changed cells. If so, `version` is the request's own. Otherwise it is the store's version at
+   * that time.
+   */
   readonly tookNumber: boolean
   readonly version: Version.Version
 }
@@ -92,15 +106,20 @@ export interface Delta {
 /** Everything that `apply` may read. A store that holds only part of its data in memory loads this first. */
 export interface Needs {
   readonly keys: ReadonlyArray<Key>
-  /** Ranges to be deleted or taken from, and ranges to be checked for which the recent commits don't suffice. */
+  /**
+   * The ranges that are deleted, taken from or checked. A checked range is read only if the store has forgotten the
+   * commits since its version.
+   */
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
   readonly clients: ReadonlyArray<string>
 }
 
 /**
- * Returns the keys, ranges and clients that `apply(view, batch)` may read. Cost: O(batch). The keys of appends are not
- * included: they are always new, so a partial view reports them as absent. Nor are the keys that a take moves cells
- * to. A partial view finds them in `taken` of the replies, loads those that it lacks, and applies the batch again.
+ * Returns the keys, ranges and clients that `apply(view, batch)` may read. Cost: O(batch).
+ *
+ * Two kinds of keys are left out. Appended keys are always new, so a view that has not loaded them rightly reports them
+ * as absent. The keys to which a take moves cells are known only after `apply`. A store finds these in `taken` of the
+ * replies, loads those that it lacks, and applies the batch again.
  */
 export const needs = (batch: ReadonlyArray<CommitRequest>): Needs => {
   const keys = new Set<Key>()
@@ -148,12 +167,12 @@ class BatchState {
   readonly commits: Array<CommitRecord> = []
   /** Index of the request that made `commits[i]`. */
   readonly requestIndexes: Array<number> = []
-  /** Indexes of requests that did not take effect, rising. */
+  /** Indexes of the requests that did not take effect, in rising order. */
   readonly withoutEffect: Array<number> = []
   readonly outcomes: Array<OutcomeRecord> = []
   readonly cells = new Map<Key, Cell | undefined>()
   private readonly clients = new Map<string, Client>()
-  /** The client of the last request. The next one usually has the same. */
+  /** The client of the previous request. The next request usually has the same client, which saves a lookup. */
   private client: Client | undefined = undefined
 
   constructor(view: View) {
@@ -170,7 +189,8 @@ class BatchState {
     if (!(start < end)) return []
     const own: Array<readonly [Key, Cell | undefined]> = []
     for (const [key, cell] of this.cells) if (start <= key && key < end) own.push([key, cell])
-    // Each cell changed by an earlier request may hide a stored entry.
+    // Earlier requests of the batch may have deleted stored entries. So this reads one more entry for each cell that
+    // they have changed.
     const stored = this.view.entries(start, end, limit + own.length)
     if (own.length === 0) return stored
     const merged = new Map(stored.map((entry) => [entry.key, entry.cell]))
@@ -241,7 +261,8 @@ const applyRequest = (state: BatchState, batch: ReadonlyArray<CommitRequest>, re
   }
   const reply = applyChanges(state, request, index, changes)
   if (takes.taken.length === 0) return reply
-  // A request that takes only what it has set changes nothing, so it does not get the version that its plan assumed.
+  // `plan` has given the taken cells the next version. But a request that takes only cells that it has set itself may
+  // change nothing, and then gets no version of its own. Its taken cells get the version of the reply.
   return {
     ...reply,
     taken: changes.length > 0 ? takes.taken : takes.taken.map((moved) => atVersion(moved, reply.version))
@@ -300,7 +321,10 @@ const validate = (
   return dependsOn === undefined ? conflict : { ...conflict, dependsOn }
 }
 
-/** The version that a read expects. `undefined` if the request that it depends on did not take effect. */
+/**
+ * Returns the version that a read check expects its key to have. Returns `undefined` if the key was read from an
+ * earlier request of the batch, and that request did not take effect.
+ */
 const expectedOf = (
   state: BatchState,
   batch: ReadonlyArray<CommitRequest>,
@@ -318,7 +342,11 @@ const isUnchanged = (state: BatchState, range: RangeCheck): boolean => {
   return changed === undefined ? Writes.hasSameEntries(state.entries(range.start, range.end), range.entries) : !changed
 }
 
-/** `true`, `false`, or the index of a request that the range depends on and that did not take effect. */
+/**
+ * Checks a range that was read on top of the requests 0 to `after` of this batch (see `RangeCheck`). Returns whether
+ * the range is unchanged. If one of these requests writes in the range and did not take effect, returns its index
+ * instead.
+ */
 const isUnchangedAfter = (
   state: BatchState,
   batch: ReadonlyArray<CommitRequest>,

@@ -9,8 +9,8 @@ export interface ClientView {
   readonly sequenceWatermark: number
   readonly known: (sequence: number) => Known | undefined
   /**
-   * Whether a sequence from `sequenceWatermark` on may have an outcome that the store has forgotten, if its base is old
-   * enough.
+   * A store may forget a client altogether, and learn of it again by a later request. Its earlier sequences then have
+   * no outcome, although they are not below `sequenceWatermark`. Returns whether a sequence may be one of these.
    */
   readonly mayBeForgotten?: (sequence: number) => boolean
 }
@@ -22,7 +22,10 @@ export class Client {
   sequenceWatermark: number
   private readonly stored: ClientView | undefined
   private readonly recorded = new Map<number, Known>()
-  /** Highest sequence in `recorded`. Most requests arrive in order, so they are above it. */
+  /**
+   * Highest sequence in `recorded`. Most requests arrive in order, so their sequence is higher and needs no lookup
+   * there.
+   */
   private highestSequence = -1
 
   /** `stored` is `undefined` if the store does not know the client. */
@@ -37,7 +40,10 @@ export class Client {
     return (sequence > this.highestSequence ? undefined : this.recorded.get(sequence)) ?? this.stored?.known(sequence)
   }
 
-  /** Like `ClientView.mayBeForgotten`. In an unknown client, that is every sequence before the first recorded one. */
+  /**
+   * Like `ClientView.mayBeForgotten`. If the store does not know the client, that holds for every sequence below the
+   * first that this batch has recorded.
+   */
   mayBeForgotten(sequence: number): boolean {
     if (this.stored !== undefined) return this.stored.mayBeForgotten?.(sequence) === true
     const first = this.recorded.keys().next().value ?? Infinity

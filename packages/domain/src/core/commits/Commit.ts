@@ -156,7 +156,10 @@ export interface Take {
   readonly _tag: "Take"
   readonly from: Key
   readonly limit: number
-  /** `undefined`: the cells are deleted instead. If the reply is lost, nothing tells which. */
+  /**
+   * `undefined`: the cells are deleted instead of moved. If the reply is lost then, the caller can't find out which
+   * cells were taken.
+   */
   readonly to: Key | undefined
   readonly suffix: Key
 }
@@ -172,8 +175,8 @@ export interface CommitRequest {
   /** `undefined` only if there are no writes. */
   readonly id: CommitId | undefined
   /**
-   * The outcomes of lower sequences of this client have been received. The store may forget them, and refuses them
-   * from then on.
+   * The client has received the outcomes of all its sequences below this one. The store may forget these outcomes, and
+   * refuses such sequences from then on.
    */
   readonly resolvedBelow: number
   /**

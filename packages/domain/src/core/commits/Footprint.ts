@@ -19,12 +19,12 @@ export const maxFootprintKeys = 4_096
 const maxStoredKeys = 512
 
 /**
- * Prefix of the cells that hold the read sets of a user's processes. Those of other users neither see nor obey them. So
- * they tell no keys to others, and stop nobody else.
+ * Prefix of the cells in which the processes of one user store their read sets. Processes of other users neither read
+ * nor obey these cells. So a user can't learn another user's keys from them, nor delay another user's commits.
  */
 export const priorityPrefixOf = (user: string | undefined): Key => SystemKeys.shared.priority + encodePart(user ?? null)
 
-/** That prefix for administrators, and for processes without a server. */
+/** The prefix of the read sets of administrators, and of processes that use the store without a server. */
 export const priorityPrefix: Key = priorityPrefixOf(undefined)
 
 /** A set of keys and ranges. */
@@ -89,7 +89,10 @@ export class Footprint {
   }
 }
 
-/** Decodes a cell. An unreadable one covers nothing. That is safe, because read sets only affect fairness. */
+/**
+ * Decodes a stored read set. Returns `undefined` for an unreadable cell, which then delays no commit. That is safe,
+ * because read sets only affect fairness.
+ */
 export const fromValue = (value: Value): { readonly client: string; readonly footprint: Footprint } | undefined => {
   try {
     const stored: unknown = JSON.parse(decodeString(value.bytes, codecBytes.json))

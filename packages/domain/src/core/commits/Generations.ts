@@ -1,6 +1,6 @@
 /**
- * What every writer of a map must know about its indexes: which generations there are, and where their cells are. `meta`
- * is the key `(name, null)` of the map. `collections/map/IndexRecords.ts` has the rest.
+ * What every writer of a map must know about its indexes: which generations exist, and where their cells are. `meta` is
+ * the key `(name, null)` of the map. The rest of the indexes is in `collections/map/IndexRecords.ts`.
  */
 import type { Key } from "../keys/Key.ts"
 import { encodePart } from "../keys/KeyCodec.ts"
@@ -17,7 +17,10 @@ export interface Generation {
   readonly state: "building" | "ready" | "dropping"
 }
 
-/** The kinds of cells that a generation has for entries. */
+/**
+ * The kinds of cells that a generation keeps for an entry of the map. `by`: the entry under an index key. `todo`: the
+ * entry has changed, and must still be indexed. `flaw`: the entry shares a unique key with another entry.
+ */
 export const cellKinds = ["by", "todo", "flaw"] as const
 
 /** The key with which all cells of one kind begin. */

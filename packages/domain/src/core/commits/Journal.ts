@@ -4,9 +4,10 @@
  *
  * Laws:
  * - A key that was read returns the same value until the transaction writes it.
- * - `writes` returns the final write of each key, after the deleted ranges and before the takes.
- * - `rollback` undoes one operation: its writes, and its reads if it is to run again. Otherwise they still count.
- * - `merge` has the same effect as doing everything in the nested journal here and now.
+ * - `writes` returns the deleted ranges, then the final write of each key, then the takes.
+ * - `rollback` undoes the writes of one operation. If the operation will run again, `rollback` also undoes its reads.
+ *   Otherwise the reads stay in the read set, because the body may act on the operation's error.
+ * - `merge` has the same effect as making all writes of the nested journal in this journal, at the time of the merge.
  */
 import type { Cell, Entry, Range, RangeCheck, ReadCheck, Take, Write } from "./Commit.ts"
 import type { Key } from "../keys/Key.ts"
@@ -34,7 +35,10 @@ interface DeletedRange {
   readonly changed: number
 }
 
-/** The undo log, flat. Each step has `undoWidth` slots: what was done, to which entry, and its previous write. */
+/**
+ * An element of the undo log. The log is one flat array, so a step allocates no object. Each step has `undoWidth`
+ * slots: its kind (`undoWrite` and the following), its entry, and the entry's previous `kind`, `value` and `delta`.
+ */
 type UndoSlot = number | JournalEntry | Key | Value | undefined
 const undoWidth = 5
 const undoWrite = 0
@@ -44,15 +48,17 @@ const undoDeletedRange = 3
 const undoEmptyRange = 4
 const undoTake = 5
 
-/** Up to this many entries and deleted ranges are searched one by one. Beyond it, by a map or an order. */
+/**
+ * Up to this many entries or deleted ranges, a search looks at each of them. With more, the journal builds an index.
+ */
 const maxScannedEntries = 8
 
 /** Greater than any append index. */
 const noIndex = 2 ** 30 - 1
 
 /**
- * The snapshot may move before the operation runs again, and then only what was read is checked. So nothing stays
- * known.
+ * Removes a key from the read set, because its operation will run again. The snapshot may move before that, and a move
+ * checks only the read set. The cell in `base` could then be outdated unnoticed, so it is forgotten, too.
  */
 const forgetRead = (entry: JournalEntry): void => {
   entry.read = false
@@ -65,17 +71,26 @@ export class Journal {
   private byKey: Map<Key, JournalEntry> | undefined = undefined
   ranges: Array<RangeRead> | undefined = undefined
   deletedRanges: Array<DeletedRange> | undefined = undefined
-  /** The store decides what they move, so the reads of the transaction don't see them. */
+  /**
+   * The takes that the commit will make. The store decides which cells they move, so the transaction's own reads don't
+   * see their effect.
+   */
   private takes: Array<Take> | undefined = undefined
   /** Number of entries to be written. */
   writeCount = 0
-  /** Rises with every change of the writes. */
+  /**
+   * Counts the changes of the writes. A branch remembers this number, so that `hasChanged` can tell later writes from
+   * earlier writes.
+   */
   changeCount = 0
-  /** Ordered entries, for journals with many of them. Made by the first read of a range. */
+  /** The written entries in key order. Only a large journal has this index, from its first read of a range on. */
   private order: JournalOrder | undefined = undefined
   /** The deleted ranges in order, if there are many. */
   private sortedDeletedRanges: KeyRanges | undefined = undefined
-  /** Steps of the current operation. `undefined` if the journal was empty before it. */
+  /**
+   * The undo log of the current operation. `undefined` if the journal was empty before the operation, because a
+   * rollback then simply clears everything.
+   */
   private undo: Array<UndoSlot> | undefined = undefined
   /** Lowest and highest index of the appends. */
   firstAppendIndex = noIndex
@@ -134,7 +149,10 @@ export class Journal {
     return false
   }
 
-  /** Whether something that `branch` read through this journal was written here after change number `since`. */
+  /**
+   * Whether this journal has written something in the read set of `branch`, after its `changeCount` was `since`. If so,
+   * a concurrent branch has overwritten that read, and `branch` must run again.
+   */
   hasChanged(branch: Journal, since: number): boolean {
     const deletedRanges = this.deletedRanges?.filter((range) => range.changed > since) ?? none
     for (const { key, read } of branch.entries) {
@@ -170,13 +188,17 @@ export class Journal {
 
   set(key: Key, value: Value): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
-    // An item appended by this transaction remains an append when it is set again. Only its value changes.
+    // If this transaction has appended the item, the key is only a placeholder. So the write stays an append, and only
+    // its value changes.
     this.write(entry, entry.appendedKey === undefined ? WriteKind.set : WriteKind.append, value, +isUncounted(entry))
   }
 
   /**
-   * Sets a key, and adds 1 to a counter if the key was absent. If this journal does not know that, the store finds out.
-   * Returns `undefined`, or why it can't.
+   * Sets a key, and adds 1 to the counter at `counterKey` if the key was absent. So a map keeps its size.
+   *
+   * If the transaction has neither read nor written the key, it doesn't know whether the key is absent. Reading the key
+   * would cost a round trip and cause conflicts. So the commit gets a `Count`, and the store decides. Returns
+   * `undefined`, or why the addition failed.
    */
   setCounted(key: Key, value: Value, counterKey: Key): FailedAddition | undefined {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
@@ -194,15 +216,18 @@ export class Journal {
     return undefined
   }
 
-  /** For a key that was read or written. */
+  /** Whether a key is absent as this transaction sees it. The transaction must have read or written the key. */
   private isAbsent({ base, key, kind }: JournalEntry): boolean {
     return kind === WriteKind.none ? base === undefined || this.isInDeletedRange(key) : kind === WriteKind.delete
   }
 
-  /** `held` is the old value of the cell, if the caller returns it to the user (`TakenItems.ts`). */
+  /**
+   * Deletes a key. An operation that returns the old value to the user passes that value as `held`. If the user is
+   * interrupted before getting it, the engine can then requeue the item (`TakenItems.ts`).
+   */
   delete(key: Key, held?: Value): void {
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
-    // A value that this transaction has written itself was not taken from the store.
+    // Only a value from the store may be requeued. If this transaction has set the key itself, `held` is ignored.
     const taken = entry.kind === WriteKind.none ? held : entry.kind === WriteKind.delete ? entry.value : undefined
     this.write(entry, entry.appendedKey === undefined ? WriteKind.delete : WriteKind.none, taken, +isUncounted(entry))
   }
@@ -215,7 +240,7 @@ export class Journal {
     this.undo?.push(undoDeletedRange, undefined, 0, undefined, 0)
   }
 
-  /** Adds to a counter. Returns `undefined`, or why it can't. */
+  /** Adds to a counter. Returns `undefined`, or the reason why the addition is impossible. */
   add(key: Key, delta: number): FailedAddition["reason"] | undefined {
     if (!Number.isSafeInteger(delta)) return "overflow"
     const entry = this.find(key) ?? this.addEntry(new JournalEntry(key))
@@ -235,7 +260,10 @@ export class Journal {
     return undefined
   }
 
-  /** `placeholder` is the key under which only this transaction sees the item. */
+  /**
+   * Appends an item. Its real key contains the version of the commit, which is not known yet. Until then the
+   * transaction sees the item under the key `placeholder`.
+   */
   append(placeholder: Key, appendedKey: AppendedKey, value: Value): void {
     const entry = this.find(placeholder) ?? this.addEntry(new JournalEntry(placeholder))
     entry.appendedKey = appendedKey
@@ -262,7 +290,7 @@ export class Journal {
   rollback(reads: boolean): void {
     const { undo } = this
     if (undo === undefined) return this.rollbackAll(reads)
-    // Undoing must not be recorded itself.
+    // `write` would add the steps of the rollback to the log that is being undone. So the log is detached meanwhile.
     this.undo = undefined
     for (let at = undo.length - undoWidth; at >= 0; at -= undoWidth) {
       const entry = undo[at + 1] as JournalEntry
@@ -309,7 +337,10 @@ export class Journal {
 
   // Merging and output -----------------------------------------------------------------------------------------------
 
-  /** Gives the appends new indexes from `from` on, in the same order. This can't be rolled back. */
+  /**
+   * Gives the appends new indexes from `from` on, in the same order. A branch needs this before its merge if a
+   * concurrent branch has appended in the meantime. This can't be rolled back.
+   */
   renumber(from: number): void {
     const { undo } = this
     this.undo = undefined
@@ -317,7 +348,8 @@ export class Journal {
     const appends = appended.map(({ appendedKey, value }) => ({ appendedKey: appendedKey!, value: value! }))
     const indices = [...new Set(appends.map(({ appendedKey }) => appendedKey.index))].sort((a, b) => a - b)
     const newIndexes = new Map(indices.map((index, i) => [index, from + i]))
-    // The old placeholders, including those of deleted items, are now free for appends of other branches.
+    // Frees the old placeholders, also those of items that were deleted again. Appends of other branches may have the
+    // same placeholders.
     for (const entry of this.entries) {
       if (entry.appendedKey === undefined) continue
       entry.appendedKey = undefined
@@ -332,12 +364,16 @@ export class Journal {
     this.undo = undo
   }
 
-  /** Applies the journal of a nested transaction. If an addition fails, returns it. Then call `rollback`. */
+  /**
+   * Applies the writes of a nested transaction to this journal. If an addition fails, returns the failure, and the
+   * caller must `rollback` the partial merge.
+   */
   merge(branch: Journal): FailedAddition | undefined {
     for (const { end, start } of branch.deletedRanges ?? none) this.deleteRange(start, end)
     for (const entry of branch.entries) {
       const { appendedKey, counter, delta, key, kind, value } = entry
-      // The value of a deleted key doesn't matter.
+      // The branch has left it to the store to count this key, so this journal must count it, too. A deleted key has no
+      // value. Any value will do for it, because the deletion follows below.
       const failed = isUncounted(entry) ? this.setCounted(key, value ?? fromCounter(0), counter!.key) : undefined
       if (failed !== undefined) return failed
       if (kind === WriteKind.set) this.set(key, value!)
@@ -351,7 +387,10 @@ export class Journal {
     return undefined
   }
 
-  /** Returns the transaction's own writes in a range, in its order. If there are many, returns the first `max`. */
+  /**
+   * Returns the transaction's own writes in a range, in the direction of the range. A large journal stops after `max`
+   * writes, and a small journal returns all.
+   */
   writesWithin(range: Range, max: number = Number.POSITIVE_INFINITY): ReadonlyArray<JournalEntry> {
     if (this.writeCount === 0) return none
     const own: Array<JournalEntry> = []
@@ -370,14 +409,20 @@ export class Journal {
     return own
   }
 
-  /** Calls `visit` for each entry of a range that was ever written, in its order, until it returns false. */
+  /**
+   * Calls `visit` for each entry of a range that was ever written, even if that write was undone. Goes in the direction
+   * of the range, until `visit` returns `false`.
+   */
   private forEachWritten({ end, reverse, start }: Range, visit: (entry: JournalEntry) => boolean): void {
     const { written } = (this.order ??= new JournalOrder(this.entries))
     if (reverse === true) written.forEachReverse(start, end, visit)
     else written.forEach(start, end, visit)
   }
 
-  /** Records that a range has no visible entry before `first`. Small journals don't need this. */
+  /**
+   * Records that the transaction sees no entry in a range before the key `first`, or none at all if `first` is
+   * `undefined`. `skipEmptyRange` uses this. Small journals record nothing.
+   */
   addEmptyRange(range: Range, first: Key | undefined): void {
     if (this.order === undefined) return
     const at = this.order.addEmptyRange(range, first)
@@ -385,7 +430,8 @@ export class Journal {
   }
 
   /**
-   * Skips the first part of a range if it has no visible entries. Saves reading the start of a queue after each take.
+   * Returns a range without its first part, if that part is known to be empty. A transaction that takes many items from
+   * a queue would otherwise pass all items that it has deleted, for each further take.
    */
   skipEmptyRange(range: Range): Range {
     return this.order === undefined ? range : this.order.skipEmptyRange(range)
@@ -419,12 +465,18 @@ export class Journal {
     return reads
   }
 
-  /** Returns the read checks of keys, for an attempt that read only stored cells. */
+  /**
+   * Returns the conditions that the store checks for the keys that were read. Only for an attempt without speculative
+   * reads.
+   */
   readChecks(): ReadonlyArray<ReadCheck> {
     return this.reads().map(({ base, key }) => ({ key, version: base === undefined ? 0 : base.version }))
   }
 
-  /** Returns the read checks of ranges as of `version`, for an attempt that read only stored cells. */
+  /**
+   * Returns the conditions that the store checks for the ranges that were read at `version`. Only for an attempt
+   * without speculative reads.
+   */
   rangeChecks(version: Version): Array<RangeCheck> {
     if (this.ranges === undefined) return []
     return this.ranges.map(({ start, end, entries }) => ({ start, end, version, entries: entries.map(keyAndVersion) }))

@@ -34,27 +34,31 @@ export interface FailedAddition {
  * What a transaction has read from a key and will write to it. Both share one object, because there is one per key that
  * a transaction uses.
  *
- * It is a class, because V8 allocates literals in its old generation once a large transaction has kept many of them.
- * Then every later transaction leaves garbage there, which is expensive to collect.
+ * This is a class and not an object literal, for the garbage collector. Once a large transaction has kept many objects
+ * of one literal, V8 allocates all later ones in its old generation. Every later transaction would then leave garbage
+ * there, which is expensive to collect.
  */
 export class JournalEntry {
   declare readonly key: Key
   /** Whether `base` is known at the version that the attempt reads at. */
   known = false
-  /** Whether the transaction has seen `base`. Then it must be unchanged at commit. */
+  /** Whether `base` is in the read set. The commit then succeeds only if the cell is unchanged. */
   read = false
   /** The cell as the transaction found it. `undefined` if it was absent, or is not known. */
   base: Cell | undefined = undefined
   /** The unacknowledged local request that wrote `base`. `undefined` if `base` comes from the store. */
   dependsOn: object | undefined = undefined
   kind: WriteKind = WriteKind.none
-  /** The value to write. For a deleted cell, its old value if the caller passed it. */
+  /** The value to write. For a deletion, the old value if it may have to be requeued (`Journal.delete`). */
   value: Value | undefined = undefined
-  /** The amount of an addition. For a set or deletion: 1 if the transaction does not know whether the key was there. */
+  /**
+   * For an addition, the amount. For a set or a deletion, 1 if the store must find out whether the key was absent
+   * (`isUncounted`), else 0.
+   */
   delta = 0
-  /** The entry of the counter that has counted this key as present (`Journal.setCounted`). */
+  /** The entry of the counter that must rise if this key turns out to be absent (`Journal.setCounted`). */
   counter: JournalEntry | undefined = undefined
-  /** For such a counter: the entries of these keys. */
+  /** In the entry of a counter: the entries whose `counter` is this entry. */
   counted: Array<JournalEntry> | undefined = undefined
   appendedKey: AppendedKey | undefined = undefined
   /** The value of `Journal.changeCount` when the write last changed. 0 if there was none. */

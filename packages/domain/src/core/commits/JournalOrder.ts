@@ -9,7 +9,8 @@ export class JournalOrder {
   /** Entries that were ever written. */
   readonly written = new OrderedKeys<JournalEntry>()
   /**
-   * Ranges without visible entries. Their stored cells, if any, are in the read set and deleted by this transaction.
+   * Ranges in which the transaction sees no entry. If the store has cells there, the transaction has read and deleted
+   * them.
    */
   readonly emptyRanges = new KeyRanges()
 

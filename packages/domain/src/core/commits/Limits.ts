@@ -2,8 +2,8 @@
  * The limits of a store, such as the longest key and the largest request. Checks a request against them before anything
  * is read or written.
  *
- * The check depends only on the request, so every store and replica refuses the same ones. The id of a refused request
- * is not recorded.
+ * The check depends only on the request, so every store and replica refuses the same requests. The id of a refused
+ * request is not recorded.
  */
 import type { CommitId, CommitRequest, Refused, Take, Write } from "./Commit.ts"
 import { sizeOf as sizeOfWrite } from "./Writes.ts"
@@ -64,7 +64,7 @@ export const maxAppendIndex = 0xffff
 /** The takes of one request stop when they have moved so many cells. */
 export const maxTakenKeys = 1024
 
-/** They also stop before a cell with which their new keys and values would exceed so many bytes: 1 MiB. */
+/** The takes of one request also stop before their new keys and values would exceed so many bytes: 1 MiB. */
 export const maxTakenBytes = 1024 * 1024
 
 const refused = (reason: Refused["reason"], message: string, key?: Key): Refused =>
@@ -72,7 +72,7 @@ const refused = (reason: Refused["reason"], message: string, key?: Key): Refused
 
 const invalid = (message: string, key?: Key): Refused => refused("InvalidInput", message, key)
 
-/** What to do about some of the limits. For the others: split the transaction. */
+/** The advice in the error for each limit. A limit without an entry gets "Split the transaction". */
 const advice: Partial<Record<keyof Limits, string>> = {
   keyBytes: "Use a shorter key",
   valueBytes: "Store a smaller value",

@@ -1,6 +1,7 @@
 /**
- * Finds the items that a transaction has removed from the store to return them to its caller, and can requeue them.
- * The engine does so if the caller is interrupted before it gets the result.
+ * A caller may be interrupted while the commit of its `take` is in flight. The item is then gone from the store, but
+ * the caller never gets it. To prevent that loss, the engine finds such items in the journal (`itemsTakenBy`), and
+ * writes them back (`requeueTaken`).
  *
  * Operations that remove a cell and return its value must pass that value to `TxView.delete`.
  */
@@ -20,13 +21,14 @@ export interface TakenItems {
   readonly cells: ReadonlyArray<{ readonly key: Key; readonly value: Value }>
   /** What the transaction added to counters. */
   readonly counts: ReadonlyArray<{ readonly key: Key; readonly delta: number }>
-  /** What the transaction has read is of this version. */
+  /** The version at which the transaction has read the cells. */
   readonly version: Version
 }
 
 /**
- * The value to pass to `TxView.delete` for the cell of a unique key. Nothing comes back if another cell was added
- * meanwhile whose key differs only in the last part.
+ * The value to pass to `TxView.delete` for a cell of a unique index. The last part of that cell's key names the item,
+ * and the parts before it are the index key. If another item has got the same index key meanwhile, requeuing would
+ * break the uniqueness. So `requeueTaken` then does nothing.
  */
 export const uniqueMarker = new Value(encodeString("unique", 0))
 
@@ -37,8 +39,8 @@ interface ReadState {
 }
 
 /**
- * Returns `undefined` if nothing was taken. Also if the transaction wrote anything else, because then the taken items
- * are part of what it wrote.
+ * Returns the items that a transaction has taken, or `undefined` if there are none. Also returns `undefined` if the
+ * transaction wrote anything else. It may have stored the items elsewhere then, and requeuing would duplicate them.
  */
 export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | undefined => {
   if (journal.deletedRanges !== undefined) return undefined
@@ -54,11 +56,12 @@ export const itemsTakenBy = ({ journal, version }: ReadState): TakenItems | unde
 }
 
 /**
- * Splits taken items into parts that fit into commits of `maxBytes`. They must go back in this order: index cells, which
- * do no harm without their item, come before large values, and what was counted comes last.
+ * Splits taken items into parts that each fit into a commit of `maxBytes`. The parts must be requeued in their order.
+ * Small cells come first, so an item never comes back before its index cells, which do no harm without the item. The
+ * counters are corrected in the last part.
  */
 export const splitTaken = (taken: TakenItems, maxBytes: number): ReadonlyArray<TakenItems> => {
-  // The commit has each key several times, and the keys of counters.
+  // A key counts 8 times as an estimate: the commit has it in reads and writes, and also has the keys of counters.
   const sizeOf = ({ key, value }: TakenItems["cells"][number]): number => value.size + 8 * key.length
   if (taken.cells.reduce((sum, cell) => sum + sizeOf(cell), 0) <= maxBytes) return [taken]
   const parts: Array<Array<TakenItems["cells"][number]>> = []
@@ -105,7 +108,10 @@ const itemAt = (key: Key): ReadonlyArray<{ readonly meta: Key; readonly suffix: 
   return [{ meta: key.slice(0, next) + encodePart(null), suffix: key.slice(next + itemsPart.length) }]
 }
 
-/** An index that was built after `version` lacks the entry. With the note, its next reader adds it. */
+/**
+ * An index that was built after the take at `version` has not seen the item, and would miss it after the requeue. So
+ * this writes a `todo` cell into each such generation. The next reader of that index then adds the item.
+ */
 const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): void => {
   const listKey = generationsKey(meta)
   const list = tx.get(listKey)
@@ -118,8 +124,8 @@ const noteInNewIndexes = (tx: View, meta: Key, suffix: Key, version: Version): v
 }
 
 /**
- * Requeues the taken cells under their old keys. Does nothing and returns false if one of them was set again in the
- * meantime, or another one has its unique key.
+ * Requeues the taken cells under their old keys. Does nothing and returns `false` if one of these keys was set again in
+ * the meantime, or another item now has the same key in a unique index.
  */
 export const requeueTaken = (tx: View, { cells, counts, version }: TakenItems): boolean => {
   const items = cells.flatMap(({ key }) => itemAt(key))

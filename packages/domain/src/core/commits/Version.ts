@@ -7,8 +7,10 @@
  *
  * An epoch has 2^43 - 1 numbers. After the last one, the next epoch begins automatically. There are 2^10 epochs.
  *
- * A store can lose the beginning of an epoch, too, and then begins the same epoch again. So the first number of a new
- * epoch comes from the wall time, which runs faster than commits: the second beginning is past all numbers of the first.
+ * A store can also lose the commit that began an epoch, as when the same backup is put back twice. The store then
+ * begins that epoch a second time, and counting from 0 would give out the same versions again. So the first number of a
+ * new epoch comes from the wall time, which rises faster than commits are made. The second beginning is then past all
+ * numbers of the first.
  */
 
 /** An epoch and a number, packed as `epoch * 2^43 + number`. 0 for a cell that was never written. */
@@ -48,7 +50,9 @@ export const next = (version: Version): Version => version + 1
 /** The first number of an epoch rises by this much per millisecond of wall time: 100,000 per second. */
 export const numbersPerMilli = 100
 
-/** After 1,000 days, the first numbers begin at 0 again, because an epoch has no more. */
+/**
+ * The first numbers of epochs wrap around to 0 every 1,000 days, because higher numbers would not fit into an epoch.
+ */
 export const cycleMillis = 1000 * 24 * 60 * 60 * 1000
 
 /**

@@ -68,7 +68,7 @@ export const sourceOf = ({ from, suffix, to }: Omit<Take, "_tag" | "limit">, key
 export const rangesOfTake = ({ from, to }: Take): ReadonlyArray<{ readonly start: Key; readonly end: Key }> =>
   (to === undefined ? [from] : [from, to]).map((start) => ({ start, end: prefixEnd(start) }))
 
-/** Makes one take of all that differ only in their limit. */
+/** Combines the takes that differ only in their limit into one take, with the sum of the limits. */
 export const combineTakes = (takes: ReadonlyArray<Take>): Iterable<Take> => {
   const combined = new Map<string, Take>()
   for (const take of takes) {
@@ -80,7 +80,10 @@ export const combineTakes = (takes: ReadonlyArray<Take>): Iterable<Take> => {
   return combined.values()
 }
 
-/** Replaces each take of a committed request by the deletions and sets that it has made, if the reply tells them. */
+/**
+ * Replaces each take of a committed request by the deletions and sets that the take has made. If the reply lacks
+ * `taken`, returns the writes unchanged.
+ */
 export const resolveTakes = (writes: ReadonlyArray<Write>, taken: Taken | undefined): ReadonlyArray<Write> => {
   if (taken === undefined) return writes
   let count = 0
@@ -101,7 +104,10 @@ export const resolveTakes = (writes: ReadonlyArray<Write>, taken: Taken | undefi
 export const changesKeyIn = (changes: ReadonlyArray<KeyChange>, start: Key, end: Key): boolean =>
   changes.some(({ key }) => start <= key && key < end)
 
-/** Whether a request may write in [start, end), validated only by its writes. */
+/**
+ * Whether a request may write in [start, end). Looks only at the request, not at the store, so appends, takes and
+ * deleted ranges count with all keys that they could touch.
+ */
 export const mayWriteIn = (request: CommitRequest, start: Key, end: Key): boolean =>
   request.writes.some((write) => {
     if (write._tag === "DeleteRange") return write.start < end && start < write.end && write.start < write.end

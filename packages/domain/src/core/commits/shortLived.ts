@@ -1,10 +1,10 @@
 /**
  * Makes the objects of which a large commit has one for each key. Pure.
  *
- * They are copies of a template, not literals. If V8 once finds most objects of a literal alive in a collection, it
- * allocates all later ones in the old generation ("pretenuring"). A commit in progress looks just like that. Its dead
- * objects then keep their keys and values until a full collection, which adds 150 MB to the peak of a bulk load. V8
- * does not track copies, nor instances of classes.
+ * The objects are copies of a template, not literals. If a garbage collection once finds most objects of a literal
+ * alive, V8 allocates all later ones in the old generation ("pretenuring"). That happens during a large commit. Dead
+ * objects there keep their keys and values until a full collection, which adds 150 MB to the peak of a bulk load. V8
+ * tracks neither copies nor instances of classes.
  */
 import type { Key } from "../keys/Key.ts"
 import type { Value } from "../values/Value.ts"
@@ -38,6 +38,6 @@ export const makePair = <A, B>(first: A, second: B): readonly [A, B] => {
   const pair = pairTemplate.slice()
   pair[0] = first
   pair[1] = second
-  // It has just got these two.
+  // The cast is right, because the array has just got these two elements.
   return pair as [A, B]
 }

@@ -61,7 +61,7 @@ export const barrierRecordPrefix = (sid: string): Key => cleanupPrefix(sid) + en
 export interface ArrivalValue {
   readonly sid: string
   readonly parties: number
-  /** That of the cleanup action. */
+  /** The nonce of the arrival's cleanup action. */
   readonly nonce: string
 }
 
@@ -76,9 +76,12 @@ export interface TermValue {
   readonly number: number
   readonly leader: string
   readonly token: number
-  /** That of the leader's session. While it stays the same, no term was lost. */
+  /**
+   * The origin of the fencing tokens that the leader's session uses (`TokenRules.ts`). While it stays the same, the
+   * store has lost no term, so the next term can take the next number.
+   */
   readonly firstToken: number
-  /** If this cell is gone, the term has ended. */
+  /** The key of the record of the leader's lock. If that cell is gone, the term has ended. */
   readonly record: Key
 }
 

@@ -7,8 +7,9 @@
  * and IX. Several modes at one node are *combined*, not ranked: S and IX give SIX. So a request that reads /a and
  * writes /a/b keeps other readers of /a out.
  *
- * A request queues one ticket at each of these nodes. It is granted when no earlier conflicting ticket is left at any
- * of them. It waits for the latest of these alone, so a release wakes few requests.
+ * A request queues one ticket at each of these nodes. The request is granted when no earlier conflicting ticket is left
+ * at any of its nodes. It watches only the latest such ticket, and looks again when that ticket goes. So a release
+ * wakes few requests.
  */
 
 /** 0 IS, 1 IX, 2 S, 3 SIX, 4 X. */
@@ -37,7 +38,10 @@ export const conflictingModes: ReadonlyArray<ReadonlyArray<Mode>> = [
   [IS, IX, S, SIX, X]
 ]
 
-/** The same as runs of adjacent modes, first and last. This needs one or two ranges instead of up to five. */
+/**
+ * The conflicting modes as runs of adjacent modes, each with its first and last mode. Tickets are stored in the order
+ * of their modes, so a check reads one or two ranges instead of up to five.
+ */
 export const conflictingModeRuns: ReadonlyArray<ReadonlyArray<readonly [Mode, Mode]>> = conflictingModes.map(
   (excluded) => {
     const starts = excluded.filter((mode, i) => i === 0 || excluded[i - 1] !== mode - 1)
@@ -149,8 +153,9 @@ export const strengthened = <Node>(
 }
 
 /**
- * Returns the nodes of `target` that `base` doesn't cover. A lock also covers the nodes below it: X for everything, S
- * and SIX for reading. So a request that conflicts with `target` also conflicts with `base`.
+ * Returns the nodes of `target` that the held lock `base` doesn't cover. A lock also covers the nodes below its own: X
+ * for reading and writing, S and SIX for reading. If the result is empty, every request that conflicts with `target`
+ * also conflicts with `base`.
  */
 export const uncovered = (base: ReadonlyArray<NodeMode>, target: ReadonlyArray<NodeMode>): ReadonlyArray<NodeMode> =>
   target.filter(({ mode, node }) => {
@@ -168,10 +173,12 @@ export const uncovered = (base: ReadonlyArray<NodeMode>, target: ReadonlyArray<N
 const modeBelow: ReadonlyArray<Mode | undefined> = [undefined, undefined, S, S, X]
 
 /**
- * Returns whether another request blocks an upgrade, which puts `changed` in place at the *old* stamp `base`.
- * - An earlier request blocks it even while it waits. It wouldn't see the stronger ticket, whose stamp is later, and
- *   could be granted as well.
- * - A later request blocks it only if it is granted. If it waits, it will see the stronger ticket.
+ * Returns whether `other` blocks an upgrade. An upgrade gives a held request the stronger modes `changed`, but keeps
+ * the request's old stamp `base`.
+ * - A conflicting request with an earlier stamp blocks the upgrade even while that request waits. Requests look only at
+ *   earlier tickets, so it would not see the stronger ticket, and could be granted as well.
+ * - A conflicting request with a later stamp blocks the upgrade only if it is granted. If it still waits, it will see
+ *   the stronger ticket.
  */
 export const blocksUpgrade = <Node, St extends Stamp>(
   base: St,

@@ -3,8 +3,10 @@
  * every call is synchronous: a waiting request has a callback, `granted`.
  *
  * A request queues one ticket at each node of its paths. This takes O(depth x paths), whatever else is held. Each node
- * has a list of tickets per mode, in order, and a count per mode that shows at once if nothing conflicts. Unused nodes
- * are kept and removed many at a time, because V8's Map becomes very slow if a hot key is deleted and set again.
+ * has a list of tickets per mode, in the order of their stamps. A count per mode shows at once if nothing conflicts.
+ *
+ * V8's Map becomes very slow if a hot key is deleted and set again and again. So nodes without tickets stay in the map,
+ * and are removed many at a time.
  */
 import * as Rules from "./LockRules.ts"
 import type { Mode, NodeMode } from "./LockRules.ts"
@@ -20,17 +22,23 @@ import {
 
 export { Request, type Ticket } from "./LockTickets.ts"
 
-/** Unused nodes are kept up to this number at least. */
+/** Nodes without tickets are removed only when there are more than this, and they are more than half of all nodes. */
 export const minUnusedNodes = 4096
 
-/** Requests that each wait for the next. The first one would have closed the cycle. */
+/**
+ * A deadlock: requests that each wait for the next, and the last for the first. The first is the new request that would
+ * have closed the cycle.
+ */
 export type Cycle = ReadonlyArray<Request>
 
 export class LockTable {
   private nodes = new Map<string, NodeEntry>()
   private stamps = 0
   private unusedNodes = 0
-  /** How often waiting requests were checked again. A release should need one or two, however many wait. */
+  /**
+   * How often a waiting request was checked again, for tests. A release should cause one or two checks, however many
+   * requests wait.
+   */
   wakeUps = 0
 
   /** Returns the requests at a node in order, holders first. */
@@ -57,8 +65,10 @@ export class LockTable {
   }
 
   /**
-   * Makes a request. Its `state` is "granted" or "waiting". If it waits, `granted` is called once, later. `holding`
-   * lists the requests that the caller holds. If waiting would never end, returns the cycle and leaves nothing behind.
+   * Makes a request. Its `state` is "granted" or "waiting". If the request waits, `granted` is called once, later.
+   *
+   * `holding` lists the requests that the caller holds already. If waiting would be a deadlock, this removes the
+   * request again and returns the cycle.
    */
   request(
     nodes: ReadonlyArray<CachedNodeMode>,
@@ -89,8 +99,8 @@ export class LockTable {
   }
 
   /**
-   * Returns the request of this tree in `holding` that conflicts with the nodes. A caller that waits for it waits for
-   * itself.
+   * Returns a request in `holding` that belongs to this table and conflicts with `nodes`. A caller that holds such a
+   * request and asks for `nodes` would wait for itself.
    */
   ownConflict(holding: ReadonlyArray<Request>, nodes: ReadonlyArray<NodeMode>): Request | undefined {
     return holding.find(({ first, nodes: held, state }) => {
@@ -110,8 +120,11 @@ export class LockTable {
   }
 
   /**
-   * Extends a granted request, which keeps its stamp. Returns `undefined` if it is granted at once or will be. Returns
-   * the cycle if waiting would never end, as for two upgraders of one node. The request then holds what it held before.
+   * Upgrades a granted request, so that it also covers `target`. The request keeps its stamp. Returns `undefined` and
+   * calls `granted`, at once or when the upgrade is possible.
+   *
+   * If waiting would be a deadlock, as when two readers of one node both upgrade, returns the cycle instead. The
+   * request then holds what it held before.
    */
   upgrade(
     request: Request,
@@ -144,10 +157,11 @@ export class LockTable {
     this.release(upgrade.reservation)
   }
 
-  /** Reduces a request to `nodes`, which it must cover. Keeps its stamp. */
+  /** Reduces a granted request to `nodes`, which the request must cover already. The request keeps its stamp. */
   downgrade(request: Request, nodes: ReadonlyArray<NodeMode>): void {
     const old = request.first
-    // Add the new tickets first, because removing the old ones wakes the requests that they blocked.
+    // Removing the old tickets checks the requests that waited for them. The new tickets must be there by then, or a
+    // conflicting request would be granted.
     request.first = linkTickets(nodes.map(({ mode, node }) => this.insert(this.getOrAddNode(node), request, mode)))
     this.removeTickets(old)
   }
@@ -198,7 +212,8 @@ export class LockTable {
   private removeUnusedNodes(): void {
     const kept = new Map([...this.nodes].filter(([, entry]) => entry.total > 0))
     for (const entry of kept.values()) entry.map = kept
-    // Idle locks may refer to it for long.
+    // An idle lock caches its node entries, and these refer to the old map. Clearing that map keeps it from holding all
+    // removed nodes in memory.
     this.nodes.clear()
     this.nodes = kept
     this.unusedNodes = 0
@@ -228,7 +243,10 @@ export class LockTable {
     return ticket
   }
 
-  /** Removes a ticket and those that follow it, then checks the requests that waited for one of them. */
+  /**
+   * Removes the ticket `first` and the further tickets of its request. Then checks each request that waited for one of
+   * these tickets, and grants it or lets it wait for another ticket.
+   */
   private removeTickets(first: Ticket | undefined): void {
     let woken: Array<Request> | undefined
     for (let ticket = first; ticket !== undefined; ticket = ticket.next) {
@@ -260,7 +278,8 @@ export class LockTable {
   private grantOrWait(request: Request): boolean {
     let latest: Ticket | undefined
     for (let ticket = request.first; ticket !== undefined; ticket = ticket.next) {
-      // SIX and X conflict with themselves, and this request's own ticket is counted already.
+      // Skips a node without conflicting tickets. The counts include this request's own ticket, and SIX and X conflict
+      // with themselves. So for these modes, a count of 1 means no other ticket.
       if (countConflicting(ticket.entry, ticket.mode) === (ticket.mode >= Rules.SIX ? 1 : 0)) continue
       for (const mode of Rules.conflictingModes[ticket.mode]!) {
         const found = latestBefore(ticket.entry, mode, request.stamp)
@@ -269,7 +288,8 @@ export class LockTable {
     }
     if (latest === undefined) {
       request.state = "granted"
-      // Other requests may have been granted or upgraded since this one was made.
+      // A request's fencing token is at first its stamp. While the request waited, others may have got higher tokens by
+      // a grant or an upgrade. So it takes a new token that is above all of them.
       if (this.stamps > request.stamp) request.token = ++this.stamps
       return true
     }
@@ -342,8 +362,11 @@ export class LockTable {
   }
 
   /**
-   * Returns the requests that block a waiting request or upgrade. Skips those returned earlier for the same `listed`,
-   * which has a stamp for each mode of a node: all tickets before it were returned.
+   * Returns the requests that block a waiting request or upgrade, for the search for a deadlock.
+   *
+   * In a long queue, each request is blocked by all earlier requests, so the search would take O(n^2). `listed`
+   * prevents that. For each node and mode, it has a stamp below which this search has returned all tickets already.
+   * These tickets are skipped.
    */
   private blockersOf(request: Request, listed: Map<NodeEntry, Array<number>>): ReadonlyArray<Request> {
     const upgrading = request.holding.find((h) => h.upgrade?.reservation === request)
@@ -365,8 +388,9 @@ export class LockTable {
   }
 
   /**
-   * Returns a cycle through `start`, which waits. A waiting request leads to its blockers. A held one leads to what its
-   * caller waits for.
+   * Returns a deadlock that includes the waiting request `start`, or `undefined`. The search follows two kinds of
+   * edges: from a waiting request to the requests that block it, and from a held request to the requests that its
+   * holder waits for.
    */
   private cycleThrough(start: Request): Cycle | undefined {
     const waits = new Map<Request, Set<Request>>()

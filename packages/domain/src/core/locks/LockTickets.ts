@@ -6,9 +6,10 @@ import * as Rules from "./LockRules.ts"
 import type { Mode, NodeMode } from "./LockRules.ts"
 
 /**
- * A request's ticket at one node. `Ticket` and `Request` are classes without arrays for the sake of the garbage
- * collector. V8 would learn from object literals that they live long, and then allocate all of them in the old space.
- * That halved the speed.
+ * A request's ticket at one node.
+ *
+ * `Ticket` and `Request` are classes, and link their tickets without arrays, for the garbage collector. If some objects
+ * of a literal live long, V8 allocates all later ones in its old generation. That halved the speed of locks.
  */
 export class Ticket {
   readonly entry: NodeEntry
@@ -35,7 +36,10 @@ export class Ticket {
 
 export interface NodeEntry {
   readonly node: string
-  /** The map that contains this node. If the node was removed, this is no longer the map of the table. */
+  /**
+   * The map that contains this node. Locks cache their entries, and compare this with the table's map to see whether an
+   * entry is still in use.
+   */
   map: Map<string, NodeEntry>
   /** First and last ticket of each mode. */
   readonly heads: Array<Ticket | undefined>
@@ -55,14 +59,15 @@ export type State = "waiting" | "granted" | "upgrading" | "ended"
 export class Request {
   readonly stamp: number
   /**
-   * Fencing token, taken at the grant or upgrade. So it is greater than that of every request that this one waited for.
+   * The fencing token. It is taken at the grant or upgrade, so it is greater than the token of every request that this
+   * request has waited for.
    */
   token: number
   /** The ticket at the first node. The others follow by `next`. */
   first: Ticket | undefined
   /** Name of the caller, to show in `status` and errors. */
   readonly owner: unknown
-  /** Requests that the caller held when it made this one. */
+  /** The requests that the caller held when it made this request. The search for deadlocks needs them. */
   readonly holding: ReadonlyArray<Request>
   state: State
   waitsFor: Ticket | undefined
@@ -101,7 +106,7 @@ export const linkTickets = (tickets: ReadonlyArray<Ticket>): Ticket | undefined 
 
 /** A granted request that waits for stronger modes. */
 export interface Upgrade {
-  /** The nodes at which it needs a stronger mode, with that mode. */
+  /** The nodes at which the request needs a stronger mode, each with that mode. */
   readonly changed: ReadonlyArray<NodeMode>
   /** Tickets of the wanted modes at the end of the queue. They keep later requests out while the upgrade waits. */
   readonly reservation: Request
@@ -130,7 +135,7 @@ export const countConflicting = ({ counts, total }: NodeEntry, mode: Mode): numb
 export const latestBefore = (entry: NodeEntry, mode: Mode, before: number): Ticket | undefined => {
   let front = entry.heads[mode]
   if (front === undefined || front.request.stamp >= before) return undefined
-  // There is an earlier ticket, so both searches end.
+  // The first ticket is before the stamp, so neither search can run off its end of the list.
   let back = entry.tails[mode]!
   for (;;) {
     if (back.request.stamp < before) return back

@@ -31,7 +31,7 @@ export interface QueuedRequest<Id> {
   /** The function of its mode, as the process that made the request defines it. */
   readonly compatible: Compatible
   readonly granted: boolean
-  /** Requests for the same lock that the caller held when it made this one. */
+  /** The requests for the same lock that the caller held when it made this request. */
   readonly holding: ReadonlyArray<Id>
 }
 
@@ -59,9 +59,10 @@ export const tally = (holders: Iterable<{ readonly mode: string; readonly weight
 }
 
 /**
- * Returns why a waiting request must fail, if it must. With "alreadyHeld", its caller holds this lock in a way that
- * never lets it through. With "deadlock", several callers hold parts of the lock and wait for each other, and this
- * request is the youngest of them.
+ * Returns why the waiting request `id` can never be granted and must fail, or `undefined` if it may wait.
+ * - `"alreadyHeld"`: the request's own caller holds the lock in a way that blocks the request.
+ * - `"deadlock"`: several callers hold parts of the lock and wait for each other. Only the youngest of their requests
+ *   fails.
  *
  * The check assumes that every holder that doesn't wait here will release, and repeats until nothing changes (Holt
  * 1972, "Some deadlock properties of computer systems"). A function that throws counts as false.

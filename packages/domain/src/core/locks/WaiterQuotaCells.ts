@@ -14,7 +14,10 @@ import { encodePart } from "../keys/KeyCodec.ts"
 import { ownPrefix, userOf } from "../sessions/SessionCells.ts"
 import * as SystemKeys from "../SystemKeys.ts"
 
-/** Number of blocks in a limit. As many processes can wait in a queue, whatever each of them needs. */
+/**
+ * A limit is divided into this many blocks. Each waiting process takes at least one block, so at most this many
+ * processes can wait in a queue.
+ */
 export const maxBlocks = 256
 
 /** Returns the number of requests in a block. */
@@ -24,8 +27,9 @@ export const blockSize = (max: number): number => Math.max(1, Math.floor(max / m
 export const root = SystemKeys.shared.waiterQuotas
 
 /**
- * Prefix of the quotas of a queue that a session shares. `queue` identifies the queue, whatever kind of lock it belongs
- * to. The processes of a server's user count only among themselves, so that they can't use up the limit of others.
+ * Prefix of the quotas that count against the same limit as the session `sid`. `queue` identifies the wait queue,
+ * whatever kind of lock it belongs to. Each user of a server has a separate prefix, so that one user can't use up the
+ * limit of others.
  */
 export const queuePrefix = (queue: Key, sid: string): Key => root + encodePart(ownPrefix(userOf(sid)) + queue)
 

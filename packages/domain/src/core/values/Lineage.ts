@@ -1,10 +1,10 @@
 /**
  * Decides what migrations mean for the shapes of a collection.
  *
- * A migration may change what a value means without changing whether it fits: prices become cents, and the Schema only
- * gains an optional currency. So each migration divides the shapes into those before it and those after it. A value
- * never crosses that line as it is, in either direction. The store remembers the line after the migration has left the
- * code.
+ * A migration may change what a value means, although the value would still fit: prices become cents, and the Schema
+ * only gains an optional currency. Reading such a value without the migration would be silently wrong. So each
+ * migration draws a *line* between the shapes before it and those after it. No value is read across that line
+ * unconverted, in either direction. The store remembers the line after the migration has left the code.
  */
 import type { Shape } from "./Shape.ts"
 import { differences } from "./ShapeDifference.ts"
@@ -21,7 +21,7 @@ export interface Step {
   readonly to: Numbered
 }
 
-/** Opening a collection asks about each pair of its shapes many times. */
+/** Caches `fits`. Opening a collection asks about each pair of its shapes many times. */
 const knownFits = new WeakMap<Shape, WeakMap<Shape, boolean>>()
 
 /** Whether every value written under `old` reads the same under `next`. */
@@ -34,7 +34,7 @@ export const fits = (old: Shape, next: Shape): boolean => {
 /** Whether two shapes have the same values. */
 export const isSame = (a: Shape, b: Shape): boolean => fits(a, b) && fits(b, a)
 
-/** What migrations convert to, and all shapes that they convert it from. */
+/** The shape that a migration converts to. `sources` are the shapes from which any migration converts to it. */
 interface Result extends Numbered {
   readonly sources: ReadonlyArray<Shape>
 }
@@ -42,13 +42,17 @@ interface Result extends Numbered {
 /** The line that the migrations from one shape draw. */
 export interface Line {
   readonly from: Shape
-  /** What they convert to, and what later migrations convert these results to. */
+  /** The shapes that these migrations convert to, and the shapes that later migrations convert those to. */
   readonly results: ReadonlyArray<Result>
 }
 
-/** Whether a shape is one of the results of a line, or has widened one since. It may also fit `from`. */
+/**
+ * Whether a shape lies after a line: it is one of the line's results, or a later and wider form of a result. Such a
+ * shape may also fit `from`.
+ */
 export const isPast = ({ number, shape }: Numbered, { from, results }: Line): boolean => {
-  // Numbers follow the order of first writes, so an old shape can have a higher one than its result.
+  // A higher schema number usually means a later shape. But numbers follow the order of first writes, so an old shape
+  // can have a higher number than its result. Known sources of the result therefore don't count as later.
   const hasWidened = (to: Result) => number > to.number && !to.sources.some((source) => isSame(shape, source))
   return (
     results.some((to) => fits(to.shape, shape) && (fits(shape, to.shape) || hasWidened(to))) && !isSame(shape, from)
@@ -73,7 +77,10 @@ export const linesOf = (steps: ReadonlyArray<Step>): ReadonlyArray<Line> => {
   })
 }
 
-/** The `from` of a line is no newer than its first result. */
+/**
+ * Returns the `from` of a line with a schema number. Its own number is not recorded, so it gets that of the line's
+ * first result, which is no older.
+ */
 const startOf = ({ from, results }: Line): Numbered => ({
   shape: from,
   number: Math.min(...results.map(({ number }) => number))

@@ -3,8 +3,9 @@
  * answers from memory only. If a value is not there, the read throws `suspend`. The `Fetcher` then gets it, and the
  * operation runs again.
  *
- * An attempt first reads only the store. When it reads something that a pending commit of this process writes, it
- * switches to speculative reads and sees all such writes. docs/internals/READS.md has the whole picture.
+ * An attempt begins by reading only what the store has acknowledged. When the attempt reads a key that a pending commit
+ * of this process writes, the stored value would lead to a conflict. So the attempt switches to speculative reads, and
+ * sees the writes of all pending commits from then on. docs/internals/READS.md has the whole picture.
  */
 import type { ReadCache } from "../../backend/Backend.ts"
 import type { Cell, Entry, Range } from "../../core/commits/Commit.ts"
@@ -23,7 +24,10 @@ import type { StoreClient } from "./StoreClient.ts"
 import type { Reader } from "./SyncReader.ts"
 import { openObstacleOf } from "./UnacknowledgedWrites.ts"
 
-/** Commits that one attempt waits for because it can't read their writes. One more counts as a conflict. */
+/**
+ * How many pending commits an attempt may wait for because their writes can't be read yet. One more wait counts as a
+ * conflict (`awaitUnreadable`).
+ */
 const maxAwaitedCommits = 8
 
 export class AsyncReader implements Reader {
@@ -43,14 +47,21 @@ export class AsyncReader implements Reader {
     this.speculativeReads = groupCommit.speculativeReads
   }
 
-  /** Prepares an attempt to fetch in one request what the attempt before it has read. */
+  /** Prepares a retry: its first request to the store will also fetch all that the `last` attempt has read. */
   prepareRetry(attempt: AttemptState, last: AttemptState): void {
     attempt.snapshot.fetched.expected = expectedAfter(last)
-    // Another process writes what this transaction reads. The cache of a store on this host has caught up by now.
+    // The last attempt lost to another process, so the read cache probably has outdated values of the same keys. The
+    // retry asks the store first. A store on this host is an exception, because its cache has caught up by now.
     attempt.distrustsCache = last.stale?.local === false && this.engine.backend.capabilities.reach !== "host"
   }
 
-  /** Called before each read. Afterwards the snapshot has the version at which the read cache is most useful. */
+  /**
+   * Called before each read. Suspends the operation while a request of this attempt is in flight, or while other
+   * transactions are ahead in the queue of its first key.
+   *
+   * The read cache answers best at its own version. If commits of this process have moved the cache past the attempt's
+   * snapshot, this moves the snapshot there, too.
+   */
   private beginRead(attempt: AttemptState, key: Key): void {
     const { fetch, snapshot } = attempt
     if (fetch?.isSent === true) attempt.suspend(fetch.ended)
@@ -59,7 +70,9 @@ export class AsyncReader implements Reader {
       if (queued !== undefined) attempt.suspend(queued)
       return
     }
-    // This may end the lineage, so it must come before any look at which pending writes are readable.
+    // If the snapshot is newer than the lineage, another process may have committed, and `noticeVersion` then ends the
+    // lineage. Pending writes of an ended lineage are not readable, so this must happen before the caller looks at
+    // them.
     if (snapshot.version > this.speculativeReads.version) this.groupCommit.noticeVersion(snapshot.version)
     const { version } = this.speculativeReads
     if (version > snapshot.version && this.readCache?.version() === version) this.moveToNewest(attempt)
@@ -84,7 +97,9 @@ export class AsyncReader implements Reader {
       if (unreadable !== undefined) this.awaitUnreadable(attempt, unreadable, rangeOf(key))
       entry.base = written?.isKnown === true ? written.cell : this.speculativeCell(attempt, key)
       entry.dependsOn = written?.pending.asDependency()
-      // A sum depends on every addition, not only on the last one.
+      // The cell is a counter, and its value is the sum of all pending additions. `dependsOn` names only the last of
+      // them, so a failure of an earlier addition would go unnoticed. Recording the key as a range makes the store
+      // check every writer of the key.
       if (written?.delta !== undefined) {
         const entries = entry.base === undefined ? [] : [{ key, cell: entry.base }]
         attempt.journal.addRange({ ...rangeOf(key), entries })
@@ -99,7 +114,10 @@ export class AsyncReader implements Reader {
     entry.known = true
   }
 
-  /** Returns a cell of the store at the snapshot's version. `isWritten`: whether a pending commit overwrites it. */
+  /**
+   * Returns the stored cell of a key at the snapshot's version, from what the attempt has fetched or from the read
+   * cache. Returns `"unknown"` if the store must be asked. `isWritten` says that a pending commit overwrites the key.
+   */
   private storedCell(attempt: AttemptState, key: Key, isWritten: boolean): Cell | undefined | "unknown" {
     const fetched = attempt.snapshot.fetchedIfAny?.cells.get(key)
     if (fetched !== undefined && this.useFetched(attempt, rangeOf(key), fetched.origin, isWritten)) return fetched.cell
@@ -121,7 +139,10 @@ export class AsyncReader implements Reader {
     return rows.get(key)?.cell
   }
 
-  /** Whether the speculative rows have a key. Adds it if the attempt has fetched it, or the read cache has it. */
+  /**
+   * Whether the rows that all speculative attempts share have a key. If they lack the key, first tries to add it from
+   * what this attempt has fetched, or from the read cache.
+   */
   private hasRow(attempt: AttemptState, key: Key): boolean {
     const { speculativeReads } = this
     const { rows } = speculativeReads
@@ -175,8 +196,10 @@ export class AsyncReader implements Reader {
   }
 
   /**
-   * Returns a range of the store at the snapshot's version, if it is in memory. Returns `"written"` if a pending commit
-   * writes in the part that is read, unless the attempt `cantSpeculate` and has waited for this range before.
+   * Returns the stored entries of a range at the snapshot's version, or `undefined` if they are not in memory.
+   *
+   * Returns `"written"` if a pending commit writes in the part that is read, so that the caller tries a speculative
+   * read. If that has failed, the caller passes `cantSpeculate`, and gets the entries that the attempt has waited for.
    */
   private storedRange(
     attempt: AttemptState,
@@ -200,7 +223,10 @@ export class AsyncReader implements Reader {
     return cached
   }
 
-  /** Returns speculative rows. Adds those that the attempt has fetched, or that the read cache has. */
+  /**
+   * Returns a range from the rows that all speculative attempts share. Fills their gaps from what this attempt has
+   * fetched, and from the read cache. Returns `undefined` if a gap remains.
+   */
   private rowsOf(attempt: AttemptState, range: Range): ReadonlyArray<Entry> | undefined {
     const { speculativeReads } = this
     const { rows } = speculativeReads
@@ -230,8 +256,10 @@ export class AsyncReader implements Reader {
   // Fetched and cached data ------------------------------------------------------------------------------------------
 
   /**
-   * Whether the attempt can read fetched data. Data that this process has overwritten is part of the snapshot only at
-   * the version of its fetch, and reading it ends in a conflict if the attempt writes.
+   * Whether the attempt may use data that it has fetched earlier. A commit of this process may have overwritten the
+   * data since the fetch. An attempt that reads such data and then writes ends in a conflict, so the data is usually
+   * refused. The exception is data that an operation has waited for, while the snapshot is still at the version of that
+   * fetch (`Origin.wasAwaited`).
    */
   private useFetched({ snapshot }: AttemptState, range: Range, origin: Origin, isWritten: boolean): boolean {
     const { position, version, wasAwaited } = origin
@@ -241,21 +269,31 @@ export class AsyncReader implements Reader {
     return true
   }
 
-  /** Returns the newest version that fetched data is known to have. The snapshot is at the newest speculative state. */
+  /**
+   * Returns the newest version at which a fetched range is known to be valid. That is the lineage's version if no
+   * commit of this process has touched the range since the fetch, and else the version of the fetch. The caller has
+   * moved the snapshot to the newest speculative state.
+   */
   private newestVersionOf(range: Range, { position, version }: Origin): Version {
     const { speculativeReads } = this
     const isSame = version === speculativeReads.version || !speculativeReads.mayHaveChanged(range, version, position)
     return isSame ? speculativeReads.version : version
   }
 
-  /** Returns the version of the read cache. -1 if there is none, or if it is too old for the attempt. */
+  /**
+   * Returns the version of the read cache, or -1 if the attempt must not use the cache: there is none, it is too old,
+   * or the attempt is a retry that must ask the store first.
+   */
   private cacheVersion({ distrustsCache, snapshot }: AttemptState): Version {
     if (this.readCache === undefined || (distrustsCache && snapshot.state === "empty")) return -1
     const version = this.readCache.version()
     return version < this.engine.changedVersion || version < snapshot.version ? -1 : version
   }
 
-  /** Returns a cell from the read cache. A newer cache will do if the cell was written before the snapshot. */
+  /**
+   * Returns a cell from the read cache, whose version is `version`. The cache may be newer than the snapshot. A cached
+   * cell is still right for the snapshot if it was last written at or before the snapshot's version.
+   */
   private cachedCell({ snapshot }: AttemptState, key: Key, version: Version): Cell | undefined | "unknown" {
     if (version < 0) return "unknown"
     const cell = this.readCache!.cell(key)
@@ -270,8 +308,11 @@ export class AsyncReader implements Reader {
   }
 
   /**
-   * Called when the attempt reads from the read cache. If that is its first read, it fixes the snapshot. `confirmations`
-   * are those of the cache before this read.
+   * Called after the attempt has read from the read cache. The attempt's first read fixes the snapshot at the cache's
+   * version.
+   *
+   * `confirmations` is the cache's count before this read. If the count has risen, the cache has asked the store and
+   * found its version current. The snapshot then needs no further check.
    */
   private useCache(attempt: AttemptState, version: Version, confirmations: number | undefined): void {
     const { snapshot } = attempt
@@ -290,14 +331,20 @@ export class AsyncReader implements Reader {
 
   // Speculative reads ------------------------------------------------------------------------------------------------
 
-  /** Whether a retry can start with known speculative rows, without a fetch. Others may wait for its keys. */
+  /**
+   * Whether a retry can make its first read from the speculative rows. Other transactions may be queued for its keys,
+   * and a fetch would make all of them wait for a round trip.
+   */
   private startsWithRows(attempt: AttemptState, first: Key | Range): boolean {
     if (attempt.snapshot.state !== "empty" || attempt.transaction.number === 1 || attempt.distrustsCache) return false
     const { rows } = this.speculativeReads
     return typeof first === "string" ? rows.has(first) : rows.range(first) !== undefined
   }
 
-  /** Moves the snapshot over the commits of this process. Returns `false` if others have committed in between. */
+  /**
+   * Moves the snapshot forward over the commits of this process, and abandons the attempt if one of them overwrites a
+   * read. Returns `false` if the snapshot can't move, usually because another process has committed in between.
+   */
   private moveToNewest(attempt: AttemptState): boolean {
     const reached = this.speculativeReads.moveToNewest(attempt)
     if (typeof reached === "object") attempt.abandon(overwrittenBy(reached))
@@ -307,7 +354,8 @@ export class AsyncReader implements Reader {
   /** Moves the snapshot to the newest speculative state. Returns `false` if the attempt must ask the store instead. */
   private speculate(attempt: AttemptState): boolean {
     const { groupCommit, speculativeReads } = this
-    // The attempt has seen a version whose reply may still be on its way.
+    // A read has shown the attempt a version beyond the lineage. That may be the version of a commit of this process
+    // whose reply is still on its way. The outcome of the batch in flight will tell.
     if (attempt.version > speculativeReads.version) this.awaitOutcome(attempt, groupCommit.newestSent!)
     if (!this.moveToNewest(attempt)) return false
     attempt.snapshot.speculate(speculativeReads.lineage)
@@ -315,7 +363,10 @@ export class AsyncReader implements Reader {
     return true
   }
 
-  /** Waits for the speculative rows of a range, or of its only `key`. */
+  /**
+   * Suspends the operation until the speculative rows may have a range. Waits for a pending commit that hides the rows,
+   * or joins a request that loads them, or sends a request. `key` is set if the range is a single key.
+   */
   private awaitRows(attempt: AttemptState, key: Key | undefined, range: Range): never {
     const missing = this.fetcher.missingPart(range)
     const unreadable = this.speculativeReads.findUnreadable(missing.start, missing.end)
@@ -326,8 +377,11 @@ export class AsyncReader implements Reader {
   }
 
   /**
-   * Waits for a commit whose writes in a range only the store can tell. By then the next one may be pending, and so on for
-   * ever. So too many waits are a conflict, and conflicts lead to priority, which stops the writers.
+   * Suspends the operation until a pending commit has an outcome, because only the store can tell what that commit
+   * writes in a range.
+   *
+   * Beside a busy writer, the next such commit is pending by then, and the reader could wait for ever. So too many
+   * waits count as a conflict. Conflicts earn the reader priority, and priority stops the writers.
    */
   private awaitUnreadable(attempt: AttemptState, pending: PendingCommit, { end, start }: Range): never {
     const awaited = (attempt.awaitedCommits ??= new Set()).add(pending.position)
@@ -342,7 +396,7 @@ export class AsyncReader implements Reader {
 
   // Prefetching ------------------------------------------------------------------------------------------------------
 
-  /** Fetches all that is not in memory yet in one round trip. */
+  /** Fetches in one round trip those of the keys and ranges that are not in memory yet. */
   prefetch(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): void {
     const { journal, snapshot } = attempt
     const { unacknowledged } = this.speculativeReads
@@ -355,13 +409,15 @@ export class AsyncReader implements Reader {
         ? this.missingRows(attempt, unread, ranges)
         : this.missingStored(attempt, unread, ranges)
     if (missing.keys.length + missing.ranges.length === 0) return
-    // The first round trip also fixes the snapshot. If it brings everything, nothing has to be checked at the end.
+    // If this is the attempt's first read, it also asks for what the read cache has. All its data then comes from the
+    // store, so a transaction that only reads needs no second round trip to check cached values.
     this.fetcher.fetch(attempt, snapshot.state === "empty" ? { keys: unread, ranges } : missing)
   }
 
   private missingStored(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
     const { rows, unacknowledged } = this.speculativeReads
-    // A speculative attempt gets here if its lineage has ended. Nothing in memory is of use to it then.
+    // A speculative attempt gets here only if its lineage has ended. The data in memory may not match its snapshot
+    // then, so everything is missing.
     if (attempt.snapshot.state === "speculative") return { keys, ranges }
     const fetched = attempt.snapshot.fetchedIfAny
     const version = this.cacheVersion(attempt)
@@ -377,7 +433,10 @@ export class AsyncReader implements Reader {
     }
   }
 
-  /** Leaves out rows that a pending commit makes unreadable. Their read waits for that commit. */
+  /**
+   * Returns the keys and ranges that the speculative rows lack. Leaves out those that a pending commit makes
+   * unreadable: fetching them would not help, because their read must wait for that commit.
+   */
   private missingRows(attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>): Reads {
     const version = this.cacheVersion(attempt)
     const isLoadable = ({ end, start }: Range) => this.speculativeReads.findUnreadable(start, end) === undefined

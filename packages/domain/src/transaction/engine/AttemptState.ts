@@ -26,34 +26,40 @@ export interface TransactionState extends QueuedTransaction {
   /** Number of the current attempt, from 1. */
   readonly number: number
   readonly durability: Durability | undefined
-  /** Whether it was made for a single operation, and so has one fiber. */
+  /**
+   * Whether the transaction consists of one operation that was called outside `Tx.transact`. It has only one fiber
+   * then.
+   */
   readonly isOneOperation: boolean
-  /** Whether other writers wait for it. */
+  /** Whether the transaction has priority, so that commits which would change its reads wait. */
   readonly isPrioritized: boolean
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version
   taken: Taken | undefined
-  /** Lets the next transactions in `KeyQueues` run. */
+  /** Releases the keys that this transaction holds in `KeyQueues`, so that the next transactions can run. */
   readonly releaseKeys: () => void
 }
 
 export abstract class AttemptState {
   abstract readonly transaction: TransactionState
   /**
-   * `StoreClient.opened` when the attempt began. If the engine has another one now, the store is in a new epoch, and the
-   * schema numbers that the attempt has used may be wrong.
+   * What `StoreClient.opened` was when the attempt began. The engine replaces that object in a new epoch. If the two
+   * differ, the store may have lost the schema numbers that this attempt has used, and the attempt must not commit.
    */
   abstract readonly opened: object
   readonly journal: Journal = new Journal()
   /** Stays empty in a branch, which reads through the attempt around it. */
   readonly snapshot: Snapshot = new Snapshot()
-  /** The request to the store that its fibers wait for. */
+  /** The one request to the store that the attempt's fibers are filling or waiting for. */
   fetch: Fetch | undefined = undefined
-  /** The first ranges that it has read, with their limits. The journal has only the parts that were returned. */
+  /**
+   * The first ranges that the attempt has read, as it asked for them, so that a retry can fetch them ahead. The journal
+   * can't serve for that: it has only the parts that were returned, without their limits.
+   */
   rangesAsked: Array<Range> | undefined = undefined
-  /** Positions of the pending commits that it has waited for, because it could not read their writes. */
+  /** Positions of the pending commits that the attempt has waited for, because it could not read their writes. */
   awaitedCommits: Set<number> | undefined = undefined
-  /** Whether its first read goes to the store even if this process has the data in memory. */
+  /** Whether the attempt's first read goes to the store even if this process has the data in memory. */
   distrustsCache = false
   /** Whether the body ran to its end, so that all its reads are known. */
   hasBodyEnded = false
@@ -82,13 +88,16 @@ export abstract class AttemptState {
     return this.snapshot.version
   }
 
-  /** Number of keys and ranges that it has read. */
+  /** Number of keys and ranges in the read set. */
   get readCount(): number {
     const { entries, ranges } = this.journal
     return entries.reduce((count, entry) => (entry.read ? count + 1 : count), ranges?.length ?? 0)
   }
 
-  /** Returns those of the changed keys that it has read. */
+  /**
+   * Returns the keys and ranges of the read set that contain one of the `changed` keys, or `undefined` if there are
+   * none.
+   */
   readsAmong(changed: ReadonlyArray<Key>): Pick<Stale, "keys" | "ranges"> | undefined {
     const { journal } = this
     const keys = changed
@@ -100,8 +109,9 @@ export abstract class AttemptState {
 }
 
 /**
- * Whether a cell is still the one that was read. A sum that was computed before its commit lacks what other processes added
- * in the meantime, although it has the right version afterwards.
+ * Whether a cell is still as the attempt has read it. Equal versions are not enough for a counter. A speculative read
+ * computes the sum of pending additions, and that cell later gets the version of their commit. If another process has
+ * added in the meantime, the version is right and the sum is wrong. So the sums are compared, too.
  */
 const isSameCell = (now: Cell | undefined, read: Cell | undefined): boolean =>
   now === undefined || read === undefined
@@ -121,7 +131,10 @@ export const isSame = (now: ReadonlyArray<Entry>, read: RangeRead): boolean => {
   return true
 }
 
-/** Returns those of the reads that differ from the store's present state. */
+/**
+ * Compares what an attempt has read with a `reply` that has read the same keys and ranges again. Returns those that
+ * have changed, or `undefined`.
+ */
 export const changedReads = (
   entries: ReadonlyArray<JournalEntry>,
   reads: ReadonlyArray<RangeRead>,

@@ -31,8 +31,9 @@ const maxRestartMillis = 1_000
 const idleMillis = 500
 
 /**
- * The latest commits are remembered, so that a waiter that starts a little late needn't ask the store. Beyond so many
- * commits, or keys in them, the older half is forgotten.
+ * A transaction may begin to wait after the feed has passed its snapshot. The feed remembers the keys of the latest
+ * commits, so that such a waiter needn't ask the store what it has missed. Beyond so many commits or keys, the feed
+ * forgets the older half.
  */
 const maxRecentCommits = 512
 const maxRecentKeys = 16_384
@@ -56,13 +57,13 @@ export class ChangeFeed {
   private readonly reader: AsyncReader
   /** Waiters were notified of all commits up to this version. -1 while there is no feed. */
   position: Version = -1
-  /** The newest of these commits. All commits after the version `recentFrom` are here. */
+  /** The keys of the newest commits that the feed has reported. All commits after the version `recentFrom` are here. */
   private readonly recent: Array<{ readonly version: Version; readonly keys: ReadonlyArray<Key> }> = []
   private recentFrom: Version = -1
   /** Number of keys in `recent`. */
   private recentKeys = 0
   private backoffMillis = firstRestartMillis
-  /** Number of its waiters, and whether one has come since the last look. */
+  /** Number of the feed's waiters. `wasAwaited` says whether a waiter has come since `untilIdle` last looked. */
   private waiting = 0
   private wasAwaited = false
   /** `undefined` for the feed of all changes. */
@@ -84,7 +85,10 @@ export class ChangeFeed {
     this.reader = reader
   }
 
-  /** Returns the feed for a read set: that of a channel if all its keys are signals there, else this one. */
+  /**
+   * Returns the feed that a waiter with this read set needs. If all its keys are signals of one channel, that is the
+   * feed of the channel. Otherwise it is this feed, which has all changes.
+   */
   feedFor({ entries, ranges }: AttemptState["journal"]): ChangeFeed {
     if (this.engine.backend.signals === undefined || ranges !== undefined) return this
     const [channel, ...others] = entries.flatMap(({ key, read }) => (read ? [channelOf(key)] : []))
@@ -113,7 +117,10 @@ export class ChangeFeed {
     this.engine.fork(this.whileAwaited)
   }
 
-  /** Runs while there are waiters. One that arrives as it ends is seen by the last check, or starts a new feed. */
+  /**
+   * Runs the feed until it has had no waiters for `idleMillis`. A waiter may arrive while the feed shuts down. So the
+   * feed counts its waiters once more afterwards, and starts again if there is one.
+   */
   private readonly whileAwaited: Effect.Effect<void> = Effect.suspend(() =>
     Effect.flatMap(Effect.forkChild(this.run), (running) =>
       Effect.andThen(
@@ -180,7 +187,8 @@ export class ChangeFeed {
           const backoff = this.backoffMillis
           this.backoffMillis = Math.min(backoff * 2, maxRestartMillis)
           const error = Option.getOrUndefined(Exit.findErrorOption(exit))
-          // Without a feed, only reads show changes. They fail, too, if the store serves this process no more.
+          // The stream failed for a reason that may be permanent, such as a revoked token. The waiters would then hang
+          // without an error. So each waiter reads the store, and fails if that read is refused, too.
           const checked = error?.endsWaits === true ? this.recheckWaiters() : Effect.void
           return Effect.andThen(checked, Effect.sleep(backoff))
         }
@@ -229,7 +237,7 @@ export class ChangeFeed {
    */
   private recheckWaiters(): Effect.Effect<void> {
     const { reader, waiters } = this
-    // Only `waitForChange.ts` creates waiters.
+    // The cast is right, because only `waitForChange.ts` creates waiters.
     const own = () => (waiters.snapshot() as ReadonlyArray<AttemptWaiter>).filter(({ feed }) => feed === this)
     return Effect.forEach(
       own(),

@@ -3,7 +3,10 @@ import { BatchThrottle } from "../../backend/BatchThrottle.ts"
 import { isHeartbeat, isUpkeepCommit } from "../../core/sessions/upkeep.ts"
 import type { PendingCommit } from "./PendingCommit.ts"
 
-/** A heartbeat waits at most so many times `maxQueueMillis` behind a burst. Its lease would end before the burst does. */
+/**
+ * A burst of commits can delay the heartbeat of a session until its lease ends. So once a heartbeat has waited this
+ * many times `maxQueueMillis`, all commits that have waited longer than `maxQueueMillis` are refused.
+ */
 const heartbeatFactor = 8
 
 export class CommitThrottle extends BatchThrottle {
@@ -15,7 +18,10 @@ export class CommitThrottle extends BatchThrottle {
     if (isHeartbeat(pending.writes)) this.#heartbeats.push(pending)
   }
 
-  /** Removes the commits that have waited too long from the queue, and returns them. Upkeep stays. */
+  /**
+   * Removes the commits that have waited too long from the queue, and returns them. Commits that keep sessions alive or
+   * release something stay (`core/sessions/upkeep.ts`).
+   */
   takeLate(queue: Array<PendingCommit>): ReadonlyArray<PendingCommit> {
     const now = this.now()
     const latest = now - (this.#isHeartbeatLate(now) ? this.backlog.maxQueueMillis : this.backlog.maxWaitMillis)

@@ -61,13 +61,17 @@ export class Engine extends StoreClient {
   /** Asks the store for the outcome of a commit. */
   outcome(id: CommitId): Effect.Effect<Outcome, StoreError> {
     return Effect.map(this.backend.outcome(id), (outcome) => {
-      // The read cache has not seen the reply, and the caller may look for what the commit wrote.
+      // The reply to this commit was lost, so the read cache may lack its writes. The caller may look for them next.
+      // Raising `changedVersion` keeps transactions from using a cache that is older than the commit.
       if (outcome._tag === "Committed") this.changedVersion = Math.max(this.changedVersion, outcome.version)
       return outcome
     })
   }
 
-  /** Commits something of the engine's own. If the reply is lost, the transaction that needs it has written nothing. */
+  /**
+   * Commits a write of the engine itself: a cell of `SharedPriority`. Returns its version, or `undefined` after a
+   * conflict. A lost reply is reported as `Unavailable`, because the user's transaction has written nothing yet.
+   */
   private commitJournal(journal: Journal): Effect.Effect<Version | undefined, StoreError> {
     return Effect.suspend(() => {
       const { groupCommit } = this
@@ -91,10 +95,13 @@ export class Engine extends StoreClient {
     opening.openedIn = this.opened
   }
 
-  /** Closes the engine after all sessions have ended. Whoever still waits for the store gets an error. */
+  /**
+   * Closes the engine, after all sessions have ended. Each transaction that still waits for the store gets an error.
+   */
   readonly close: Effect.Effect<void> = Effect.suspend(() => {
     this.isClosed = true
-    // Background fibers that were just forked start first. Otherwise they could not tell anybody that they ended.
+    // A background fiber that is interrupted before it has started runs no finalizer, so a caller that waits for it
+    // would hang. The yield lets such fibers start first.
     return Effect.map(Effect.andThen(Effect.yieldNow, this.endBackground), () => {
       this.groupCommit?.close()
       this.keyQueues.close()
@@ -104,7 +111,7 @@ export class Engine extends StoreClient {
     })
   })
 
-  /** Starts to notify waiters of commits. The first waiter calls this. */
+  /** For a store in memory: starts to tell the waiters of each commit. The first waiter calls this. */
   watchChanges(): void {
     if (this.isWatching) return
     this.isWatching = true
@@ -140,7 +147,7 @@ export const make = (
     const context = yield* Effect.context<never>()
     const clientId = yield* yield* SessionNames
     const engine = new Engine(backend, { ...defaultOptions, ...options }, scope, context, clientId)
-    // Registered first, so it runs last.
+    // This finalizer is registered first, so it runs after all others.
     yield* Effect.addFinalizer(() => engine.close)
     const { sync } = backend
     if (sync !== undefined) engine.noticeEpoch(sync.version)
@@ -151,7 +158,10 @@ export const make = (
     return engine
   })
 
-/** The id in `CommitUnknown` would be taken for that of the caller's commit. */
+/**
+ * Turns `CommitUnknown` of the engine's own commit into `Unavailable`. The caller would otherwise believe that its
+ * transaction may have committed, and ask for the outcome of the wrong id.
+ */
 const withoutId = (error: StoreError): StoreError =>
   error.reason._tag !== "CommitUnknown"
     ? error

@@ -16,7 +16,10 @@ const maxConflictKeys = 256
 
 type Counters = Map<Key, Metric.Counter<number>>
 
-/** Conflict counters by key. A registry never forgets one, so all stores that report to it share the limit. */
+/**
+ * The conflict counters of each metric registry, by key. A registry never drops a counter, so all stores that report to
+ * one registry share `maxConflictKeys`.
+ */
 const countersIn = new WeakMap<object, Counters>()
 
 const attempts = Metric.counter("weft_attempts_total", { description: "Bodies run", incremental: true })
@@ -82,7 +85,10 @@ export class EngineMetrics {
     countersIn.set(registry, this.conflictsByKey)
   }
 
-  /** Called after a transaction that was in no batch: it only read, or the store is in memory. */
+  /**
+   * Called after a transaction that was in no batch, because it only read or the store is in memory. Reports once in
+   * `transactionsPerReport` calls.
+   */
   counted(): void {
     const { reported, stats } = this
     if (stats.commits + stats.readOnly - reported.commits - reported.readOnly >= transactionsPerReport) this.report()

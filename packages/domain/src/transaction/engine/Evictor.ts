@@ -3,9 +3,10 @@
  * commit, so that change streams report it and its space is freed. Any process may remove a value at any time. If it is
  * gone or was set again, nothing happens.
  *
- * The evictor visits a collection only while it knows of an expiry time there: from a write of this process, a change,
- * or an expired value that it read. It begins with a visit at once, because processes that have ended may have left
- * expired values that nobody else knows of. It never keeps the process alive.
+ * The evictor watches a collection only while it knows of an expiry time there. It learns such times from writes of
+ * this process, from change streams, and from expired values that a read has found. Processes that have ended may have
+ * left expired values of which no running process knows. So each watch begins with an eviction. The evictor's timers
+ * never keep the process alive.
  */
 import * as Clock from "effect/Clock"
 import type * as Context from "effect/Context"
@@ -18,15 +19,17 @@ import { inBackground, sleepUntil } from "./timers.ts"
 
 /** A collection whose values can expire. */
 export interface ExpiringCollection {
-  /** Identifies it within its store. */
+  /** Identifies the collection within its store. */
   readonly key: Key
-  /** Its `StoreKey`. That type would be circular here, because it includes this evictor. */
+  /**
+   * The `StoreKey` of the collection's store. Naming that type here would be circular, because it includes the evictor.
+   */
   readonly store: Context.Key<any, any>
   /** Removes some expired values in one transaction. Returns the next expiry time, which is past if there are more. */
   readonly evict: Effect.Effect<number | undefined, StoreError, any>
 }
 
-/** Whether this process wrote what expires, or another one. */
+/** Whether this process or another one wrote the value that expires. */
 export type EvictionCause = "ownWrite" | "foreignWrite"
 
 /**
@@ -34,7 +37,10 @@ export type EvictionCause = "ownWrite" | "foreignWrite"
  */
 const intervalMillis = 20
 
-/** Extra delay for values that other processes wrote, in milliseconds, so that these usually remove them first. */
+/**
+ * Extra delay for values that another process wrote, in milliseconds. The writer then usually removes them first, and
+ * the two evictions don't conflict.
+ */
 const foreignDelayMillis = 50
 
 /** Backoff after a failed eviction, in milliseconds. */
@@ -57,7 +63,10 @@ export class Evictor {
     this.#engine = engine
   }
 
-  /** Records that something in `expiring` ends at `dueMillis`, by the wall clock. `cause` is who wrote it. */
+  /**
+   * Records that a value in `expiring` expires at `dueMillis`, by the wall clock. `cause` says which process wrote the
+   * value.
+   */
   scheduleEviction(expiring: ExpiringCollection, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
     const known = this.#watched.get(expiring.key)
     if (known === undefined) {
@@ -79,7 +88,7 @@ export class Evictor {
   #watch(expiring: ExpiringCollection, watched: WatchedCollection): Effect.Effect<void> {
     const { capabilities } = this.#engine.backend
     const shape = { capabilities, engine: this.#engine }
-    // It needs only the store, because it decodes no value.
+    // The cast is right: an eviction decodes no value, so it needs no service but the store.
     const evict = Effect.provideService(expiring.evict, expiring.store, shape) as Effect.Effect<
       number | undefined,
       StoreError
@@ -88,7 +97,7 @@ export class Evictor {
       watched.earlier.closeUnsafe()
       return Effect.raceFirst(sleepUntil(watched.dueMillis + watched.delayMillis), watched.earlier.await)
     })
-    /** Returns whether everything that has expired is removed, and something expires later. */
+    /** Evicts once. Returns `true` if no expired value is left, but a value will expire later. */
     const visit = Effect.gen(function* () {
       const now = yield* Clock.currentTimeMillis
       const next = yield* Effect.catch(evict, () => Effect.succeed(now + retryMillis))
@@ -103,7 +112,7 @@ export class Evictor {
         const now = yield* Clock.currentTimeMillis
         if (now < watched.dueMillis + watched.delayMillis) continue
         watched.dueMillis = Number.POSITIVE_INFINITY
-        // On a store in memory nothing else would run between the transactions.
+        // Yields even if more has expired. On a store in memory, the evictions would otherwise block all other fibers.
         yield* (yield* visit) ? Effect.sleep(intervalMillis) : Effect.yieldNow
       }
       this.#watched.delete(expiring.key)

@@ -2,9 +2,10 @@
  * Sends commits to stores that answer asynchronously, many in one batch. Commits that arrive while a batch is in flight
  * form the next batch. If a reply is lost, the same requests are sent again with the same ids before anything else.
  *
- * - If an earlier commit of this process overwrites what a new one has read, the new one is rejected before it is
- *   queued. It is never sent, and nobody sees its writes.
- * - The outcomes of a whole batch are recorded before any of its transactions is notified.
+ * - A new commit may have read something that an earlier commit of this process overwrites. The store would reject the
+ *   new commit, so `enqueue` rejects it at once. It is never sent, and no transaction sees its writes.
+ * - A notified transaction goes on at once, and may look at other commits of its batch. So all outcomes of a batch are
+ *   recorded before any transaction is notified.
  * - `CommitUnknown` is reported only after the engine has tried to learn the outcome for `commitGraceMillis`.
  */
 import * as Cause from "effect/Cause"
@@ -49,15 +50,23 @@ export class GroupCommit {
   readonly speculativeReads: SpeculativeReads = new SpeculativeReads()
   private queue: Array<PendingCommit> = []
   private inFlight: ReadonlyArray<PendingCommit> = []
-  /** Whether the last commit had a batch of its own, and none arrived while it was in flight. */
+  /**
+   * Whether this process seems to have a single writer: the last batch had one commit, and no other commit arrived
+   * while that batch was in flight.
+   */
   private isAlone = false
   private sentNanos = 0n
   /** How long the last batches took on average, in milliseconds. */
   batchMillis = 0
-  /** Only for the store of a server. */
+  /**
+   * Limits the batches and their waiting time when a server is overloaded. Only the store of a server has a throttle.
+   */
   private readonly throttle: CommitThrottle | undefined
   private wakeSender: (() => void) | undefined = undefined
-  /** Sequences of commits whose outcome is still unknown. The store must remember them. */
+  /**
+   * Sequences of commits whose outcome is unknown to this engine. A caller may still ask for these outcomes, so
+   * `resolvedBelow` must not let the store forget them.
+   */
   readonly unknownSequences: Set<number> = new Set()
 
   constructor(engine: StoreClient) {
@@ -86,7 +95,10 @@ export class GroupCommit {
     return this.push(pending)
   }
 
-  /** Queues a commit of the engine itself. Nobody can read its writes before they are acknowledged. */
+  /**
+   * Queues a commit of the engine itself. The commit is in no lineage, so transactions can't read its writes before
+   * they are acknowledged.
+   */
   enqueueJournal(journal: Journal): PendingCommit {
     return this.push(new PendingCommit(++this.speculativeReads.position, -1, journal))
   }
@@ -106,8 +118,8 @@ export class GroupCommit {
   }
 
   /**
-   * Called with each version that a reply shows. If no commit is in flight, a version that is new to this engine comes
-   * from another process, and speculative reads restart there.
+   * Called with each version that a reply of the store shows. A version beyond the lineage may belong to the batch in
+   * flight. If no batch is in flight, another process has committed, and a new lineage begins at that version.
    */
   noticeVersion(version: Version): void {
     this.engine.noticeEpoch(version)
@@ -168,7 +180,10 @@ export class GroupCommit {
     return this.queue.findLast(isEarlier) ?? this.inFlight.findLast(isEarlier)
   }
 
-  /** The newest commit in flight. It may be the reason if the store's version is newer than expected. */
+  /**
+   * The last commit of the batch in flight. If the store shows a version beyond the lineage, this commit's outcome
+   * tells whether the batch or another process has made that version.
+   */
   get newestSent(): PendingCommit | undefined {
     return this.inFlight[this.inFlight.length - 1]
   }
@@ -187,8 +202,11 @@ export class GroupCommit {
   )
 
   /**
-   * Waits until there is something to send, and no more commits arrive within one turn of the event loop. A single writer
-   * does not wait for others, because a turn takes as long as a tenth of a commit on a Redis server.
+   * Waits until a commit is queued, and then until a turn of the event loop brings no further commit. So concurrent
+   * transactions share a batch.
+   *
+   * A turn takes about a tenth of a commit on a Redis server. A single writer (`isAlone`) would pay that for nothing,
+   * so its commit is sent without the wait if it is queued already.
    */
   private readonly waitForCommits: Effect.Effect<void> = Effect.suspend(() => {
     const { length } = this.queue
@@ -196,7 +214,8 @@ export class GroupCommit {
     const woken = Effect.callback<void>((resume) => {
       this.wakeSender = () => resume(Effect.void)
     })
-    // The commit that wakes this is still being queued, so it can't be sent before the next turn.
+    // `push` wakes the sender in the middle of a transaction's step, before that transaction observes its commit. So in
+    // this case even a single writer waits for the next turn.
     return Effect.flatMap(woken, () => this.waitWhileGrowing(this.queue.length))
   })
 
@@ -255,7 +274,9 @@ export class GroupCommit {
       0,
       nextBatchLength(this.queue, engine.limits, this.throttle?.maxBatchLength)
     )) {
-      // A commit without reads gets the newest version as its base, so the store would accept it in the new epoch.
+      // The store has begun a new epoch since this attempt began, so the attempt's schema numbers may be lost. The
+      // store would not notice that if the commit has no reads, because such a commit gets the newest version as its
+      // base. So the engine rejects the commit here.
       const isOfOldEpoch = pending.opened !== undefined && pending.opened !== engine.opened
       const checks = isOfOldEpoch ? { keys: [], ranges: [], local: false } : checksOf(pending, batch.length)
       if (!("reads" in checks)) {
@@ -284,7 +305,10 @@ export class GroupCommit {
     return { batch, requests }
   }
 
-  /** The store may forget outcomes below this sequence. It must keep those that became unknown recently. */
+  /**
+   * Returns the sequence below which the store may forget this client's outcomes. That is `next`, unless a recent
+   * commit has an unknown outcome, for which its caller may still ask.
+   */
   private resolvedBelow(next: number): number {
     let lowest = next
     const window = Math.floor(this.engine.limits.outcomesPerClient / 2)
@@ -326,7 +350,10 @@ export class GroupCommit {
     return unknownCommit(this.engine.clientId, pending.sequence, cause)
   }
 
-  /** Like `recordOutcomes`, but after `TooOld` asks for the outcome, because the first copy may have taken effect. */
+  /**
+   * Like `recordOutcomes`, for a batch that was sent more than once. `TooOld` then rejects only this copy of a request,
+   * and the first copy may have taken effect. So this asks the store for the outcome of each such request.
+   */
   private recordResent(batch: ReadonlyArray<PendingCommit>, replies: ReadonlyArray<Reply>): Effect.Effect<void> {
     const { backend, clientId } = this.engine
     return Effect.flatMap(
@@ -369,7 +396,10 @@ export class GroupCommit {
     this.notifyBatch(batch)
   }
 
-  /** Notifies the transactions of a batch. Queued commits that have read from a failed one are rejected first. */
+  /**
+   * Records how long a batch took, and notifies its transactions. `notifyAll` first rejects the queued commits that
+   * have read from a failed commit.
+   */
   private notifyBatch(batch: ReadonlyArray<PendingCommit>): void {
     const millis = Number(this.engine.clock.monotonicTimeNanosUnsafe() - this.sentNanos) / 1e6
     this.batchMillis += (millis - this.batchMillis) / 8

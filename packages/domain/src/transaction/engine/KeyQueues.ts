@@ -2,9 +2,14 @@
  * Makes transactions of one process queue for keys that have had conflicts. Those that need such a key run one at a
  * time, oldest first. This affects speed and fairness, never correctness.
  *
- * A transaction that holds a key for longer than `keyHoldMillis` loses it to the next one. Only keys with recent
- * conflicts have a queue, so other transactions pay for one comparison. Taking a key reads no clock: while transactions
- * wait, a check runs every `keyHoldMillis`, and takes keys from holders that it has seen before.
+ * Measured in simulated time, with a store that is 1 ms away: 64 fibers that change one key need 332 ms with these
+ * queues, and 1,700 ms without.
+ *
+ * A slow transaction must not block the others, so it loses its key to the next transaction after `keyHoldMillis`.
+ * Reading the clock for each key would be too slow. Instead a check runs every `keyHoldMillis` while transactions wait,
+ * and takes the key from each holder that the previous check has already seen.
+ *
+ * Only keys with recent conflicts have a queue. All other transactions pay for one comparison.
  */
 import * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"
@@ -12,11 +17,11 @@ import type { StoreClient } from "./StoreClient.ts"
 
 /** A transaction, over all its attempts. */
 export interface QueuedTransaction {
-  /** The lower, the older. */
+  /** Counts the transactions of the engine in the order of their starts. A lower number is served first. */
   readonly startNumber: number
-  /** Whether it has queued for keys before. */
+  /** Whether the transaction has queued for a key before. */
   hasQueued: boolean
-  /** Keys that it has taken. */
+  /** The keys that the transaction holds. */
   readonly heldKeys: Array<Key>
 }
 
@@ -28,16 +33,16 @@ interface Waiter {
 interface KeyQueue {
   readonly key: Key
   holder: QueuedTransaction | undefined
-  /** Set by the first check that sees this holder. The second one takes the key away. */
+  /** Whether `expireHolders` has seen this holder. If so, its next run takes the key away. */
   wasChecked: boolean
   readonly waiters: Array<Waiter>
   /** How many times in a row the key was released while nobody waited. */
   idleReleases: number
 }
 
-/** After more such releases in a row, the queue is removed. */
+/** A queue is removed when its key was released more than so many times in a row while no transaction waited. */
 const maxIdleReleases = 64
-/** When there are more queues, those are removed for which nobody waits. */
+/** Idle queues are removed when there are this many queues, or twice as many as the last removal has left. */
 const minQueuesToClean = 1024
 /** Transactions to resume in one go. The rest is scheduled, so that the stack stays flat and other work can run. */
 const maxResumed = 32
@@ -74,15 +79,18 @@ export class KeyQueues {
     this.queues.set(key, { key, holder: undefined, wasChecked: false, waiters: [], idleReleases: 0 })
   }
 
-  /** Most keys with a conflict are never used again, for example those of items that were taken. */
+  /**
+   * Removes the queues in which no transaction waits. Most keys have one conflict and are never used again, such as
+   * those of items that were taken from a queue. Their queues would otherwise stay for ever.
+   */
   private removeIdleQueues(): void {
     for (const { key, waiters } of this.queues.values()) if (waiters.length === 0) this.queues.delete(key)
     this.maxQueues = Math.max(minQueuesToClean, 2 * this.queues.size)
   }
 
   /**
-   * Takes the first key that a transaction reads, before its snapshot is fixed. It takes only one key, so two
-   * transactions never wait for each other.
+   * Takes the first key that a transaction reads, before its snapshot is fixed. Returns what to wait for, as `take`
+   * does. A transaction takes only one key this way, so two transactions never wait for each other.
    */
   takeFirst(key: Key, transaction: QueuedTransaction): Effect.Effect<void> | undefined {
     if (this.queues.size === 0 || transaction.hasQueued) return undefined
@@ -147,13 +155,15 @@ export class KeyQueues {
     this.resumeGranted()
   }
 
-  /** Called when the store was closed. Nobody waits any more, and further operations fail. */
+  /** Called when the store was closed. Resumes all waiting transactions, whose next operation then fails. */
   close(): void {
     for (const queue of this.queues.values()) while (queue.waiters.length > 0) this.grantNext(queue)
     for (const resume of this.ready.splice(0)) resume()
   }
 
-  /** Takes keys from holders that the last check has already seen. Returns `false` when nobody waits any more. */
+  /**
+   * Takes the key from each holder that the previous call has already seen. Returns whether transactions still wait.
+   */
   private expireHolders(): boolean {
     for (const queue of this.queues.values()) {
       if (queue.waiters.length === 0) continue

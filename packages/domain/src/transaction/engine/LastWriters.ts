@@ -1,6 +1,7 @@
 /**
- * Which of the latest commits of this process wrote each key last. So an attempt that is thousands of commits behind
- * need not compare all of them with what it has read.
+ * An index from each key to the latest commit of this process that wrote it. An attempt may be thousands of local
+ * commits behind. Comparing each of these commits with the read set would be slow, so `SpeculativeReads` looks up the
+ * attempt's reads here.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { OrderedKeys } from "../../core/keys/OrderedKeys.ts"
@@ -14,12 +15,15 @@ interface LastWriter {
 
 export class LastWriters {
   private readonly byKey = new OrderedKeys<LastWriter>()
-  /** All commits up to this position are here. */
+  /** The index has all commits up to this position. */
   private position = -1
-  /** Position of the newest commit that deletes a range or takes. Its keys are not known. */
+  /**
+   * Position of the newest commit that deletes a range or takes cells. The index lacks the keys that such a commit
+   * changes.
+   */
   private deletedRangeAt = -1
 
-  /** Adds those of the latest commits that are new, in order. */
+  /** Indexes those of the `recent` commits that are not indexed yet. */
   addNew(recent: ReadonlyArray<PendingCommit>): void {
     let first = recent.length
     while (first > 0 && recent[first - 1]!.position > this.position) first--
@@ -34,7 +38,10 @@ export class LastWriters {
     }
   }
 
-  /** Adds the keys that a commit has appended. They are known once it has taken effect. */
+  /**
+   * Indexes the keys that a commit has appended. These keys contain the commit's version, so they are known only once
+   * the commit has taken effect.
+   */
   committed(pending: PendingCommit): void {
     if (pending.status !== "committed" || pending.position > this.position) return
     for (const write of pending.writes)
@@ -48,8 +55,9 @@ export class LastWriters {
   }
 
   /**
-   * Whether a commit after `position` that is not in the store at `version` has written a known key of [start, end).
-   * `undefined` if that can't be told, or not by looking at `max` keys.
+   * Whether a commit after `position` writes a key of [start, end), and is not yet part of the store at `version`.
+   * Appends of pending commits don't count. Returns `undefined` if the index can't tell, or would have to look at more
+   * than `max` keys.
    */
   hasWritten(start: Key, end: Key, version: Version, position: number, max: number): boolean | undefined {
     if (this.deletedRangeAt > position) return undefined
@@ -57,7 +65,8 @@ export class LastWriters {
     let left = max
     this.byKey.forEach(start, end, ({ pending }) => {
       const isStored = pending.status === "committed" && pending.version <= version
-      // Behind a commit without effect, there may be one with an effect.
+      // If the last writer has failed, an earlier commit may still write this key. The index has forgotten that commit,
+      // so it can't tell.
       if (pending.position > position && !isStored) found = pending.status === "failed" ? undefined : true
       else if (--left < 0) found = undefined
       return found === false

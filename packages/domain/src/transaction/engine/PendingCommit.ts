@@ -26,15 +26,18 @@ import type { StoreError } from "../../backend/StoreError.ts"
 export interface Stale {
   readonly keys: ReadonlyArray<{ readonly key: Key; readonly expected: Version; readonly actual: Version | undefined }>
   readonly ranges: ReadonlyArray<{ readonly start: Key; readonly end: Key }>
-  /** Whether a transaction of this engine caused the conflict, as far as it knows. */
+  /** Whether the conflict is with a transaction of this engine, as far as the engine knows. */
   readonly local: boolean
-  /** The error of an external transaction, if that had the conflict. */
+  /** The error of the user's SQL transaction, if the conflict happened there (`external/ExternalCommit.ts`). */
   readonly cause?: Error
 }
 
-/** An unbroken series of commits, all by this process. Its transactions can read each other's unacknowledged writes. */
+/**
+ * A series of commits of this process without a foreign or failed commit in between. Transactions in one lineage can
+ * read each other's unacknowledged writes.
+ */
 export interface Lineage {
-  /** The store's version after the newest of them. */
+  /** The store's version after the newest acknowledged commit of the lineage, or at its beginning. */
   version: Version
   /** Set when one of its commits fails, or another process commits in between. */
   isBroken: boolean
@@ -58,11 +61,17 @@ export class PendingCommit {
   readonly position: number
   /** Version of the snapshot that the transaction read. -1 if it read nothing. */
   readonly base: Version
-  /** Emptied when resolved, like `ranges`, so that later commits don't keep earlier ones in memory. */
+  /**
+   * The keys that the transaction has read. Each entry may refer to the earlier commit that it has read from, so a
+   * chain of commits would stay in memory. `resolve` therefore empties this list and `ranges`.
+   */
   reads: ReadonlyArray<JournalEntry>
   ranges: ReadonlyArray<RangeRead>
   readonly writes: ReadonlyArray<Write>
-  /** Its writes. Once it is committed, each take is replaced by what it did, if the reply tells. */
+  /**
+   * What the commit changes. At first these are its `writes`. If the reply says which cells its takes have moved, each
+   * take is replaced by those deletions and sets.
+   */
   effects: ReadonlyArray<Write>
   /** Bytes of its writes. */
   bytes: number
@@ -71,26 +80,37 @@ export class PendingCommit {
   /** Monotonic time at which it was queued, in milliseconds. Only `CommitThrottle` sets it. */
   queuedMillis = 0
   durability: Durability | undefined = undefined
-  /** `opened` of its attempt. */
+  /** What `AttemptState.opened` was. If the engine's differs when the batch is built, the store is in a new epoch. */
   opened: object | undefined = undefined
-  /** The lineage in whose newest state its ranges were read, if there is one. */
+  /**
+   * The lineage that the commit continues. `undefined` if its snapshot could not be moved to the newest speculative
+   * state. Other transactions can't read its writes then.
+   */
   lineage: Lineage | undefined = undefined
   /** Whether the transaction has read unacknowledged writes. */
   isChained = false
-  /** Whether it is certain to get a version of its own. Counting or deleting cells that may be absent isn't enough. */
+  /**
+   * Whether the commit certainly changes a cell, and so gets a version of its own. A commit that only counts, takes or
+   * deletes cells that may be absent can change nothing. Its reply then has the version of another commit.
+   */
   takesVersion: boolean
   /** Sequence of its commit id, and its position in the batch. Set when the batch is built. */
   sequence = -1
   batchIndex = -1
   status: "queued" | "sent" | "committed" | "failed" = "queued"
-  /** Whether it needs a batch of its own, because one with others was refused. */
+  /** Whether the commit must be sent in a batch of its own, because the store has refused a batch that contained it. */
   isAlone = false
-  /** Whether another transaction has read its writes. If it fails, that one fails too. */
+  /**
+   * Whether another transaction has read this commit's writes. If this commit fails, that transaction must run again.
+   */
   wasRead = false
   /** Set when committed. */
   version: Version = 0
   resolution: Resolution | undefined = undefined
-  /** Cells that other transactions read from this commit. They get their version when it takes effect. */
+  /**
+   * The cells from which other transactions read this commit's writes. Their version is 0 until `resolve` sets the
+   * commit's.
+   */
   private cells: Array<{ readonly value: Value; version: Version }> | undefined = undefined
   private observer: Observer | undefined = undefined
   private others: Array<Observer> | undefined = undefined
@@ -113,7 +133,9 @@ export class PendingCommit {
     return this.resolution !== undefined
   }
 
-  /** Returns this commit for a transaction that reads its writes. */
+  /**
+   * Marks this commit as read by another transaction, and returns it for that transaction's `JournalEntry.dependsOn`.
+   */
   asDependency(): this {
     this.wasRead = true
     return this
@@ -181,9 +203,11 @@ export const overwrittenBy = (where: Overwritten): Stale =>
     : { keys: [], ranges: [where], local: true }
 
 /**
- * Returns what the store must check before it commits, or the reads that are already invalid. There is one batch at a
- * time, so a commit that this one has read from and that is still in flight belongs to the same batch. `batchIndex` is
- * its position in that batch.
+ * Returns the conditions that the store must check for a commit, or the conflict if a read is known to be invalid.
+ * `batchIndex` is the commit's position in the batch that is being built.
+ *
+ * The transaction may have read from a commit that has no version yet. Only one batch is in flight at a time, so that
+ * commit is earlier in the same batch. The condition then names its index (`after`) instead of a version.
  */
 export const checksOf = (
   pending: PendingCommit,
@@ -207,8 +231,11 @@ export const checksOf = (
 }
 
 /**
- * Builds the check of a range. If its lineage is unbroken, the store checks the state that the lineage's version and
- * the earlier commits of the batch give. Otherwise, only a range that was read from the store alone can be checked.
+ * Builds the condition for a range that a commit has read.
+ *
+ * While the commit's lineage is unbroken, the range was read at the lineage's version plus the earlier commits of this
+ * batch, and the store can check exactly that. After a break, the store can only check a range that was read without
+ * pending writes. For any other range this returns `undefined`, and the transaction runs again.
  */
 const rangeCheckOf = (
   { base, isChained, lineage }: PendingCommit,
@@ -229,9 +256,9 @@ const rangeCheckOf = (
 }
 
 /**
- * Returns how many commits the next batch takes from the queue. Several commits write at most half as many bytes
- * together as one may write, so there is room for what they have read. Otherwise a store could refuse commits that are
- * small enough by themselves.
+ * Returns how many commits the next batch takes from the queue. A store may refuse a batch as too large although each
+ * of its commits is small enough. So the writes of a batch of several commits stay within half of `requestBytes`. The
+ * other half is for their read checks.
  */
 export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Limits, max = Infinity): number => {
   const maxCommits = Math.min(queue.length, max, limits.batchRequests, Math.ceil(limits.outcomesPerClient / 4))
@@ -247,15 +274,19 @@ export const nextBatchLength = (queue: ReadonlyArray<PendingCommit>, limits: Lim
 export const isBatchRefused = ({ reason }: StoreError): boolean =>
   reason._tag === "Corrupt" || reason._tag === "LimitExceeded"
 
-/** The reply to a commit of a refused batch that was sent before. The first copy may have taken effect. */
+/**
+ * Stands for the reply to each commit of a batch that the store has refused when it was sent again. The first copy of
+ * the batch may have taken effect. `TooOld` makes `GroupCommit` ask for each outcome.
+ */
 export const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
 
 /**
- * Prepares the commits of a batch that the store has refused as a whole to be sent again, each alone. Returns false if
- * that would not help. One of them may be the reason: it reads a corrupted cell, or deletes too much at once.
+ * Handles a batch that the store has refused as a whole. One commit may be the reason, because it reads a corrupted
+ * cell or deletes too much at once. The others should not fail with it. So this marks each commit to be sent again in a
+ * batch of its own. Returns `false` if the batch has only one commit, or the error has another reason.
  *
- * They keep their ids, because an interrupted caller may ask for the outcome of one. `unknownSequences`: those that the
- * store must not forget.
+ * The commits keep their ids, because an interrupted caller may ask for an outcome. Their sequences are added to
+ * `unknownSequences`, so that the store does not forget them.
  */
 export const separate = (
   batch: ReadonlyArray<PendingCommit>,

@@ -1,4 +1,7 @@
-/** What a retry policy is, and how that of `RetryPolicy.layer` reaches the transactions that have none of their own. */
+/**
+ * The type of a retry policy, and the reference by which `RetryPolicy.layer` gives a policy to transactions that name
+ * none.
+ */
 import * as Context from "effect/Context"
 import type * as Schedule from "effect/Schedule"
 import type { Key } from "../../core/keys/Key.ts"
@@ -35,20 +38,24 @@ export type Builder = (
 /** A retry policy. When it ends, the transaction fails with `RetriesExhausted`. */
 export type Policy = Schedule.Schedule<unknown, Conflict> | Builder
 
-/** `undefined`: that with which the store was opened applies, if there is one. */
+/**
+ * The policy that `RetryPolicy.layer` has provided. If it is `undefined`, the policy with which the store was opened
+ * applies. `"default"` asks for Weft's own behaviour in any case.
+ */
 export const ProgramPolicy = Context.Reference<Policy | "default" | undefined>("@weft/domain/RetryPolicy", {
   defaultValue: () => undefined
 })
 
 /**
- * For the background work of a store. A heartbeat or a cleanup must neither pause nor give up as a program may. It is no
- * part of a transaction in which it was started.
+ * Returns the context for background work of a store, such as heartbeats and cleanups. The application's retry policy
+ * may wait long or give up, which would cost a session its lease. So this resets the policy. It also hides the SQL
+ * transaction in which the work was started.
  */
 export const withDefaultPolicy = <R>(context: Context.Context<R>): Context.Context<R> =>
   Context.add(hideSqlTransaction(context), ProgramPolicy, "default")
 
 /**
- * Whether the caller neither queues for keys, nor takes priority, nor indexes tuples. So a server keeps readers from
- * slowing writers.
+ * Whether the caller's transactions give way to all others: they don't queue for keys, take priority or index tuples. A
+ * server sets this for users who may only read, so that they can't slow down writers.
  */
 export const IsYielding = Context.Reference<boolean>("@weft/domain/IsYielding", { defaultValue: () => false })

@@ -1,13 +1,16 @@
 /**
- * Lets transactions read writes of this process that the store has not acknowledged yet. They see the store at
- * `version` plus all pending commits in their order, as if these had taken effect.
+ * Lets transactions read writes of this process that the store has not acknowledged yet. Without this, transactions on
+ * one key would each wait for the round trip of the commit before. With it, they see the *newest speculative state*:
+ * the store at `version`, plus all pending commits in their order, as if these had taken effect.
  *
- * While only this process commits, its commits get consecutive versions and form one *lineage*. If another process
- * commits in between, or a commit fails, a new lineage begins. Transactions then wait for the commits of the old one
+ * That state is right only while no other process commits and no pending commit fails. As long as that holds, the
+ * commits of this process get consecutive versions and form one *lineage*. A gap in the versions or a failed commit
+ * begins a new lineage. The pending commits of the old lineage may now fail, so transactions wait for their outcomes
  * instead of reading from them.
  *
- * `rows` caches the ranges that were read, and every write updates it. So a consumer finds the head of a queue where
- * the last one left it, and a range costs no more than the rows it returns.
+ * `rows` caches the keys and ranges that transactions have read, as they are in the newest speculative state. Every
+ * write of this process updates the cache. So the next consumer of a queue finds the first item at once, and need not
+ * skip all items that pending commits delete.
  */
 import type { Cell, Entry, Range, Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
@@ -23,13 +26,17 @@ import { UnacknowledgedWrites, computeValue, type UnacknowledgedWrite } from "./
 import { dependencyOf, type Lineage, type Overwritten, type PendingCommit } from "./PendingCommit.ts"
 
 /**
- * How many writes to remember, and how many bytes of them: 16 MiB. After that, attempts in progress must read again what
- * they have read.
+ * To move a snapshot, its reads are compared with the commits since. So resolved commits are remembered, up to this
+ * many writes and bytes (16 MiB). Beyond that all are forgotten, and attempts that began before must have the store
+ * check their reads.
  */
 const maxRememberedWrites = 16_384
 const maxRememberedBytes = 16 * 1024 * 1024
 
-/** An attempt that is up to so many commits behind is compared with each of them. */
+/**
+ * If an attempt is up to this many commits behind, its reads are compared with each commit. Beyond that, `LastWriters`
+ * is faster.
+ */
 const maxComparedCommits = 32
 
 /** Greater than every key that the codec makes. */
@@ -38,7 +45,10 @@ export const lastKey: Key = "\xff"
 /** Maximum size of the cached rows, in bytes: 16 MiB. */
 const maxRowBytes = 16 * 1024 * 1024
 
-/** What a commit changes: one key, or keys of a range that are not known yet. */
+/**
+ * One change by a commit. `key` is `undefined` if only the range [start, end) is known, as for a deleted range, a take
+ * or a pending append.
+ */
 interface Change {
   readonly key: Key | undefined
   readonly start: Key
@@ -49,19 +59,22 @@ interface Change {
 
 export class SpeculativeReads {
   lineage: Lineage = { version: -1, isBroken: false }
-  /** The store's version when this lineage began. */
+  /**
+   * The oldest version from which a snapshot can move to the newest speculative state. It is where the lineage began,
+   * or where its commits were last forgotten.
+   */
   private startVersion: Version = -1
   /** Position of the newest commit in the order of this engine. */
   position = -1
   readonly unacknowledged = new UnacknowledgedWrites()
-  /** The rows of the newest state that were read. */
+  /** The keys and ranges that transactions have read, as they are in the newest speculative state. */
   readonly rows = new KnownRows(maxRowBytes)
   /** All commits after the position `forgottenUpTo`, in order. */
   private recent: Array<PendingCommit> = []
   private forgottenUpTo = -1
-  /** Made for attempts that are many commits behind. */
+  /** An index of `recent` by key. It is built when an attempt is many commits behind. */
   private lastWriters: LastWriters | undefined = undefined
-  /** Number of writes of the resolved ones, and their size in bytes. */
+  /** Number of writes in the resolved commits of `recent`. `resolvedBytes` is their size. */
   private resolvedWriteCount = 0
   private resolvedBytes = 0
 
@@ -69,7 +82,7 @@ export class SpeculativeReads {
     return this.lineage.version
   }
 
-  /** Begins a new lineage. Attempts and commits of the old one can't continue in it. */
+  /** Begins a new lineage at `version`. Attempts and commits of the old lineage can't continue in the new one. */
   restart(version: Version): void {
     this.lineage = { version, isBroken: false }
     this.startVersion = version
@@ -84,8 +97,10 @@ export class SpeculativeReads {
   // Attempts ----------------------------------------------------------------------------------------------------------
 
   /**
-   * Moves an attempt to the newest speculative state. Returns `"impossible"` if the attempt must read the store
-   * instead, or a read that was overwritten, if there is one.
+   * Tries to move an attempt's snapshot to the newest speculative state. Returns:
+   * - `"moved"` if no commit in between changes the read set.
+   * - The key or range that a commit of this process overwrites. The attempt has a conflict then.
+   * - `"impossible"` if this process doesn't know all commits in between. Only the store can check the reads then.
    */
   moveToNewest({ journal, snapshot }: AttemptState): "moved" | "impossible" | Overwritten {
     const { lineage, position } = this
@@ -104,7 +119,10 @@ export class SpeculativeReads {
     return "moved"
   }
 
-  /** Returns a read that a local commit has overwritten or will overwrite. The attempt can't commit any more. */
+  /**
+   * Returns a key or range of the read set that a commit of this process has overwritten or will overwrite, or that was
+   * read from a failed commit. If there is any, the attempt can't commit.
+   */
   findOverwritten(journal: Journal, { position, version }: ReadPoint): Overwritten | undefined {
     const lost = journal.entries.find((entry) => entry.read && dependencyOf(entry)?.status === "failed")
     if (lost !== undefined) return { key: lost.key }
@@ -124,7 +142,10 @@ export class SpeculativeReads {
     return undefined
   }
 
-  /** The same for an attempt that is many commits behind, without comparing it with each of them. */
+  /**
+   * Like `findOverwritten`, for an attempt that is many commits behind. Looks each read up in `lastWriters`, instead of
+   * going through all commits. Returns `"unknown"` if the index can't tell.
+   */
   private findOverwrittenByKey(
     { entries, ranges = [] }: Journal,
     version: Version,
@@ -142,8 +163,8 @@ export class SpeculativeReads {
   }
 
   /**
-   * Whether a local commit after `position` that is not in the store at `version` writes in [start, end). `undefined` if
-   * finding out means to compare all of them.
+   * Whether a commit of this process writes in [start, end), among those that come after `position` and are not part of
+   * the store at `version`. Returns `undefined` if the index can't tell. The caller must then go through the commits.
    */
   private hasWritten(start: Key, end: Key, version: Version, position: number): boolean | undefined {
     const appends = this.unacknowledged.appendsWithin(start, end, this.version)
@@ -153,13 +174,16 @@ export class SpeculativeReads {
     return this.lastWriters.hasWritten(start, end, version, position, this.position - position)
   }
 
-  /** Returns a position up to which the store has all commits of this process at `version`. */
+  /** Returns the position of the newest commit of this process that is part of the store at `version`. */
   positionAt(version: Version): number {
     const last = this.recent.findLast((pending) => pending.status === "committed" && pending.version <= version)
     return last?.position ?? this.forgottenUpTo
   }
 
-  /** Whether a range fetched at `version` may have changed since. */
+  /**
+   * Whether a commit of this process may have changed a range since it was fetched. The fetch saw the store at
+   * `version`, which had all commits up to `position`.
+   */
   mayHaveChanged(range: Range, version: Version, position: number): boolean {
     if (position < this.forgottenUpTo) return true
     const hasChanged =
@@ -172,13 +196,17 @@ export class SpeculativeReads {
     )
   }
 
-  /** Returns the changes by local commits after `position` that are not in the store at `version`. */
+  /**
+   * Returns the changes by the commits of this process that come after `position` and are not part of the store at
+   * `version`. Failed commits don't count.
+   */
   private changesSince(version: Version, position: number): ReadonlyArray<Change> {
     const changes: Array<Change> = []
     for (let i = this.recent.length - 1; i >= 0 && this.recent[i]!.position > position; i--) {
       const { status, version: committedAt, effects } = this.recent[i]!
       const isStored = status === "committed"
-      // Commits take effect in order, so all earlier ones are in the store as well.
+      // The loop goes from the newest commit backwards, and commits take effect in order. If the store had this commit
+      // at `version`, it had all earlier commits, too.
       if (isStored && committedAt <= version) break
       if (status === "failed") continue
       for (const write of effects) {
@@ -189,7 +217,8 @@ export class SpeculativeReads {
           const key = write._tag === "Append" ? appendKey(write, committedAt) : write.key
           changes.push({ isStored, key, start: key, end: `${key}\0` })
         } else {
-          // Greater than all keys that the store has.
+          // The key of a pending append is not known yet. But its stamp will be later than the lineage's version, so it
+          // can't change a range that ends before `start`.
           const start = write.prefix + stampBytes(this.version + 1, 0)
           changes.push({ isStored, key: undefined, start, end: prefixEnd(write.prefix) })
         }
@@ -208,7 +237,10 @@ export class SpeculativeReads {
 
   // Reading ----------------------------------------------------------------------------------------------------------
 
-  /** Returns a pending commit in a range whose writes can't be read yet. */
+  /**
+   * Returns a pending commit that a reader of [start, end) must wait for. Either the commit belongs to an old lineage,
+   * or it adds to a counter whose sum can't be computed yet.
+   */
   findUnreadable(start: Key, end: Key): PendingCommit | undefined {
     let found: PendingCommit | undefined
     this.unacknowledged.forEach(start, end, (_, { obstacle, pending }) => {
@@ -225,8 +257,9 @@ export class SpeculativeReads {
   }
 
   /**
-   * Adds all rows of a range, as the store had them at `version`. Ignores them if that is before this lineage, and keeps
-   * the parts that are known already. `since` is what `rows.overflows` was when the reader began.
+   * Caches the rows of a range, which the store had at `version`. Parts of the range that are cached already stay as
+   * they are. Rows from before `startVersion` are ignored, because this process doesn't know all changes since. `since`
+   * is the value that `rows.overflows` had when the reader first missed a row (see `KnownRows.addRead`).
    */
   addRows({ end, start }: Range, found: ReadonlyArray<Entry>, version: Version, since: number): void {
     if (version < this.startVersion) return
@@ -254,7 +287,10 @@ export class SpeculativeReads {
     })
   }
 
-  /** Updates the cached row of a key after a write. */
+  /**
+   * Updates the cached row of a key after a pending write. If the key's new value is not known or not readable, drops
+   * the row from the cache.
+   */
   private updateRow(key: Key, { cell, isKnown, pending }: UnacknowledgedWrite): void {
     if (!isKnown || !this.isReadable(pending)) this.rows.forget(key)
     else if (cell === undefined) this.rows.delete(key)
@@ -275,7 +311,10 @@ export class SpeculativeReads {
     }
   }
 
-  /** Called when a commit took effect, in the order of the batch. */
+  /**
+   * Called when a commit took effect, in the order of the batch. If the commit got the version right after the
+   * lineage's, no other process has committed in between, and the lineage goes on. Otherwise a new lineage begins.
+   */
   committed(pending: PendingCommit, version: Version): void {
     this.unacknowledged.remove(pending)
     this.lastWriters?.committed(pending)
@@ -302,8 +341,11 @@ export class SpeculativeReads {
   }
 
   /**
-   * Whether the rows can be updated after a commit. Its keys must be known. And no later commit may write a key that it
-   * has moved, because the rows already show that write on top of the old cell.
+   * Whether the cached rows can be updated for a commit that took effect. If not, a new lineage begins with an empty
+   * cache. There are two such cases:
+   * - The commit's keys are not known: it deletes a range, or the reply did not say what a take has moved.
+   * - A later pending commit writes a key that a take has moved. The rows show that later write already, and applying
+   *   the move now would undo it.
    */
   private canFollow(pending: PendingCommit): boolean {
     return (
@@ -312,7 +354,10 @@ export class SpeculativeReads {
     )
   }
 
-  /** Called when a commit failed. Whatever was read from it is invalid. */
+  /**
+   * Called when a commit failed. Other transactions may have read its writes, and the cached rows show them. So its
+   * lineage ends.
+   */
   failed(pending: PendingCommit): void {
     this.unacknowledged.remove(pending)
     if (pending.lineage !== undefined) {
@@ -322,7 +367,10 @@ export class SpeculativeReads {
     this.forgetResolved(pending)
   }
 
-  /** Forgets the oldest commits once enough writes are resolved. */
+  /**
+   * Counts a resolved commit. Once the resolved commits exceed `maxRememberedWrites` or `maxRememberedBytes`, forgets
+   * those before the oldest pending commit.
+   */
   private forgetResolved({ bytes, effects }: PendingCommit): void {
     this.resolvedWriteCount += Math.max(1, effects.length)
     this.resolvedBytes += bytes
@@ -337,7 +385,10 @@ export class SpeculativeReads {
   }
 }
 
-/** The deletions and sets that the takes of a commit have made. Takes are the last writes of a commit. */
+/**
+ * Returns the deletions and sets that the takes of a commit have made. Takes are the last writes of a commit, so these
+ * are the end of its `effects`.
+ */
 const movesOf = ({ effects, writes }: PendingCommit): ReadonlyArray<Write> =>
   effects === writes ? noWrites : effects.slice(writes.findIndex(({ _tag }) => _tag === "Take"))
 

@@ -49,7 +49,10 @@ export class StoreClient {
   readonly options: EngineOptions
   /** The store is open until this scope closes. */
   readonly scope: Scope.Scope
-  /** Scope of the engine's own fibers. It closes last, because sessions need them to end. */
+  /**
+   * Scope of the engine's own fibers. It closes last, because closing a session needs a commit, which these fibers
+   * send.
+   */
   private readonly background: Scope.Closeable = Scope.makeUnsafe()
   /** How messages name the store, if it is a partition. */
   partitionLabel: string | undefined = undefined
@@ -73,12 +76,13 @@ export class StoreClient {
   /** The newest version known to come from another engine. */
   foreignVersion: Version = -1
   /**
-   * The newest version that the change stream has shown. A transaction that it has woken must not read an older copy in
-   * memory. It would wait again, and be woken by the same change again.
+   * The oldest version that the read cache must have to be used. The change feed raises it. A transaction that a change
+   * has woken would otherwise read the older value from the cache, wait again, and be woken by the same change.
    */
   changedVersion: Version = -1
   /**
-   * The collections that are open, by what opened them (`Opening`). Weak, because an application may make many handles.
+   * The collections that are open, each by its `Opening`. The set is weak, because an application may make many
+   * handles. It is replaced in a new epoch.
    */
   opened: WeakSet<object> = new WeakSet()
   /** The highest epoch that the store has reported, or -1. */
@@ -129,8 +133,8 @@ export class StoreClient {
   }
 
   /**
-   * Called with each version that the store reports. In a new epoch, the store may have lost what was opened. So
-   * everything is opened again before its next operation.
+   * Called with each version that the store reports. A store in a new epoch may have lost the Schemas and indexes that
+   * this process has registered. So every collection is opened again before its next operation.
    */
   noticeEpoch(version: Version): void {
     const epoch = epochOf(version)
@@ -142,7 +146,10 @@ export class StoreClient {
     Deferred.doneUnsafe(risen, Effect.void)
   }
 
-  /** Waits until the store has reported an epoch after `epoch`. Goes on outside the operation that noticed it. */
+  /**
+   * Waits until the store has reported an epoch after `epoch`. `noticeEpoch` is called in the middle of other
+   * operations, so the waiter yields once before it goes on.
+   */
   awaitEpochAfter(epoch: number): Effect.Effect<void> {
     return Effect.suspend(() =>
       this.epoch > epoch

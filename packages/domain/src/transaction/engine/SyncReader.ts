@@ -20,10 +20,16 @@ export interface Reader {
   readonly prefetch: (attempt: AttemptState, keys: ReadonlyArray<Key>, ranges: ReadonlyArray<Range>) => void
 }
 
-/** With more reads than this, a snapshot that has moved stays open in the store. More moves would cost O(n^2). */
+/**
+ * Each move of a snapshot compares all reads, so a long transaction beside a writer would cost O(n^2). After a move
+ * with more reads than this, the store keeps the snapshot's version readable instead.
+ */
 const maxMovedReads = 16
 
-/** Reads a store in memory. If the store has changed since the last read, compares everything read so far. */
+/**
+ * Reads a store in memory. If the store has changed since the attempt's last read, compares the whole read set with the
+ * store, and then moves the snapshot or abandons the attempt.
+ */
 export class SyncReader implements Reader {
   private readonly engine: StoreClient
   private readonly keyQueues: KeyQueues
@@ -69,7 +75,10 @@ export class SyncReader implements Reader {
     attempt.snapshot.moveToStored(this.sync.version, -1)
   }
 
-  /** Called if the store has dropped this old snapshot. Continues at the present one, if all reads are still valid. */
+  /**
+   * Called if the store has dropped the old version that it kept for this attempt. Moves the snapshot to the current
+   * version, or abandons the attempt if a read has changed.
+   */
   private replaceLostSnapshot(attempt: AttemptState): void {
     attempt.snapshot.release()
     this.moveForward(attempt)

@@ -17,15 +17,18 @@ import type { PendingCommit } from "./PendingCommit.ts"
 /** The newest pending write of a key. `shortLived.ts` says why this and `WrittenKey` are classes. */
 export class UnacknowledgedWrite {
   readonly pending: PendingCommit
-  /** Whether `cell` is what the key will hold. `false` after an addition to a value that nobody has read yet. */
+  /**
+   * Whether `cell` is what the key will hold. `false` after an addition to a counter whose stored value no transaction
+   * has read yet.
+   */
   isKnown: boolean
-  /** Its version is 0 until the commit takes effect. */
+  /** The key's new cell, or `undefined` for a deletion. The cell's version is 0 until the commit takes effect. */
   cell: Cell | undefined
-  /** The amount, if this is an addition. The sum also depends on the writes below. */
+  /** The amount, if this write is an addition. The sum also depends on the `earlier` writes and on the stored cell. */
   readonly delta: number | undefined
-  /** The commit to wait for, if the sum of an addition can't be computed. */
+  /** If the sum of this addition can't be computed, the pending commit whose outcome a reader must wait for. */
   obstacle: PendingCommit | undefined = undefined
-  /** The earlier pending write of the key. It applies again if this one is withdrawn or rejected. */
+  /** The previous pending write of the key. That write counts again if this commit is withdrawn or rejected. */
   earlier: UnacknowledgedWrite | undefined
 
   constructor(
@@ -57,11 +60,14 @@ class WrittenKey {
 interface UnknownKeys {
   readonly start: Key
   readonly end: Key
-  /** Its pending commits, in order. */
+  /** The pending commits that write in this range, in order. */
   readonly open: Array<PendingCommit>
 }
 
-/** Number of additions between two cleanups of resolved writes below. */
+/**
+ * A key that always has a pending write would keep its chain of `earlier` writes for ever. So one commit in this many
+ * unlinks the resolved writes from the chains of its keys.
+ */
 const additionsPerCleanup = 64
 
 export class UnacknowledgedWrites {
@@ -69,7 +75,7 @@ export class UnacknowledgedWrites {
   /** Appends by their prefix. */
   private readonly appends = new OrderedKeys<UnknownKeys>()
   private readonly appendsByRange = new RangeMap<UnknownKeys>()
-  /** Ranges in which any key may change, by the write that deletes them or takes. */
+  /** The ranges in which any key may change, for each pending `DeleteRange` and `Take`. */
   private readonly openRanges = new Map<Write, ReadonlyArray<UnknownKeys>>()
 
   get size(): number {
@@ -163,8 +169,8 @@ export class UnacknowledgedWrites {
   }
 
   /**
-   * Returns the first pending commit that will write keys of [start, end) which are not known yet. Appended keys are
-   * greater than all that the store had at `version`, the newest one known.
+   * Returns a pending commit that will write keys of [start, end) which are not known yet. `version` is the newest
+   * known version of the store. Pending appends get later stamps, so they don't affect a range that ends before these.
    */
   writesUnknownKeys(start: Key, end: Key, version: Version): PendingCommit | undefined {
     return this.changesAnyKeyOf(start, end) ?? this.appendsWithin(start, end, version)?.[0]
@@ -207,8 +213,8 @@ export class UnacknowledgedWrites {
 }
 
 /**
- * The newest of these writes that is not resolved. A committed one is in the store's cell; a refused one changed
- * nothing.
+ * Returns the newest unresolved write in a chain. Resolved writes don't count: a committed write is part of the stored
+ * cell, and a failed write has changed nothing.
  */
 const firstUnresolved = (from: UnacknowledgedWrite | undefined): UnacknowledgedWrite | undefined => {
   let at = from
@@ -220,7 +226,10 @@ const firstUnresolved = (from: UnacknowledgedWrite | undefined): UnacknowledgedW
 export const openObstacleOf = (written: UnacknowledgedWrite | undefined): PendingCommit | undefined =>
   written?.obstacle?.isResolved === false ? written.obstacle : undefined
 
-/** Computes the value after an addition to `base`, unless the store will refuse it. */
+/**
+ * Sets the cell of an addition to `base` plus its amount. Leaves the cell unknown if the store will refuse the
+ * addition, because `base` is no counter or the sum overflows.
+ */
 const addDelta = (written: UnacknowledgedWrite, base: Cell | undefined): void => {
   const sum = (base === undefined ? 0 : (toCounter(base.value) ?? Number.NaN)) + written.delta!
   if (!Number.isSafeInteger(sum)) return

@@ -1,14 +1,16 @@
 /**
- * Wait queues of transactions that wait for the same, of which each takes a part. For example, each waits for one item
- * of a queue. Only the first of a wait queue waits for a change of the store. When it has found something, the next one
- * looks. So a change wakes as many as it has something for, however many wait.
+ * Keeps a change from waking all transactions that wait for the same thing, such as an item of a queue. All would run,
+ * one would get the item, and the others would wait again. So they form a wait queue, and only its first transaction
+ * waits for a change of the store. When that transaction has found something, the next transaction looks.
+ *
+ * Measured on a store in memory: 200 idle takers make 602 attempts with wait queues, and 20,201 without.
  */
 import * as Effect from "effect/Effect"
 import { WaitList } from "../../core/WaitList.ts"
 
 /** A transaction that can join a wait queue. */
 export interface QueuedTransaction {
-  /** Identifies what it waits for. */
+  /** Identifies what the transaction waits for. Transactions with the same object share a wait queue. */
   readonly waitsFor: object | undefined
 }
 
@@ -31,14 +33,15 @@ export class WaitQueues {
   }
 
   /**
-   * Joins the wait queue of a transaction. Returns `undefined` if it is the first, and waits for a change itself. Otherwise
-   * returns what to wait for. After that it is the first, and must look again.
+   * Adds a transaction to its wait queue. Returns `undefined` if the transaction is the first, or has no wait queue. It
+   * must then wait for a change of the store. Otherwise returns an effect that ends when the transaction has become the
+   * first, and must run again.
    */
   join(transaction: QueuedTransaction): Effect.Effect<void> | undefined {
     const name = transaction.waitsFor
     if (name === undefined || this.isFirst(name, transaction)) return undefined
     return Effect.callback((resume) => {
-      // The first one may have left since the check above.
+      // The first transaction may have left since the check above.
       if (this.isFirst(name, transaction)) return resume(Effect.void)
       const { others } = this.queues.get(name)!
       const position = others.push({ transaction, resume: () => resume(Effect.void) })
@@ -46,14 +49,20 @@ export class WaitQueues {
     })
   }
 
-  /** Whether a transaction is the first of a wait queue. It is from now on if there was none. */
+  /**
+   * Whether a transaction is the first of a wait queue. If there is no such queue, creates it with this transaction as
+   * its first.
+   */
   private isFirst(name: object, transaction: QueuedTransaction): boolean {
     const queue = this.queues.get(name)
     if (queue === undefined) this.queues.set(name, { first: transaction, others: new WaitList() })
     return queue === undefined || queue.first === transaction
   }
 
-  /** Called when a transaction has found what it waited for, or gives up. The next one looks. */
+  /**
+   * Called when a transaction has found what it waited for, or gives up. If it was the first of its wait queue, resumes
+   * the next transaction.
+   */
   leave(transaction: QueuedTransaction): void {
     const name = transaction.waitsFor
     const queue = name === undefined ? undefined : this.queues.get(name)
@@ -63,7 +72,8 @@ export class WaitQueues {
       this.queues.delete(name!)
       return
     }
-    // It is the first at once. If it is interrupted before it can look, it leaves, too.
+    // The next transaction becomes the first now, before it resumes. If it is interrupted in between, its own `leave`
+    // then passes the turn on, and the queue does not get stuck.
     queue.first = next.transaction
     queueMicrotask(next.resume)
   }

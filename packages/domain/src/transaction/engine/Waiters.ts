@@ -18,7 +18,10 @@ export interface Waiter {
   readonly wake: () => void
 }
 
-/** Number of empty entries to keep. If a key is deleted and added again and again, V8 walks over all deleted slots. */
+/**
+ * Keys without waiters stay in the map, and are removed together when there are more than this. If one key were deleted
+ * and added again and again, each lookup in V8's Map would walk over all its deleted slots.
+ */
 const maxEmptyKeys = 1024
 
 /** The waiters of one engine. */
@@ -48,7 +51,7 @@ export class Waiters {
     for (const { end, start } of waiter.ranges) this.byRange.add(start, end, waiter)
   }
 
-  /** Returns `false` if it was already woken or removed. */
+  /** Removes a waiter. Returns `false` if the waiter was woken or removed before. */
   remove(waiter: Waiter): boolean {
     if (!this.all.delete(waiter)) return false
     for (const key of waiter.keys) {

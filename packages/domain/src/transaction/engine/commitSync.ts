@@ -11,7 +11,8 @@ import type { StoreClient } from "./StoreClient.ts"
 const none: ReadonlyArray<never> = []
 
 /**
- * Sends what a journal has read at `version` and will write. -1: it has read nothing, or cells of different versions.
+ * Commits the writes of a journal, if its reads are still valid. `version` is that of its snapshot. It is -1 if the
+ * journal has read nothing, or has read cells at different versions.
  */
 const sendCommit = (engine: StoreClient, journal: Journal, version: Version): Reply => {
   const sync = engine.sync!
@@ -32,8 +33,8 @@ const sendCommit = (engine: StoreClient, journal: Journal, version: Version): Re
 }
 
 /**
- * Commits an attempt. Returns the error if the transaction fails. If something it read has changed, sets
- * `attempt.stale` instead. A read-only attempt has seen one state that was current while the transaction ran.
+ * Commits an attempt. Returns the error if the transaction fails. After a conflict, sets `attempt.stale` instead. An
+ * attempt without writes needs no check: its snapshot was the store's current state at some moment of the transaction.
  */
 export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreError | undefined => {
   const { journal } = attempt
@@ -63,7 +64,7 @@ export const commitSync = (engine: StoreClient, attempt: AttemptState): StoreErr
   return undefined
 }
 
-/** Commits for the engine itself. Returns `undefined` if something that it read has changed. */
+/** Commits a write of the engine itself. Returns its version, or `undefined` after a conflict. */
 export const commitJournalSync = (
   engine: StoreClient,
   journal: Journal

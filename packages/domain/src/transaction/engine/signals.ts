@@ -1,9 +1,9 @@
 /**
  * Signals by which a transaction ends its running body, to run it again at once or after a change.
  *
- * They travel as defects, so `Effect.catch`, `catchTag` and `Effect.retry` inside a body never see them. `catchCause`
- * may see one but can't swallow it, because the attempt remembers that it is stale or waiting. They are never
- * interruptions, so `onInterrupt` handlers run for real interruptions only.
+ * The signals travel as defects, so `Effect.catch`, `catchTag` and `Effect.retry` inside a body never see them.
+ * `catchCause` may see a signal but can't swallow it, because the attempt remembers that it is stale or waiting.
+ * Signals are never interruptions, so `onInterrupt` handlers run for real interruptions only.
  */
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"

@@ -39,8 +39,8 @@ const endReachedWaits = (): void => {
 }
 
 /**
- * Whether the time can jump without waking sleepers. Simulated time can't. If real time ended its waits, a run could not
- * be replayed.
+ * Whether a clock's time can jump without waking its sleepers, as the host's can. Simulated time can't, so it needs no
+ * periodic check. That check runs in real time, and would keep a simulation from being replayed.
  */
 const canJump = (clock: Clock.Clock): boolean =>
   clock === hostClock || Object.prototype.isPrototypeOf.call(hostClock, clock)
@@ -65,9 +65,11 @@ const wallClockReaches = (clock: Clock.Clock, untilMillis: number): Effect.Effec
   })
 
 /**
- * Waits until the wall clock reaches `untilMillis`, in milliseconds since 1970. A timer measures how long the process
- * ran. So the clock is checked every second too, in case it was set forward or the machine slept. If it was set back,
- * the wait ends with the timer, before `untilMillis`, so that the caller looks again what it waits for.
+ * Waits until the wall clock reaches `untilMillis`, in milliseconds since 1970.
+ *
+ * A timer counts only the time for which the process ran. It would fire too late if the machine slept or the clock was
+ * set forward, so the clock is also checked every second. If the clock was set back by more than a second, the wait
+ * ends with the timer, before `untilMillis`. The caller must then check again what it waits for.
  */
 export const sleepUntil = (untilMillis: number): Effect.Effect<void> =>
   Clock.clockWith((clock) => {

@@ -11,14 +11,17 @@ import type { Reads } from "./Fetched.ts"
 export class Fetch {
   readonly keys: Array<Key> = []
   readonly ranges: Array<Range> = []
-  /** Number of operations whose reads it holds. */
+  /** Number of operations that have added their reads to this request. */
   operations = 0
-  /** The newest pending commit that writes some of them, and that the attempt can't read from. */
+  /**
+   * The newest pending commit that writes some of these keys and that the attempt can't read from. The request is sent
+   * only when this commit has an outcome.
+   */
   behind: PendingCommit | undefined = undefined
   isSent = false
   exit: Exit.Exit<void, StoreError> | undefined = undefined
   readonly waiters: Array<(next: Effect.Effect<void, StoreError>) => void> = []
-  /** Its keys in `Fetcher.loading`. */
+  /** The names under which `Fetcher.loading` lists this request. */
   readonly loads: Array<string> = []
 
   add({ keys, ranges }: Reads, behind: PendingCommit | undefined): void {
@@ -28,7 +31,7 @@ export class Fetch {
     if (behind !== undefined && behind.position > (this.behind?.position ?? -1)) this.behind = behind
   }
 
-  /** Waits until it has ended. The operation that waited must then look again for what it needs. */
+  /** Waits until the request has ended. The operation then runs again, and looks in memory for what it needs. */
   get ended(): Effect.Effect<void, StoreError> {
     return Effect.callback((resume) => void (this.exit === undefined ? this.waiters.push(resume) : resume(this.exit)))
   }

@@ -15,15 +15,19 @@ export const noReads: Reads = { keys: [], ranges: [] }
 export interface ReadPoint {
   /** The store's version. */
   readonly version: Version
-  /** Commits of this process after this position may have changed the data, unless they are part of `version`. */
+  /**
+   * The data includes all commits of this process up to this position. Later commits may have changed the data, unless
+   * they are part of `version`.
+   */
   readonly position: number
 }
 
 /** How data was fetched. */
 export interface Origin extends ReadPoint {
   /**
-   * Whether an operation waited for it. The operation then uses it even if a commit of this process has overwritten it
-   * meanwhile. Otherwise a reader beside a busy writer might never get a value.
+   * Whether an operation has waited for this data, which was not just fetched ahead. The operation then uses the data
+   * even if a commit of this process has overwritten it meanwhile. Otherwise a reader beside a busy writer might fetch
+   * for ever.
    */
   readonly wasAwaited: boolean
 }
@@ -43,12 +47,18 @@ export class Fetched {
   readonly cells = new Map<Key, FetchedCell>()
   /** By `rangeName`. */
   readonly ranges = new Map<string, FetchedRange>()
-  /** What earlier attempts have read, and what a move of the snapshot has invalidated. The next request includes it. */
+  /**
+   * What the attempt will probably read: the reads of earlier attempts, and fetched data that a move of the snapshot
+   * has invalidated. The next request fetches these, too.
+   */
   expected: Reads = noReads
   /** What `KnownRows.overflows` of the speculative rows was when the attempt first missed one of them. */
   overflows: number | undefined = undefined
 
-  /** Keeps a reply. `firstCell` and `firstRange` tell where the response to `reads` begins in it. */
+  /**
+   * Keeps the part of a reply that answers some keys and ranges. That part begins at the indexes `firstCell` and
+   * `firstRange` of the reply.
+   */
   add({ keys, ranges }: Reads, reply: ReadReply, firstCell: number, firstRange: number, origin: Origin): void {
     for (let i = 0; i < keys.length; i++) this.cells.set(keys[i]!, { cell: reply.cells[firstCell + i], origin })
     for (let i = 0; i < ranges.length; i++) {
@@ -57,7 +67,7 @@ export class Fetched {
     }
   }
 
-  /** All that is here or expected. */
+  /** All keys and ranges that were fetched or are expected. */
   get all(): Reads {
     const { keys, ranges } = this.expected
     return {
@@ -66,7 +76,7 @@ export class Fetched {
     }
   }
 
-  /** Returns what is here and contains a changed key. */
+  /** Returns the fetched keys and ranges that contain one of the `changed` keys. */
   among(changed: ReadonlyArray<Key>): Reads {
     const ranges: Array<Range> = []
     for (const { entries, range } of changed.length === 0 ? [] : this.ranges.values()) {
@@ -76,7 +86,10 @@ export class Fetched {
     return { keys: changed.filter((key) => this.cells.has(key)), ranges }
   }
 
-  /** Drops what contains a changed key, or else everything, and expects it to be read. */
+  /**
+   * Drops the fetched data that contains a `changed` key, or all data if the keys are not known. What is dropped
+   * becomes `expected`, so the next request fetches it again.
+   */
   invalidate(changed: ReadonlyArray<Key> | undefined): void {
     if (this.cells.size + this.ranges.size === 0) return
     if (changed === undefined) {

@@ -1,9 +1,11 @@
 /**
  * Sends the reads of attempts to the store, and moves their snapshots by the replies.
  *
- * An attempt has one request at a time. It holds all that the attempt's fibers ask for in one turn of the scheduler, and
- * what the attempt expects to read. While it is in flight, the attempt reads nothing new. So the reply finds the read set
- * and the snapshot as they were.
+ * An attempt has one request at a time. The request has all reads that the attempt's fibers ask for in one turn of the
+ * scheduler, and those that the attempt is expected to make.
+ *
+ * A reply may move the snapshot, which is right only for the read set that the request was made for. So the attempt
+ * reads nothing new while its request is in flight.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -32,8 +34,9 @@ export class Fetcher {
   /** Requests for speculative rows, by `loadName`. All attempts that miss the same rows wait for one request. */
   private readonly loading = new Map<string, Fetch>()
   /**
-   * For attempts of which the store has refused a request, how many operations may share one. A corrupted cell or a
-   * large reply must fail only the operation that asked for it.
+   * The store may refuse a shared request because of one read: a corrupted cell, or too large a reply. Only the
+   * operation that made this read should fail. So after each refusal, the attempt's requests hold half as many
+   * operations. This map has that limit for each such attempt.
    */
   private readonly maxOperations = new WeakMap<AttemptState, number>()
 
@@ -45,7 +48,10 @@ export class Fetcher {
 
   // Gathering --------------------------------------------------------------------------------------------------------
 
-  /** Suspends the running operation until the store has answered. First waits for the outcome of `behind`. */
+  /**
+   * Adds reads to the attempt's request, and suspends the running operation until the store has answered. If the
+   * pending commit `behind` is given, the request is sent only after its outcome.
+   */
   fetch(attempt: AttemptState, wanted: Reads, behind?: PendingCommit): never {
     let own: Fetch | undefined
     const joined = Effect.suspend(() => {
@@ -69,8 +75,9 @@ export class Fetcher {
   }
 
   private gatherThenSend(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
-    // A single operation has no other fibers. A store on this host answers at once, and waiting would let other
-    // transactions run in between, which causes conflicts.
+    // Usually the request waits a turn, so that other fibers of the attempt can add their reads. A transaction of one
+    // operation has no other fibers. A store on this host answers at once, and the wait would only let other
+    // transactions run in between and cause conflicts.
     if (attempt.transaction.isOneOperation || this.engine.backend.capabilities.reach === "host")
       return this.send(attempt, fetch)
     const { operations } = fetch
@@ -98,11 +105,13 @@ export class Fetcher {
   private end(attempt: AttemptState, fetch: Fetch, exit: Exit.Exit<void, StoreError>): void {
     attempt.fetch = undefined
     for (const name of fetch.loads) if (this.loading.get(name) === fetch) this.loading.delete(name)
-    // If only the sender is concerned, the others run again, and one of them sends the next request.
+    // The fiber that sent the request may have been interrupted, or the store may have refused its read. That must not
+    // fail the other fibers. They run their operations again, and one of them sends the next request.
     const error = Exit.findErrorOption(exit)
     const isInterrupted = Exit.hasInterrupts(exit)
     fetch.exit = isInterrupted || (error._tag === "Some" && isBatchRefused(error.value)) ? Exit.void : exit
-    // A race interrupts its losers one after the other. If the next one ran now, it could merge although it has lost.
+    // A race interrupts its losing branches one after the other, and the sender may be the first of them. If the next
+    // loser resumed at once, it could finish and merge its writes. So after an interruption the others yield first.
     for (const resume of fetch.waiters) resume(isInterrupted ? Effect.yieldNow : fetch.exit)
   }
 
@@ -111,13 +120,17 @@ export class Fetcher {
   private read(attempt: AttemptState, fetch: Fetch): Effect.Effect<void, StoreError> {
     const { snapshot, transaction } = attempt
     const isFar = this.engine.backend.capabilities.reach !== "host"
-    // The queue of a key would move at the pace of this body's round trips. A retry needs only one.
+    // This first attempt needs a second round trip, and may need many more. All transactions in the queue of its key
+    // would wait for them, so the attempt releases its keys. A retry keeps them, because it fetches all its reads at
+    // once.
     if (isFar && snapshot.state !== "empty" && transaction.number === 1) transaction.releaseKeys()
     const wanted = fetch.operations > 1 ? distinct(fetch) : { keys: fetch.keys, ranges: fetch.ranges }
-    // Moves forward if possible, so that it doesn't read overwritten data.
+    // Moves the snapshot over the commits of this process first, so that the request doesn't fetch data that they have
+    // overwritten.
     const reached = snapshot.state === "empty" ? "moved" : this.speculativeReads.moveToNewest(attempt)
     if (typeof reached === "object") {
-      // It can't commit. But it goes on at its old version, so that the retry can fetch all its reads at once.
+      // A commit of this process has overwritten a read, so this attempt can't commit. On a distant store the attempt
+      // still goes on at its old version. The retry then knows all reads, and fetches them in one round trip.
       if (isFar && snapshot.state !== "speculative" && fetch.behind === undefined)
         return this.readAtSnapshot(attempt, wanted, this.speculativeReads.positionAt(snapshot.version))
       snapshot.fetched.expected = concat(snapshot.fetched.expected, wanted)
@@ -131,22 +144,31 @@ export class Fetcher {
       : this.readAtSnapshot(attempt, wanted)
   }
 
-  /** Whether the attempt writes, and this process has changed wanted data since the snapshot. That would conflict. */
+  /**
+   * Whether the attempt has writes, and this process has changed some of the wanted data since the snapshot. Reading
+   * that data at the snapshot would end in a conflict.
+   */
   private isOverwritten({ journal, snapshot: { position, version } }: AttemptState, { keys, ranges }: Reads): boolean {
     if (!journal.hasWrites || this.engine.lastVersion <= version) return false
     const hasChanged = (range: Range) => this.speculativeReads.mayHaveChanged(range, version, position)
     return keys.some((key) => hasChanged(rangeOf(key))) || ranges.some(hasChanged)
   }
 
-  /** Returns those of `expected` that the attempt has not read and that are not `wanted` anyway. */
+  /**
+   * Returns what to fetch ahead: the `expected` reads that the attempt has not made yet, and that are not `wanted`
+   * anyway.
+   */
   private ahead(attempt: AttemptState, expected: Reads, wanted: Reads): Reads {
     if (sizeOf(expected) === 0 || this.maxOperations.has(attempt)) return noReads
     return distinct(unread(attempt.journal, expected), wanted)
   }
 
   /**
-   * The reply holds all commits of this process up to `position`. For an old snapshot those are fewer than have an outcome,
-   * and it may still move over the others if the commit that has doomed it fails.
+   * Fetches `wanted` and the expected reads at the snapshot's version. If the snapshot is empty, the reply fixes it.
+   *
+   * `position` is that of the last commit of this process that the reply includes. By default these are all commits
+   * with an outcome. An attempt that stays at an old snapshot passes the position of that snapshot. The commit that has
+   * overwritten its read may still fail, and the snapshot must then be compared with all commits since.
    */
   private readAtSnapshot(
     attempt: AttemptState,
@@ -160,7 +182,7 @@ export class Fetcher {
     const at = snapshot.state === "empty" ? undefined : version
     return Effect.flatMap(this.engine.backend.read({ keys, ranges, at }), (reply) => {
       this.groupCommit.noticeVersion(reply.version)
-      // The body has ended without this fiber.
+      // The body has ended while this fiber waited, so the reply is of no use.
       if (!attempt.active || snapshot.version !== version) return Effect.void
       if (reply.changed === undefined || reply.changed === "unknown") {
         if (at !== undefined && reply.version !== at) return Effect.asVoid(this.check(attempt, wanted))
@@ -175,8 +197,11 @@ export class Fetcher {
   }
 
   /**
-   * Handles a reply of a newer version that names the changed keys. The snapshot moves there if that loses nothing, so
-   * the next list is short. It stays if the reply is valid at its version, too.
+   * Handles a reply at a newer version than the snapshot's, which names the keys that have changed in between.
+   * - If the attempt has neither read nor fetched a changed key, the snapshot moves. The next reply then names fewer
+   *   keys.
+   * - Otherwise, if the reply contains no changed key, it is valid at the old version, too. The snapshot stays.
+   * - Otherwise the snapshot must move. If the read set has a changed key, the attempt is stale instead.
    */
   private followChanges(attempt: AttemptState, request: Reads, reply: ReadReply, position: number): void {
     const { snapshot } = attempt
@@ -188,7 +213,10 @@ export class Fetcher {
     else attempt.stale ??= { ...read, local: this.groupCommit.isLocalSince(snapshot.version, reply.version) }
   }
 
-  /** Keeps the responses to `wanted` and `ahead`. In the reply, they follow those to `before`. */
+  /**
+   * Keeps the data for `wanted` and `ahead`. The reply first answers the reads in the fifth argument, which are
+   * skipped.
+   */
   private keep(
     { snapshot: { fetched, version } }: AttemptState,
     wanted: Reads,
@@ -204,8 +232,9 @@ export class Fetcher {
   }
 
   /**
-   * Makes the attempt stale if the store has begun an epoch since it began. The store may have lost what was opened, and
-   * the next attempt opens it again. `version` is one that the store has reported.
+   * Makes the attempt stale if the store has begun a new epoch since the attempt began. The store may have lost the
+   * Schemas of the open collections, and the next attempt opens them again. `version` is any version that the store has
+   * just reported.
    */
   leaveOldEpoch(attempt: AttemptState, version: Version): void {
     this.engine.noticeEpoch(version)
@@ -218,8 +247,8 @@ export class Fetcher {
   private loadRows(attempt: AttemptState, fetch: Fetch, wanted: Reads): Effect.Effect<void, StoreError> {
     const { rows, unacknowledged } = this.speculativeReads
     const { fetched } = attempt.snapshot
-    // A single key is loaded as a range. The row after it tells that the keys in between are absent, so a series of
-    // inserts needs one request.
+    // A single key is loaded as a range, because ranges come with the first row after them. That row proves that all
+    // keys in between are absent. So a series of inserts with rising keys needs only one request.
     const own = sizeOf(wanted) === 1 ? { keys: [], ranges: [...wanted.keys.map(rangeOf), ...wanted.ranges] } : wanted
     const all = concat(own, this.ahead(attempt, fetched.expected, wanted))
     const keys = all.keys.filter((key) => !rows.has(key) && unacknowledged.get(key)?.isKnown !== true)
@@ -238,7 +267,8 @@ export class Fetcher {
       const { groupCommit, speculativeReads } = this
       const { version } = reply
       groupCommit.noticeVersion(version)
-      // The rows can be added only when the speculative state has reached their version.
+      // The reply is newer than the lineage, perhaps because it includes the batch in flight. Pending additions would
+      // then count twice. So the rows are added only after that batch has its outcome.
       const sent = version > speculativeReads.version ? groupCommit.newestSent : undefined
       if (sent !== undefined) return Effect.flatMap(groupCommit.awaitOutcome(sent), () => add(reply))
       keys.forEach((key, i) => speculativeReads.addCell(key, reply.cells[i], version, since))
@@ -258,7 +288,8 @@ export class Fetcher {
 
   /** Returns the first part of a range that the speculative rows lack. */
   missingPart(range: Range): Range {
-    // One more row for each pending commit, since the next transactions will need them.
+    // Asks for one more row for each pending commit. In a busy queue, about as many transactions will want the next
+    // rows soon.
     const limit = range.limit === undefined ? undefined : range.limit + this.groupCommit.openCount
     const { end, start } = this.speculativeReads.rows.firstUnknownPart(range)
     return { start, end, limit, reverse: range.reverse }
@@ -266,7 +297,10 @@ export class Fetcher {
 
   // Checking ---------------------------------------------------------------------------------------------------------
 
-  /** Waits for all commits that a speculative attempt may have read from, then does what `check` does. */
+  /**
+   * Ends the speculation of an attempt. Waits for the outcomes of all commits that the attempt may have read from, and
+   * then has the store `check` its reads.
+   */
   returnToStore(attempt: AttemptState, wanted: Reads = noReads): Effect.Effect<void, StoreError> {
     return Effect.suspend(() => {
       const { position, state } = attempt.snapshot
@@ -277,13 +311,17 @@ export class Fetcher {
     })
   }
 
-  /** Checks a cached snapshot. Sets `attempt.stale` if something that the attempt read has changed. */
+  /**
+   * Checks that what an attempt has read from the read cache is still current, by asking the store for its version.
+   * Sets `attempt.stale` if a read has changed.
+   */
   checkCached(attempt: AttemptState): Effect.Effect<void, StoreError> {
     const { backend } = this.engine
     return Effect.flatMap(backend.read(noReads), ({ version }) => {
       const before = attempt.version
       if (version !== before) {
-        // In a busy store the version has nearly always moved. The keys of the commits save a second round trip.
+        // In a busy store the version has nearly always moved. If this process knows the keys of the commits in
+        // between, it compares them with the read set. Otherwise it needs a second round trip to read everything again.
         const commits = version > before ? (backend.recentKeys?.(before, version) ?? []) : []
         if (commits.length === 0) return Effect.asVoid(this.check(attempt))
         this.groupCommit.noticeVersion(version)
@@ -309,7 +347,8 @@ export class Fetcher {
       const entries = journal.reads()
       const reads = journal.ranges?.slice() ?? []
       const readSet = { keys: entries.map(({ key }) => key), ranges: reads.map(({ end, start }) => ({ start, end })) }
-      // The move invalidates all that was fetched, so a running body gets it again.
+      // Moving the snapshot drops all that was fetched. If the body is still running, it may need that data, so the
+      // request fetches it again.
       const ahead = sizeOf(wanted) === 0 ? noReads : this.ahead(attempt, snapshot.fetched.all, wanted)
       const before = snapshot.version
       const position = this.groupCommit.settledPosition
@@ -318,7 +357,8 @@ export class Fetcher {
         (reply): Effect.Effect<Version | undefined, StoreError> => {
           const { version } = reply
           this.groupCommit.noticeVersion(version)
-          // A fiber that has outlived the body has read something in the meantime, which must be checked too.
+          // A fiber that has outlived the body has read more while the request was in flight. The reply does not cover
+          // those reads, so the check starts over.
           if (snapshot.version !== before || attempt.readCount !== sizeOf(readSet)) return this.check(attempt, wanted)
           this.leaveOldEpoch(attempt, version)
           attempt.stale ??= changedReads(entries, reads, reply, this.groupCommit.isLocalSince(before, version))
@@ -344,7 +384,10 @@ export class Fetcher {
 
 const loadName = ({ end, reverse, start }: Range): string => rangeName({ start, end, reverse })
 
-/** The first row after a range. The user of a server may look only as far as the end of the range's collection. */
+/**
+ * Returns the range that finds the first row after `range`. A server would deny a user's read of other collections, so
+ * for a user the search ends with the collection of `range`.
+ */
 export const firstAfter = ({ end, start }: Range, user: string | undefined): Range => {
   if (user === undefined) return { start: end, end: lastKey, limit: 1 }
   const nameLength = start.charCodeAt(0) === typeBytes.string ? start.indexOf("\0") + 1 : 0
@@ -353,8 +396,9 @@ export const firstAfter = ({ end, start }: Range, user: string | undefined): Ran
 }
 
 /**
- * Returns the keys about which the response to a range and to its `firstAfter` tells. Ranges that are read repeatedly are
- * mostly empty, or end a little later each time.
+ * Returns the range in which all rows are known, from the reply to `range` and to its `firstAfter`. If `range` was not
+ * cut at its limit, that reaches up to the next row. Ranges that are read repeatedly often end a little later each
+ * time, like the due items of a queue. They then need no further request.
  */
 export const knownPartOf = (
   range: Range,
@@ -374,7 +418,10 @@ const isAffected = ({ keys, ranges }: Reads, reply: ReadReply, changed: Readonly
   return changed.some((key) => keySet.has(key) || parts.some(({ end, start }) => key >= start && key < end))
 }
 
-/** Returns those of the reads that are not in the read set. A range in it may have been cut at its limit. */
+/**
+ * Returns the keys and ranges that the journal has not read yet. The journal cuts a range at its last returned row, so
+ * ranges are compared only by the end at which their reading begins.
+ */
 const unread = (journal: Journal, { keys, ranges }: Reads): Reads => {
   const read = ranges.length === 0 ? [] : (journal.ranges ?? [])
   const starts = new Set(read.map(({ start }) => start))

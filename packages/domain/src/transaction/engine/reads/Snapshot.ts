@@ -26,7 +26,7 @@ export class Snapshot implements ReadPoint {
     return this.#state
   }
 
-  /** -1 while it is empty. */
+  /** The store's version in this snapshot. -1 while the snapshot is empty. */
   get version(): Version {
     return this.#version
   }
@@ -40,7 +40,10 @@ export class Snapshot implements ReadPoint {
     return this.#lineage
   }
 
-  /** What was fetched for this snapshot. Only commits of this process can have changed it since. */
+  /**
+   * The data that was fetched for this snapshot. A move over foreign commits drops what they may have changed, so only
+   * commits of this process can have outdated the rest.
+   */
   get fetched(): Fetched {
     return (this.#fetched ??= new Fetched())
   }
@@ -56,8 +59,9 @@ export class Snapshot implements ReadPoint {
   }
 
   /**
-   * To `stored`, at a version that the store has just reported. All reads of the attempt must be valid there. `changed`
-   * are the keys that differ from the version before. Without them, nothing that was fetched is kept.
+   * Changes the state to `stored`, at a version that the store has just reported. All reads of the attempt must be
+   * valid at that version. `changed` are the keys that differ from the snapshot's previous version. If they are not
+   * given, all fetched data is dropped.
    */
   moveToStored(version: Version, position: number, changed?: ReadonlyArray<string>): void {
     this.#state = "stored"
@@ -67,20 +71,20 @@ export class Snapshot implements ReadPoint {
     this.#fetched?.invalidate(changed)
   }
 
-  /** From `stored` to `held`. */
+  /** Changes the state from `stored` to `held`. */
   hold(version: Version): void {
     this.#state = "held"
     this.#version = version
   }
 
-  /** From `held` to `stored`. */
+  /** Changes the state from `held` to `stored`. */
   release(): void {
     this.#state = "stored"
   }
 
   /**
-   * Moves to a version in the memory of this process. An empty snapshot becomes `cached`. Any other keeps its state, and
-   * may only move over commits of this process that have changed none of its reads.
+   * Moves the snapshot to a version that this process knows from memory. An empty snapshot becomes `cached`. Any other
+   * snapshot keeps its state, and may only move over commits of this process that have changed none of its reads.
    */
   advance(version: Version, position: number): void {
     if (this.#state === "empty") this.#state = "cached"
@@ -88,18 +92,24 @@ export class Snapshot implements ReadPoint {
     this.#position = position
   }
 
-  /** To `speculative`. The snapshot must be at the newest state of the lineage. */
+  /** Changes the state to `speculative`. The snapshot must be at the newest state of the lineage. */
   speculate(lineage: Lineage): void {
     this.#state = "speculative"
     this.#lineage = lineage
   }
 
-  /** From `cached` to `stored`, because the version is still current or its age does not matter. */
+  /**
+   * Changes the state from `cached` to `stored`. Called when the version is known to be current, or its age does not
+   * matter.
+   */
   confirm(): void {
     if (this.#state === "cached") this.#state = "stored"
   }
 
-  /** Called when the attempt reads data from an earlier position. The commits since then must be compared with it. */
+  /**
+   * Called when the attempt uses data that was fetched at an earlier position. Commits of this process since then may
+   * have changed that data. Lowering the position makes the next move compare them with the read set.
+   */
   include({ position }: ReadPoint): void {
     if (position < this.#position) this.#position = position
   }

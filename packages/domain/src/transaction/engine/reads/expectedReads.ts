@@ -12,8 +12,8 @@ export const maxExpectedRanges = 256
 const maxExpectedBytes = 4 * 1024 * 1024
 
 /**
- * Returns what the attempt after `last` is expected to read. If `last` was cut short, that includes what it had fetched
- * or expected itself.
+ * Returns what the attempt after `last` is expected to read. If the body of `last` did not reach its end, its read set
+ * is incomplete. Then what `last` had fetched or expected counts, too.
  */
 export const expectedAfter = (last: AttemptState): Reads => {
   const { hasBodyEnded, journal, snapshot } = last
