@@ -14,6 +14,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Connection, Script } from "./Connection.ts"
 import { Reader, Writer } from "../shared/msgpack.ts"
 import { toStoreError, failureOf, isFromReplica, isOffline, type Failure } from "./redisError.ts"
+import { status } from "./scriptLayout.ts"
 
 export interface Options {
   /** How error messages name the store. */
@@ -57,9 +58,6 @@ export interface ScriptResponse {
   readonly isResent: boolean
   readonly rest: Reader
 }
-
-/** Reply codes of the scripts. */
-const status = { done: 0, late: 1, closed: 2 } as const
 
 const sleepFor = (millis: number, signal: AbortSignal | undefined): Promise<void> =>
   sleep(millis, undefined, signal === undefined ? {} : { signal })

@@ -25,6 +25,15 @@ import type { Version } from "@weft/domain/core/commits/Version"
 import * as Writes from "@weft/domain/core/commits/Writes"
 import { existsAfter } from "../shared/existsAfter.ts"
 import type { Reader, Writer } from "../shared/msgpack.ts"
+import {
+  invalidRequest,
+  noRequest,
+  readElements,
+  refusals,
+  replyKinds,
+  writeElements,
+  writeKinds
+} from "./scriptLayout.ts"
 
 /**
  * Size of the end marker, in bytes. It is the last member of the sorted set of all keys, consists of 0xff bytes and is
@@ -56,7 +65,7 @@ export const writeBatch = (
   to.number(batch.length)
   batch.forEach((request, i) => {
     if (refused[i] === undefined) writeRequest(to, batch, request)
-    else to.number(0)
+    else to.number(invalidRequest)
   })
 }
 
@@ -68,14 +77,14 @@ export const batchLength = (
   let length = 1
   for (let i = 0; i < batch.length; i++) {
     const { ranges, reads, writes } = batch[i]!
-    length += refused[i] === undefined ? 9 + 3 * reads.length + ranges.length + writesLength(writes) : 1
+    length += refused[i] === undefined ? 9 + readElements * reads.length + ranges.length + writesLength(writes) : 1
   }
   return length
 }
 
 const writesLength = (writes: ReadonlyArray<Write>): number => {
   let length = 0
-  for (const { _tag } of writes) length += elementCounts[_tag]
+  for (const { _tag } of writes) length += writeElements[_tag]
   return length
 }
 
@@ -85,7 +94,7 @@ const writeRequest = (to: Writer, batch: ReadonlyArray<CommitRequest>, request: 
   else to.text(id.client).number(id.sequence)
   to.number(request.resolvedBelow).number(request.base).number(request.atMillis)
   to.boolean(request.seal === true)
-  to.number(reads.length * 3)
+  to.number(reads.length * readElements)
   for (const read of reads) writeRead(to, batch, read)
   to.number(ranges.length)
   for (const range of ranges) writeRange(to, batch, range)
@@ -93,12 +102,9 @@ const writeRequest = (to: Writer, batch: ReadonlyArray<CommitRequest>, request: 
   for (const write of writes) writeWrite(to, write)
 }
 
-/** Number of elements of each kind of write. */
-const elementCounts = { Set: 3, Delete: 2, DeleteRange: 4, Add: 3, Count: 4, Append: 5, Take: 7 } as const
-
 const writeRead = (to: Writer, batch: ReadonlyArray<CommitRequest>, { after, key, version }: ReadCheck): void => {
   to.text(key)
-  if (after === undefined) to.number(version).number(-1)
+  if (after === undefined) to.number(version).number(noRequest)
   else to.number(existsAfter(batch[after]!, key)).number(after)
 }
 
@@ -106,7 +112,7 @@ const writeRange = (to: Writer, batch: ReadonlyArray<CommitRequest>, range: Rang
   const { after, entries, start, version } = range
   const rangeEnd = capEnd(range.end)
   to.array(7).text(start).text(rangeEnd).number(commonPrefixLength(start, rangeEnd))
-  to.number(version).number(after ?? -1)
+  to.number(version).number(after ?? noRequest)
   if (entries === undefined) to.boolean(false)
   else {
     to.array(entries.length * 2)
@@ -123,28 +129,31 @@ const writeRange = (to: Writer, batch: ReadonlyArray<CommitRequest>, range: Rang
 const writeWrite = (to: Writer, write: Write): void => {
   switch (write._tag) {
     case "Set":
-      to.number(1).text(write.key).value(write.value)
+      to.number(writeKinds.Set).text(write.key).value(write.value)
       break
     case "Delete":
-      to.number(2).text(write.key)
+      to.number(writeKinds.Delete).text(write.key)
       break
     case "DeleteRange": {
       const rangeEnd = capEnd(write.end)
-      to.number(3).text(write.start).text(rangeEnd).number(commonPrefixLength(write.start, rangeEnd))
+      to.number(writeKinds.DeleteRange)
+        .text(write.start)
+        .text(rangeEnd)
+        .number(commonPrefixLength(write.start, rangeEnd))
       break
     }
     case "Add":
-      to.number(4).text(write.key).number(write.delta)
+      to.number(writeKinds.Add).text(write.key).number(write.delta)
       break
     case "Count":
-      to.number(7).text(write.key).number(write.delta).number(write.length)
+      to.number(writeKinds.Count).text(write.key).number(write.delta).number(write.length)
       break
     case "Append":
-      to.number(5).text(write.prefix).number(write.index).text(write.suffix).value(write.value)
+      to.number(writeKinds.Append).text(write.prefix).number(write.index).text(write.suffix).value(write.value)
       break
     case "Take": {
       const rangeEnd = prefixEnd(write.from)
-      to.number(6).text(write.from).text(rangeEnd).number(commonPrefixLength(write.from, rangeEnd))
+      to.number(writeKinds.Take).text(write.from).text(rangeEnd).number(commonPrefixLength(write.from, rangeEnd))
       to.number(write.limit).text(write.suffix)
       if (write.to === undefined) to.boolean(false)
       else to.text(write.to)
@@ -174,11 +183,11 @@ export const readReplies = (
     if (from.takeFalse()) return refused[i]!
     from.array()
     switch (from.number()) {
-      case 1:
+      case replyKinds.conflict:
         return readConflict(from, request)
-      case 2:
+      case replyKinds.tooOld:
         return tooOld(context.versionWatermark, from.number())
-      case 4:
+      case replyKinds.taken:
         return readTaken(from)
       default:
         return readRefusal(from, context.limits)
@@ -210,7 +219,7 @@ const readConflict = (from: Reader, request: CommitRequest): Conflict => {
   })
   const dependsOn = from.number()
   const conflict: Conflict = { _tag: "Conflict", keys, ranges, version }
-  return dependsOn < 0 ? conflict : { ...conflict, dependsOn }
+  return dependsOn === noRequest ? conflict : { ...conflict, dependsOn }
 }
 
 const noCounter = new Value(new Uint8Array(3))
@@ -219,13 +228,13 @@ const readRefusal = (from: Reader, limits: Limits.Limits): Refused => {
   const reason = from.number()
   const key = from.text()
   switch (reason) {
-    case 1:
+    case refusals.notCounter:
       return Writes.add(noCounter, 0, key) as Refused
-    case 2:
+    case refusals.overflow:
       return Writes.add(fromCounter(from.number()), from.number(), key) as Refused
-    case 3:
+    case refusals.deleteRangeKeys:
       return Limits.exceeded("deleteRangeKeys", limits, from.number(), key)
-    case 5:
+    case refusals.keyBytes:
       return Limits.exceeded("keyBytes", limits, from.number(), key)
     default:
       return duplicateAppend(key, from.number())

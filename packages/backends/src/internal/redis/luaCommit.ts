@@ -2,51 +2,96 @@
  * The Lua script that commits a batch of requests on a Redis server. It follows the same rules as the other stores,
  * which have them in `core/commits/Apply.ts`.
  *
+ * Arguments: those of `luaOpen.ts`, and:
+ * - ARGV[2], ARGV[3]: the channel of change readers, and the command that publishes there. Optional.
+ * - `payload`: the batch, as one flat list:
+ *   - `outcomesPerClient`, `clients`, `recentCommits`, `recentBytes`, `deleteRangeKeys`: limits of the store
+ *   - `stampType`, `endBytes`: the first byte of a stamp in a key, and the length of the marker after all keys
+ *   - `keyBytes`: one more limit
+ *   - `requestCount`, and then the requests, as `commitCodec.ts` writes them
+ *
+ * Response: status, time, server, history, version, kept, version watermark, replies. The keys that the client's read
+ * cache has missed follow, and those of this batch. The reply to a request is one of these:
+ * - a version: committed
+ * - `false`: the client has found the request invalid
+ * - { `conflict`, version, changed reads, changed ranges, the failed request that it depends on or `noRequest` }
+ * - { `tooOld`, version }
+ * - { `refused`, reason, key, ... }: refused after a look at the stored cells, for example because a cell is no counter
+ * - { `taken`, version, { { key, value, ... }, ... } }: committed, with what each take has moved
+ *
  * The script first checks the whole batch in local tables, and writes only at the end. So an error during the checks
  * changes nothing. Strings are compared byte by byte, because Lua's own `<` depends on the server's locale.
  *
  * In Lua it is slow to create a table or a function. So the batch is one flat list, and functions that few batches need
  * are created at their first use.
  */
-import { cycleMillis, numbersPerMilli } from "@weft/domain/core/commits/Version"
+import { cycleMillis, maxEpoch, numbersPerMilli } from "@weft/domain/core/commits/Version"
+import { fromCounter } from "@weft/domain/core/values/Value"
+import { headerBytes } from "@weft/domain/core/values/ValueCodec"
 import { makeRoomLua, refuseWhenFullLua } from "./luaFull.ts"
 import { openLua } from "./luaOpen.ts"
 import { rangesLua } from "./luaRanges.ts"
 import { writeLua } from "./luaWrite.ts"
+import {
+  argument,
+  batch,
+  clientHeaderBytes,
+  invalidRequest,
+  markBytes,
+  meta,
+  noRequest,
+  range,
+  readElements,
+  refusals,
+  replyKinds,
+  request,
+  versionBytes,
+  writeElements,
+  writeKinds
+} from "./scriptLayout.ts"
 
-/**
- * `ARGUMENT` is the decoded argument of the script. ARGUMENT[6] is the batch: { outcomes that a client keeps, maximum
- * number of clients, recentCommits, recentBytes, deleteRangeKeys, stamp, endBytes, keyBytes, number of requests, ... }.
- * Then come the requests, as `commitCodec.ts` writes them.
- *
- * The reply to a request is one of these:
- * - a version: committed
- * - `false`: the client found the request invalid
- * - { 1, ... }: conflict
- * - { 2, ... }: too old
- * - { 3, ... }: refused after a look at the stored cells, for example because a cell is not a counter
- * - { 4, version, { { key, value, ... }, ... } }: committed, with what each take has moved
- */
+/** Index in the batch of the first request. */
+const firstRequest = Object.keys(batch).length + 1
+
+/** Number of elements of a request before its reads. */
+const requestElements = Object.keys(request).length
+
+/** The marks of a sequence without an outcome. An outcome at version v has the mark v + 1, negated if rejected. */
+const marks = { unused: 0, maybeForgotten: -0.5 } as const
+const committedMark = "version + 1"
+const rejectedMark = "-(version + 1)"
+
+/** What `existsAfter` returns for a key that the request leaves present. */
+const isPresent = 1
+
+/** The reply to a rejected id: a conflict without keys. */
+const rejected = `{ ${replyKinds.conflict}, version, {}, {}, ${noRequest} }`
+const tooOld = `{ ${replyKinds.tooOld}, version }`
+
+/** A counter is a header, which begins with the byte of its codec, and then a float64. */
+const counter = fromCounter(0).bytes
+const counterHeader = `\\${counter.subarray(0, headerBytes).join("\\")}`
+
 export const commitScriptText = `${openLua}${makeRoomLua}${String.raw`
-local BATCH = ARGUMENT[6]
-local WINDOW, MAX_CLIENTS, RECENT_COMMITS, RECENT_BYTES, MAX_DELETED = BATCH[1], BATCH[2], BATCH[3], BATCH[4], BATCH[5]
-local STAMP, END_BYTES, KEY_BYTES = BATCH[6], BATCH[7], BATCH[8]
+local BATCH = ${argument.payload}
+local WINDOW, MAX_CLIENTS, RECENT_COMMITS, RECENT_BYTES, MAX_DELETED = ${batch.outcomesPerClient}, ${batch.clients}, ${batch.recentCommits}, ${batch.recentBytes}, ${batch.deleteRangeKeys}
+local STAMP, END_BYTES, KEY_BYTES = ${batch.stampType}, ${batch.endBytes}, ${batch.keyBytes}
 local versionBefore, versionWatermark, kept, usesBefore, halfVersion, bytes = 0, 0, 0, 0, 0, 0
-local history = ARGUMENT[5]
+local history = ${argument.newHistory}
 -- The store keeps the commits after version "kept". Whenever "bytes" reaches half of RECENT_BYTES, it forgets those up to
 -- "halfVersion", which is the version at which this happened before.
--- The client that was used last. While no other one is used, the order of clients stays as it is.
+-- "latestClient" was used last. As long as no other client is used, the order of clients stays as it is.
 local latestClient, isReordered = nil, false
-if meta then versionWatermark, usesBefore, latestClient = meta[4], meta[6], meta[9] end
+if meta then versionWatermark, usesBefore, latestClient = ${meta.versionWatermark}, ${meta.uses}, ${meta.latestClient} end
 if isNewHistory then
-  local top = max(meta and meta[3] or 0, seenVersion)
+  local top = max(meta and ${meta.version} or 0, seenVersion)
   -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
   versionBefore = math.fmod(now, ${cycleMillis}) * ${numbersPerMilli}
   if meta or top > 0 then versionBefore = versionBefore + (floor(top / EPOCH) + 1) * EPOCH end
-  if versionBefore >= 1024 * EPOCH then return redis.error_reply('WEFTEPOCHS all 1024 epochs are used up') end
+  if versionBefore >= ${maxEpoch + 1} * EPOCH then return redis.error_reply('WEFTEPOCHS all ${maxEpoch + 1} epochs are used up') end
   kept, halfVersion = versionBefore, versionBefore
 else
-  history, versionBefore, kept, halfVersion, bytes = meta[2], meta[3], meta[5], meta[7], meta[8]
+  history, versionBefore, kept, halfVersion, bytes = ${meta.history}, ${meta.version}, ${meta.kept}, ${meta.halfVersion}, ${meta.bytes}
 end
 local version = versionBefore
 
@@ -66,20 +111,21 @@ local replies = {}
 `}${rangesLua}${String.raw`
 -- The conflict of a request, or nil. Its reads are BATCH[from] to BATCH[to], then come the number of its ranges and these.
 local function validate(from, to)
-  local keys, changedRanges, dependsOn = nil, nil, -1
-  if to - from > 3 * HASH_COUNT then
+  local keys, changedRanges, dependsOn = nil, nil, ${noRequest}
+  if to - from > ${readElements} * HASH_COUNT then
     local read = {}
-    for j = from, to, 3 do read[#read + 1] = BATCH[j] end
+    for j = from, to, ${readElements} do read[#read + 1] = BATCH[j] end
     rangeFunctions().load(read)
   end
-  for j = from, to, 3 do
+  for j = from, to, ${readElements} do
     local expected, after = BATCH[j + 1], BATCH[j + 2]
+    -- For a key that was read from an earlier request, "expected" is no version, but what existsAfter.ts returns.
     if after >= 0 then
       local reply = replies[after + 1]
       if type(reply) ~= 'number' then
         if dependsOn < 0 or after < dependsOn then dependsOn = after end
         expected = nil
-      elseif expected == 1 or expected == -reply then expected = reply
+      elseif expected == ${isPresent} or expected == -reply then expected = reply
       else expected = 0 end
     end
     if expected then
@@ -87,13 +133,13 @@ local function validate(from, to)
       if actual ~= expected then
         keys = keys or {}
         local n = #keys
-        keys[n + 1], keys[n + 2], keys[n + 3] = (j - from) / 3, expected, actual
+        keys[n + 1], keys[n + 2], keys[n + 3] = (j - from) / ${readElements}, expected, actual
       end
     end
   end
   for j = 1, BATCH[to + 1] do
     local r, verdict = BATCH[to + 1 + j]
-    if r[5] < 0 then verdict = rangeFunctions().isUnchanged(r) else verdict = rangeFunctions().isUnchangedAfter(r) end
+    if ${range.after} < 0 then verdict = rangeFunctions().isUnchanged(r) else verdict = rangeFunctions().isUnchangedAfter(r) end
     if type(verdict) == 'number' then
       if dependsOn < 0 or verdict < dependsOn then dependsOn = verdict end
     elseif not verdict then
@@ -101,18 +147,18 @@ local function validate(from, to)
       changedRanges[#changedRanges + 1] = j - 1
     end
   end
-  if keys or changedRanges or dependsOn >= 0 then return { 1, version, keys or {}, changedRanges or {}, dependsOn } end
+  if keys or changedRanges or dependsOn >= 0 then return { ${replyKinds.conflict}, version, keys or {}, changedRanges or {}, dependsOn } end
 end
 
 -- How many keys are absent among the sets and deletions from BATCH[j] on, at most "length" of them.
 local function countAbsent(newValues, j, last, length)
   local absent = 0
-  while length > 0 and j <= last and BATCH[j] <= 2 do
+  while length > 0 and j <= last and BATCH[j] <= ${writeKinds.Delete} do
     local k = BATCH[j + 1]
     local value = newValues[k]
     if value == nil then value = currentCell(k) end
     if not value then absent = absent + 1 end
-    j, length = j + (BATCH[j] == 1 and 3 or 2), length - 1
+    j, length = j + (BATCH[j] == ${writeKinds.Set} and ${writeElements.Set} or ${writeElements.Delete}), length - 1
   end
   return absent
 end
@@ -120,7 +166,7 @@ end
 -- What each key would hold after the writes BATCH[j] to BATCH[last], the keys in order, and what takes have moved.
 -- Or nil and why they are refused.
 local function planWrites(j, last)
-  if BATCH[j] == 1 and j + 2 == last then return { [BATCH[j + 1]] = BATCH[last] }, { BATCH[j + 1] } end
+  if BATCH[j] == ${writeKinds.Set} and j + ${writeElements.Set - 1} == last then return { [BATCH[j + 1]] = BATCH[last] }, { BATCH[j + 1] } end
   local newValues, keys = {}, {}
   local function put(k, x)
     if newValues[k] == nil then keys[#keys + 1] = k end
@@ -129,56 +175,57 @@ local function planWrites(j, last)
   local appendedKeys, takes
   while j <= last do
     local op, k = BATCH[j], BATCH[j + 1]
-    if op == 1 then
+    if op == ${writeKinds.Set} then
       put(k, BATCH[j + 2])
-      j = j + 3
-    elseif op == 2 then
+      j = j + ${writeElements.Set}
+    elseif op == ${writeKinds.Delete} then
       put(k, false)
-      j = j + 2
-    elseif op == 3 then
+      j = j + ${writeElements.Delete}
+    elseif op == ${writeKinds.DeleteRange} then
       local removed = rangeFunctions().delete(k, BATCH[j + 2], BATCH[j + 3], newValues, keys)
-      if removed > MAX_DELETED then return nil, { 3, 3, k, removed } end
-      j = j + 4
-    elseif op == 4 or op == 7 then
+      if removed > MAX_DELETED then return nil, { ${replyKinds.refused}, ${refusals.deleteRangeKeys}, k, removed } end
+      j = j + ${writeElements.DeleteRange}
+    elseif op == ${writeKinds.Add} or op == ${writeKinds.Count} then
       local value, delta, number = newValues[k], BATCH[j + 2], 0
-      if op == 7 then delta = delta + countAbsent(newValues, j + 4, last, BATCH[j + 3]) end
-      if op == 4 or delta ~= 0 then
+      if op == ${writeKinds.Count} then delta = delta + countAbsent(newValues, j + ${writeElements.Count}, last, BATCH[j + 3]) end
+      if op == ${writeKinds.Add} or delta ~= 0 then
         if value == nil then
           local r = currentCell(k)
-          value = r and sub(r, 9)
+          value = r and sub(r, ${versionBytes + 1})
         end
         if value then
-          if #value ~= 11 or byte(value) ~= 1 then return nil, { 3, 1, k } end
-          number = sunpack('>d', value, 4)
+          if #value ~= ${counter.length} or byte(value) ~= ${counter[0]} then return nil, { ${replyKinds.refused}, ${refusals.notCounter}, k } end
+          number = sunpack('>d', value, ${headerBytes + 1})
         end
         local sum = number + delta
-        if math.abs(sum) > 9007199254740991 then return nil, { 3, 2, k, number, delta } end
-        put(k, '\1\0\0' .. spack('>d', sum))
+        if math.abs(sum) > ${Number.MAX_SAFE_INTEGER} then return nil, { ${replyKinds.refused}, ${refusals.overflow}, k, number, delta } end
+        put(k, '${counterHeader}' .. spack('>d', sum))
       end
-      j = j + (op == 4 and 3 or 4)
-    elseif op == 6 then
+      j = j + (op == ${writeKinds.Add} and ${writeElements.Add} or ${writeElements.Count})
+    elseif op == ${writeKinds.Take} then
       takes = takes or { taken = {}, keys = 0, bytes = 0 }
       local refused = rangeFunctions().take(j, takes, newValues, keys, put)
       if refused then return nil, refused end
-      j = j + 7
+      j = j + ${writeElements.Take}
     else
+      -- An append.
       local next = version + 1
       local index, suffix = BATCH[j + 2], BATCH[j + 3]
-      local key = k .. STAMP .. spack('>I4I4I2', floor(next / 4294967296), next % 4294967296, index) .. suffix
+      local key = k .. STAMP .. spack('>I4I4I2', floor(next / ${2 ** 32}), next % ${2 ** 32}, index) .. suffix
       appendedKeys = appendedKeys or {}
-      if appendedKeys[key] then return nil, { 3, 4, k, index } end
+      if appendedKeys[key] then return nil, { ${replyKinds.refused}, ${refusals.duplicateAppend}, k, index } end
       appendedKeys[key] = true
       if currentCells[key] == nil then currentCells[key], cellsBefore[key] = false, false end
       put(key, BATCH[j + 4])
-      j = j + 5
+      j = j + ${writeElements.Append}
     end
   end
   return newValues, keys, takes
 end
 
--- The outcomes of a client's commits are stored as sequence watermark, version watermark, and a mark for each sequence
--- number from the sequence watermark on: 0 nothing, v + 1 committed at version v, -(v + 1) rejected at v; all float64.
--- A client that comes back after it was forgotten has the mark -0.5 before its first sequence number: perhaps forgotten.
+-- The record of a client is its sequence watermark, its version watermark, and a mark with the outcome of each sequence
+-- from the sequence watermark on. A client may come back after the store has forgotten it. The sequences before its
+-- first new one may then have taken effect, so they get the mark "maybeForgotten".
 local clients, uses = {}, 0
 local function clientOf(name, sequence)
   local client = clients[name]
@@ -188,7 +235,7 @@ local function clientOf(name, sequence)
   client = { own = {}, start = sequence - 1, stored = stored or '', count = 0, base = 0, top = -1, versionWatermark = 0 }
   if stored then
     client.sequenceWatermark, client.versionWatermark = sunpack('>dd', stored)
-    client.base, client.count = client.sequenceWatermark, (#stored - 16) / 8
+    client.base, client.count = client.sequenceWatermark, (#stored - ${clientHeaderBytes}) / ${markBytes}
   end
   clients[name] = client
   return client
@@ -199,18 +246,18 @@ local function markOf(client, sequence)
   if mark then return mark end
   local i = sequence - client.base
   if i < 0 or i >= client.count then return nil end
-  mark = sunpack('>d', client.stored, 17 + 8 * i)
-  return mark ~= 0 and mark or nil
+  mark = sunpack('>d', client.stored, ${clientHeaderBytes + 1} + ${markBytes} * i)
+  return mark ~= ${marks.unused} and mark or nil
 end
 local function recordOutcome(client, position, mark, newWatermark)
   if not client then return end
-  local name, sequence = BATCH[position], BATCH[position + 1]
+  local name, sequence = ${request.client}, ${request.sequence}
   if not client.sequenceWatermark and versionWatermark > 0 then
-    client.base = max(BATCH[position + 2], sequence - WINDOW + 1)
+    client.base = max(${request.resolvedBelow}, sequence - WINDOW + 1)
     client.count = sequence - client.base
-    client.stored = string.rep('\0', 16) .. string.rep(spack('>d', -0.5), client.count)
+    client.stored = string.rep('\0', ${clientHeaderBytes}) .. string.rep(spack('>d', ${marks.maybeForgotten}), client.count)
   end
-  client.sequenceWatermark = max(client.sequenceWatermark or 0, BATCH[position + 2], sequence - WINDOW + 1)
+  client.sequenceWatermark = max(client.sequenceWatermark or 0, ${request.resolvedBelow}, sequence - WINDOW + 1)
   client.own[sequence - client.start] = mark
   if not client.first or sequence < client.first then client.first = sequence end
   if sequence > client.top then client.top = sequence end
@@ -224,36 +271,36 @@ local records = {}
 -- What the takes of a committed request have moved, by its index.
 local takenBy
 
--- Returns the reply to request i, and plans its writes. From BATCH[position] on, the request is { client or false,
--- sequence, resolvedBelow, base, atMillis, isSeal, number of reads' elements }, then the reads, the number of ranges,
--- these, the number of writes' elements, and the writes.
+-- Returns the reply to request i, and plans its writes. The request begins at "position" of the batch:
+-- its client or false, sequence, resolvedBelow, base, atMillis, isSeal, the number of the reads' elements, the reads,
+-- the number of ranges, the ranges, the number of the writes' elements, and the writes.
 local function decide(i, position, ranges, writes, last)
-  local name, sequence, base = BATCH[position], BATCH[position + 1], BATCH[position + 3]
+  local name, sequence, base = ${request.client}, ${request.sequence}, ${request.base}
   local client = name and clientOf(name, sequence)
   local mark = client and markOf(client, sequence)
-  if mark and mark ~= -0.5 then return mark > 0 and mark - 1 or { 1, version, {}, {}, -1 } end
-  if not BATCH[position + 5] and (base > version or floor(base / EPOCH) ~= floor(version / EPOCH)) then return { 2, version } end
+  if mark and mark ~= ${marks.maybeForgotten} then return mark > 0 and mark - 1 or ${rejected} end
+  if not ${request.isSeal} and (base > version or floor(base / EPOCH) ~= floor(version / EPOCH)) then return ${tooOld} end
   if client then
-    if client.sequenceWatermark and sequence < client.sequenceWatermark then return { 2, version } end
-    if base < versionWatermark and (mark or not client.sequenceWatermark) then return { 2, version } end
+    if client.sequenceWatermark and sequence < client.sequenceWatermark then return ${tooOld} end
+    if base < versionWatermark and (mark or not client.sequenceWatermark) then return ${tooOld} end
   end
-  if BATCH[position + 5] then
-    recordOutcome(client, position, -(version + 1), version + 1)
-    return { 1, version, {}, {}, -1 }
+  if ${request.isSeal} then
+    recordOutcome(client, position, ${rejectedMark}, version + 1)
+    return ${rejected}
   end
-  local conflict = validate(position + 7, ranges - 2)
+  local conflict = validate(position + ${requestElements}, ranges - 2)
   if conflict then
-    recordOutcome(client, position, -(version + 1), version + 1)
+    recordOutcome(client, position, ${rejectedMark}, version + 1)
     return conflict
   end
   local newValues, keys, takes = planWrites(writes, last)
   if not newValues then
-    recordOutcome(client, position, -(version + 1), version + 1)
+    recordOutcome(client, position, ${rejectedMark}, version + 1)
     return keys
   end
   if full and not full.admits(newValues, keys, currentCell) then
-    recordOutcome(client, position, -(version + 1), version + 1)
-    return { 1, version, {}, {}, -1 }
+    recordOutcome(client, position, ${rejectedMark}, version + 1)
+    return ${rejected}
   end
   if takes then
     takenBy = takenBy or {}
@@ -263,8 +310,8 @@ local function decide(i, position, ranges, writes, last)
   if #keys > 2 * HASH_COUNT then rangeFunctions().load(keys) end
   local next = version + 1
   local stamp = spack('>d', next)
-  -- With room for one key.
-  local record, touched, n = { next, name, sequence, BATCH[position + 4], false, false, false }, { next, false }, 0
+  -- Growing a table is slow, so both are made with room for one key.
+  local record, touched, n = { next, name, sequence, ${request.atMillis}, false, false, false }, { next, false }, 0
   for j = 1, #keys do
     local k = keys[j]
     local before, x = currentCell(k), newValues[k]
@@ -281,30 +328,30 @@ local function decide(i, position, ranges, writes, last)
     end
   end
   if n == 0 then
-    recordOutcome(client, position, version + 1, version + 1)
+    recordOutcome(client, position, ${committedMark}, version + 1)
     return version
   end
   version = next
   commits[#commits + 1] = touched
   commitRequests[#commitRequests + 1] = i - 1
   records[#records + 1] = record
-  recordOutcome(client, position, version + 1, version)
+  recordOutcome(client, position, ${committedMark}, version)
   return version
 end
 
 local versionWatermarkBefore = versionWatermark
-local position = 10
-for i = 1, BATCH[9] do
-  if BATCH[position] == 0 then
+local position = ${firstRequest}
+for i = 1, ${batch.requestCount} do
+  if ${request.client} == ${invalidRequest} then
     replies[i] = false
     position = position + 1
   else
-    local ranges = position + 8 + BATCH[position + 6]
+    local ranges = position + ${requestElements + 1} + ${request.readElements}
     local writes = ranges + BATCH[ranges - 1] + 1
     local last = writes + BATCH[writes - 1] - 1
     replies[i] = decide(i, position, ranges, writes, last)
     position = last + 1
   end
 end
-if takenBy then for i, taken in pairs(takenBy) do replies[i] = { 4, replies[i], taken } end end
+if takenBy then for i, taken in pairs(takenBy) do replies[i] = { ${replyKinds.taken}, replies[i], taken } end end
 `}${refuseWhenFullLua}${writeLua}`

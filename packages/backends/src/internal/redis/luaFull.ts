@@ -2,10 +2,11 @@
  * The parts of the commit script for a server that has reached `maxmemory`. They let workers and deletions drain it.
  *
  * Redis refuses a script only at its first write, and only if that command can add data. A client that is refused sends
- * the batch again with ARGUMENT[8] set. Then the script first drops the recent commits, which hold the deleted values.
+ * the batch again with `isFull` set. Then the script first drops the recent commits, which hold the deleted values.
  * After this write Redis takes all others, so the script itself decides which requests may commit.
  */
 import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { argument, meta, replyKinds, versionBytes } from "./scriptLayout.ts"
 
 /** How much a commit that deletes a key may add on a full server, in bytes. A worker moves a job, and keeps its result. */
 export const maxMoveBytes = 64 * 1024
@@ -15,24 +16,24 @@ export const reserveBytes = 4 * 1024 * 1024
 
 const systemByte = encode([null]).charCodeAt(0)
 
-/** Comes before the state in `meta` is read. Sets `full`, unless there is room now. `meta[10]` is the used reserve. */
+/** Comes before the state in `meta` is read. Sets `full`, unless there is room now. */
 export const makeRoomLua = String.raw`
 local full
-if ARGUMENT[8] == 1 and meta then
+if ${argument.isFull} == 1 and meta then
   call('XTRIM', CHANGES, 'MAXLEN', 0)
   call('XTRIM', TOUCHED, 'MAXLEN', 0)
-  meta[5], meta[7], meta[8] = meta[3], meta[3], 0
+  ${meta.kept}, ${meta.halfVersion}, ${meta.bytes} = ${meta.version}, ${meta.version}, 0
   call('SET', META, mpack(meta))
   local memory = call('INFO', 'memory')
   local function field(name) return tonumber(string.match(memory, '\n' .. name .. ':(%d+)')) or 0 end
   if field('used_memory') - field('mem_not_counted_for_evict') >= field('maxmemory') then
-    full = { reserved = meta[10] or 0, refused = 0 }
+    full = { reserved = ${meta.usedReserve} or 0, refused = 0 }
     -- Whether a request with these planned writes may commit.
     function full.admits(newValues, keys, currentCell)
       local growth, userGrowth, deletes = 0, 0, false
       for _, k in ipairs(keys) do
         local before, x = currentCell(k), newValues[k]
-        local more = (x and #k + 8 + #x or 0) - (before and #k + #before or 0)
+        local more = (x and #k + ${versionBytes} + #x or 0) - (before and #k + #before or 0)
         growth = growth + more
         if byte(k) ~= ${systemByte} then
           userGrowth = userGrowth + more
@@ -58,7 +59,8 @@ export const refuseWhenFullLua = String.raw`
 if full and full.refused > 0 then
   local others = -full.refused
   for _, reply in ipairs(replies) do
-    if not (type(reply) == 'table' and reply[1] == 1 and reply[5] >= 0) then others = others + 1 end
+    -- The fifth element of a conflict is the index of the failed request that it depends on.
+    if not (type(reply) == 'table' and reply[1] == ${replyKinds.conflict} and reply[5] >= 0) then others = others + 1 end
   end
   if others == 0 then return redis.error_reply('OOM used memory is above maxmemory, and the commit adds data') end
 end

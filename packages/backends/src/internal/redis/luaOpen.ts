@@ -2,32 +2,47 @@
  * The first part of both Lua scripts of a store in Redis, which read and commit. It decides whether this server may
  * answer, and loads the state of the store.
  *
- * KEYS: 1 meta, 2 changes, 3 touched, 4 order, 5 clients, 6 recency, 7 and on cells. `keys.ts` says what each
- * contains. All of them exist from the first commit on and are never deleted: a script with an absent key is refused
- * while its slot moves.
+ * Arguments:
+ * - KEYS: meta, changes, touched, order, clients, recency, and then the hashes of the cells. `keys.ts` says what each
+ *   contains. All of them exist from the first commit on and are never deleted, because Redis refuses a script with an
+ *   absent key while its slot moves.
+ * - ARGV[1]: MessagePack of a list, `ARGUMENT`:
+ *   - `deadline`: by the server's clock, in milliseconds. 0 for none
+ *   - `server`: the `master_replid` that the client knows
+ *   - `history`, `seenVersion`: the history that the client knows, and the highest version that it has seen there
+ *   - `newHistory`: the name to use if this call begins a history
+ *   - `payload`: what to read or to commit
+ *   - `cacheVersion`: the version of the client's read cache
+ *   - `isFull`: 1 if the server has just refused this call for lack of memory
  *
- * ARGV[1]: MessagePack of { deadline, server, history, version that the client has seen, name for a new history, the
- * argument of the script, version of the client's read cache, 1 if the server has just refused this call as full }.
- * A call that arrives after its deadline by the server's clock does nothing. Nor does one at a server that is not the
- * one the client knows: the server may have been replaced. A replica refuses, too: it may be behind.
+ * A response begins with its status, the server's time and its `master_replid`. The status is `done`, or `late` if the
+ * call did nothing, or `closed` if a read finds that the store must be opened first.
+ *
+ * A call is `late` if it arrives after its deadline, or at another server than the client knows. The server may have been
+ * replaced in both cases. A replica fails the call, because it may be behind.
  *
  * Version numbers belong to an epoch, and a *history* is the random name of one epoch. A new epoch begins when
  * `master_replid` is new, when the client has seen a version above the present one, or when it knows the present epoch
  * under another name. Each means that acknowledged commits may be lost.
  */
+import { maxNumber } from "@weft/domain/core/commits/Version"
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
+import { argument, maxUnpacked, meta, status } from "./scriptLayout.ts"
 
 /** The format of the keys of a store. It is the eleventh item of `meta` in every format. */
 export const redisFormat = 1
+
+/** Index in KEYS of the first hash of cells. */
+export const firstHash = 7
 
 export const openLua = String.raw`
 local call, spack, sunpack, floor, max = redis.call, struct.pack, struct.unpack, math.floor, math.max
 local sub, byte, find, format = string.sub, string.byte, string.find, string.format
 local mpack, munpack = cmsgpack.pack, cmsgpack.unpack
 local META, CHANGES, TOUCHED, ORDER, CLIENTS, RECENCY = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
-local EPOCH = 8796093022208
+local EPOCH = ${maxNumber + 1}
 local ARGUMENT = munpack(ARGV[1])
-local seenVersion = ARGUMENT[4]
+local seenVersion = ${argument.seenVersion}
 
 local time = call('TIME')
 local now = time[1] * 1000 + floor(time[2] / 1000)
@@ -36,30 +51,36 @@ if find(info, '^[^\r]*\r\nrole:slave') then
   return redis.error_reply('READONLY this server is a replica, which lacks the last commits')
 end
 local server = string.match(info, 'master_replid:(%x+)')
-if ARGUMENT[1] > 0 and (now > ARGUMENT[1] or server ~= ARGUMENT[2]) then return mpack({ 1, now, server }) end
+if ${argument.deadline} > 0 and (now > ${argument.deadline} or server ~= ${argument.server}) then return mpack({ ${status.late}, now, server }) end
 
 local keyCount = call('EXISTS', unpack(KEYS))
--- { server, history, version, version watermark, kept, uses of all clients, halfVersion, bytes, latest client, used reserve, format }
+-- "meta" is the state of the store:
+-- - server, history: the master_replid under which it was written last, and the name of its epoch
+-- - version, versionWatermark: as in Apply.ts
+-- - kept, halfVersion, bytes: which recent commits it keeps (luaCommit.ts)
+-- - uses, latestClient: how many outcomes were recorded in all, and the client of the last. They order the clients
+-- - usedReserve: the bytes that were added while the server was full (luaFull.ts)
+-- - format: the number of the stored format
 local packedMeta = call('GET', META)
 local meta = packedMeta and munpack(packedMeta) or nil
-if meta and meta[11] ~= ${redisFormat} then
-  return redis.error_reply('WEFTFORMAT It has format ' .. tostring(meta[11]) .. ', but this version of Weft knows only format ${redisFormat}. It was not changed. Use the Weft that wrote it.')
+if meta and ${meta.format} ~= ${redisFormat} then
+  return redis.error_reply('WEFTFORMAT It has format ' .. tostring(${meta.format}) .. ', but this version of Weft knows only format ${redisFormat}. It was not changed. Use the Weft that wrote it.')
 end
 if keyCount ~= 0 and keyCount ~= #KEYS then
   return redis.error_reply('WEFTCORRUPT ' .. keyCount .. ' of ' .. #KEYS .. ' keys are left')
 end
-local isNewHistory = meta == nil or meta[1] ~= server or seenVersion > meta[3]
-  or (ARGUMENT[3] ~= '' and ARGUMENT[3] ~= meta[2] and floor(seenVersion / EPOCH) == floor(meta[3] / EPOCH))
+local isNewHistory = meta == nil or ${meta.server} ~= server or seenVersion > ${meta.version}
+  or (${argument.history} ~= '' and ${argument.history} ~= ${meta.history} and floor(seenVersion / EPOCH) == floor(${meta.version} / EPOCH))
 
--- The hash that has the cell of a key.
-local hashes, HASH_COUNT = {}, #KEYS - 6
+-- The hash that has the cell of a key. The sum of the last nine bytes of the key chooses it.
+local hashes, HASH_COUNT = {}, #KEYS - ${firstHash - 1}
 local function hashOf(k)
   local found = hashes[k]
   if not found then
     local a, b, c, d, e, f, g, h, i = byte(k, -9, -1)
     local s = i and a + b + c + d + e + f + g + h + i
       or (a or 0) + (b or 0) + (c or 0) + (d or 0) + (e or 0) + (f or 0) + (g or 0) + (h or 0)
-    found = KEYS[7 + (s + (s - s % 16) / 16) % HASH_COUNT]
+    found = KEYS[${firstHash} + (s + (s - s % 16) / 16) % HASH_COUNT]
     hashes[k] = found
   end
   return found
@@ -73,13 +94,13 @@ local currentCells, cellsBefore = {}, {}
 const maxMissedBytes = 256 * 1024
 
 /**
- * Sets `missed` to the entries of TOUCHED that the client's read cache has not seen, up to the version `last`. It is empty if
- * they are forgotten or too many. Needs the local `kept`.
+ * Sets `missed` to the entries of TOUCHED that the client's read cache has not seen, up to the version `last`. `missed` is
+ * empty if these entries are forgotten or too many. Needs the local `kept`.
  */
 export const missedLua = (last: string): string => String.raw`
 local missed = ''
-if ARGUMENT[7] < ${last} and ARGUMENT[7] >= max(kept, ${last} - ${maxRecentCommits}) then
-  local entries, size = call('XRANGE', TOUCHED, format('%.0f', ARGUMENT[7] + 1), '+'), 0
+if ${argument.cacheVersion} < ${last} and ${argument.cacheVersion} >= max(kept, ${last} - ${maxRecentCommits}) then
+  local entries, size = call('XRANGE', TOUCHED, format('%.0f', ${argument.cacheVersion} + 1), '+'), 0
   for j = 1, #entries do
     entries[j] = entries[j][2][2]
     size = size + #entries[j]
@@ -101,8 +122,8 @@ local function load(keys)
     end
   end
   for h, list in pairs(keysByHash) do
-    for j = 1, #list, 4000 do
-      local found = call('HMGET', h, unpack(list, j, math.min(j + 3999, #list)))
+    for j = 1, #list, ${maxUnpacked} do
+      local found = call('HMGET', h, unpack(list, j, math.min(j + ${maxUnpacked - 1}, #list)))
       for t = 1, #found do
         local k = list[j + t - 1]
         currentCells[k], cellsBefore[k] = found[t], found[t]
@@ -112,7 +133,7 @@ local function load(keys)
 end
 
 -- Commits of the store after a version, each { version, key, key, ... }. Whole batches are loaded, so some are older.
-local recent, loadedFrom = {}, meta and meta[3] or 0
+local recent, loadedFrom = {}, meta and ${meta.version} or 0
 local function loadCommits(since)
   if since >= loadedFrom then return end
   local first = since + 1

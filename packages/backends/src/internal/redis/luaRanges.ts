@@ -4,9 +4,20 @@
  *
  * Few batches have ranges, and creating these functions takes as long as checking several requests. So
  * `rangeFunctions()` creates them when they are first needed.
+ *
+ * The check of a range, `r`, is a list:
+ * - `start`, `end`, `commonBytes`: its bounds, and the length of their common prefix
+ * - `version`: the version at which it was read
+ * - `after`: the last request of this batch on top of which it was read, or `noRequest`
+ * - `entries`: the key and the version of each entry that was read, or `false`
+ * - `writers`: those of the requests up to `after` that may write in it
  */
 import { maxTakenBytes, maxTakenKeys } from "@weft/domain/core/commits/Limits"
 import { loadLua } from "./luaOpen.ts"
+import { range, refusals, replyKinds, versionBytes } from "./scriptLayout.ts"
+
+/** For a commit with at least this many keys, one search in all its keys is faster than one in each. */
+const manyKeys = 8
 
 export const rangesLua = String.raw`
 local createdFunctions
@@ -35,7 +46,7 @@ ${loadLua}
   local joinedKeys = {}
   local function changesRange(c, s, e, n)
     local common = sub(s, 1, n)
-    if #c > 8 then
+    if #c > ${manyKeys} then
       joinedKeys[c] = joinedKeys[c] or table.concat(c, '', 2)
       if not find(joinedKeys[c], common, 1, true) then return false end
     end
@@ -43,24 +54,22 @@ ${loadLua}
     return false
   end
   -- Whether a commit before the batch changed a key of a range since a version; nil if the commits are forgotten.
-  -- A range r is { start, end, length of their common prefix, version of the read, request that the read followed, entries,
-  -- requests of the batch that write in it }.
   local function changedBefore(r, since)
     if since > versionBefore or since < kept then return nil end
     loadCommits(since)
-    for _, c in ipairs(recent) do if c[1] > since and changesRange(c, r[1], r[2], r[3]) then return true end end
+    for _, c in ipairs(recent) do if c[1] > since and changesRange(c, ${range.start}, ${range.end}, ${range.commonBytes}) then return true end end
     return false
   end
   -- Whether a range r has exactly the entries that were read; cells is currentCells or cellsBefore.
   local function isSame(r, cells)
-    local entries = r[6]
+    local entries = ${range.entries}
     if not entries then return false end
     local left, versions = 0, {}
     for j = 1, #entries, 2 do
       versions[entries[j]] = entries[j + 1]
       left = left + 1
     end
-    local keys = call('ZRANGEBYLEX', ORDER, '[' .. r[1], '(' .. r[2], 'LIMIT', 0, left + #changed + 1)
+    local keys = call('ZRANGEBYLEX', ORDER, '[' .. ${range.start}, '(' .. ${range.end}, 'LIMIT', 0, left + #changed + 1)
     load(keys)
     for _, k in ipairs(keys) do
       if cells[k] then
@@ -70,7 +79,7 @@ ${loadLua}
     end
     if cells == currentCells then
       for _, k in ipairs(changed) do
-        if currentCells[k] and not cellsBefore[k] and isInRange(k, r[1], r[2], r[3]) then
+        if currentCells[k] and not cellsBefore[k] and isInRange(k, ${range.start}, ${range.end}, ${range.commonBytes}) then
           if versions[k] ~= versionOf(currentCells[k]) then return false end
           left = left - 1
         end
@@ -80,25 +89,25 @@ ${loadLua}
   end
 
   local function isUnchanged(r)
-    local since = r[4]
+    local since = ${range.version}
     if since > version then return isSame(r, currentCells) end
     if since < versionBefore then
       local before = changedBefore(r, since)
       if before == nil then return isSame(r, currentCells) end
       if before then return false end
     end
-    for _, c in ipairs(commits) do if c[1] > since and changesRange(c, r[1], r[2], r[3]) then return false end end
+    for _, c in ipairs(commits) do if c[1] > since and changesRange(c, ${range.start}, ${range.end}, ${range.commonBytes}) then return false end end
     return true
   end
   -- For a range that was read on top of earlier requests of the batch. Returns true, false, or the index of one of these
   -- requests that did not take effect.
   local function isUnchangedAfter(r)
     local before
-    if r[4] == versionBefore then before = false else before = changedBefore(r, r[4]) end
+    if ${range.version} == versionBefore then before = false else before = changedBefore(r, ${range.version}) end
     if before == nil then before = not isSame(r, cellsBefore) end
     if before then return false end
-    for _, k in ipairs(r[7]) do if type(replies[k + 1]) ~= 'number' then return k end end
-    for j, c in ipairs(commits) do if commitRequests[j] > r[5] and changesRange(c, r[1], r[2], r[3]) then return false end end
+    for _, k in ipairs(${range.writers}) do if type(replies[k + 1]) ~= 'number' then return k end end
+    for j, c in ipairs(commits) do if commitRequests[j] > ${range.after} and changesRange(c, ${range.start}, ${range.end}, ${range.commonBytes}) then return false end end
     return true
   end
 
@@ -142,7 +151,8 @@ ${loadLua}
     if #own == 0 then return found end
     local stored, isListed = #found, {}
     for _, k in ipairs(found) do isListed[k] = true end
-    -- If there are so many, enough of them are left. Then later keys don't matter, and mostly there is nothing to sort.
+    -- If the store had all wanted keys, at least "limit" of them are still present. Own keys after the last of them
+    -- can't be among the first then. Leaving them out usually saves the sort.
     local last = stored == wanted and found[stored]
     for _, k in ipairs(own) do
       if not isListed[k] and not (last and isBelow(last, k, n + 1)) then found[#found + 1], isListed[k] = k, true end
@@ -150,7 +160,7 @@ ${loadLua}
     if #found > stored then table.sort(found, function(a, b) return isBelow(a, b, n + 1) end) end
     return found
   end
-  -- Plans the take at BATCH[j]: { 6, start, end, length of their common prefix, limit, suffix, to or false }. Returns
+  -- Plans the take at BATCH[j]: { kind, start, end, length of their common prefix, limit, suffix, to or false }. Returns
   -- why it is refused, if it is. Values are read one by one, because a few may reach the limit in bytes.
   local function take(j, takes, newValues, keys, put)
     local s, suffix, to, moved = BATCH[j + 1], BATCH[j + 5], BATCH[j + 6], {}
@@ -159,12 +169,12 @@ ${loadLua}
       local value = newValues[k]
       if value == nil then
         local r = currentCell(k)
-        value = r and sub(r, 9)
+        value = r and sub(r, ${versionBytes + 1})
       end
       if value then
         local key = to and to .. sub(k, #s + 1) .. suffix or k
         if #moved > 0 and takes.bytes + #key + #value > ${maxTakenBytes} then break end
-        if #key > KEY_BYTES then return { 3, 5, k, #key } end
+        if #key > KEY_BYTES then return { ${replyKinds.refused}, ${refusals.keyBytes}, k, #key } end
         put(k, false)
         if to then put(key, value) end
         moved[#moved + 1] = key

@@ -1,15 +1,21 @@
-/** The Lua script that reads keys and ranges of a store in Redis, all at one version. Writes nothing. */
-import { loadLua, missedLua, openLua } from "./luaOpen.ts"
-
 /**
- * ARGUMENT[6]: { keys, { start, end, limit, isReverse, ... } }, or {} for only the state of the store. A store that has to
- * be opened first, because it is new or has lost commits, answers 2.
+ * The Lua script that reads keys and ranges of a store in Redis, all at one version. Writes nothing.
+ *
+ * Arguments: those of `luaOpen.ts`. The `payload` is one of these:
+ * - { keys, ranges }. The ranges are one flat list, with start, end, limit (-1 for none) and isReverse of each.
+ * - {}, to get only the state of the store.
+ *
+ * Response: status, time, server, history, version, kept, cells, ranges. The keys that the client's read cache has missed
+ * follow. If the store is new or has lost commits, the status is `closed`: only the commit script can begin a history.
  */
+import { loadLua, missedLua, openLua } from "./luaOpen.ts"
+import { argument, meta, status } from "./scriptLayout.ts"
+
 export const readScriptText = `${openLua}${String.raw`
-if isNewHistory then return mpack({ 2, now, server }) end
-local version, kept = meta[3], meta[5]
-local keys, rangeParts = ARGUMENT[6][1], ARGUMENT[6][2]
-if not keys then return mpack({ 0, now, server, meta[2], version, kept }) end
+if isNewHistory then return mpack({ ${status.closed}, now, server }) end
+local version, kept = ${meta.version}, ${meta.kept}
+local keys, rangeParts = ${argument.payload}[1], ${argument.payload}[2]
+if not keys then return mpack({ ${status.done}, now, server, ${meta.history}, version, kept }) end
 ${loadLua}${missedLua("version")}
 local cells, ranges, keysByRange, asked = {}, {}, {}, #keys
 for j = 1, #rangeParts, 4 do
@@ -32,5 +38,5 @@ for _, found in ipairs(keysByRange) do
   end
   ranges[#ranges + 1] = flat
 end
-return mpack({ 0, now, server, meta[2], version, kept, cells, ranges }) .. missed
+return mpack({ ${status.done}, now, server, ${meta.history}, version, kept, cells, ranges }) .. missed
 `}`

@@ -3,11 +3,15 @@
  * checked the whole batch.
  */
 import { signalBytes, signalMarker } from "@weft/domain/core/keys/Signals"
-import { missedLua, redisFormat } from "./luaOpen.ts"
+import { firstHash, missedLua, redisFormat } from "./luaOpen.ts"
 import { maxEntryBytes } from "./redisError.ts"
+import { clientHeaderBytes, markBytes, maxUnpacked, status } from "./scriptLayout.ts"
 
 /** Largest batch that the server pushes to change readers, in bytes. They read a larger one from the stream. */
 const maxPushedBytes = 64 * 1024
+
+/** The streams are trimmed once in so many versions. */
+const versionsPerTrim = 64
 
 /** Bytes as escapes in a string of Lua. */
 const luaBytes = (bytes: string): string => Array.from(bytes, (byte) => `\\${byte.charCodeAt(0)}`).join("")
@@ -19,8 +23,9 @@ if #entry > ${maxEntryBytes} then return redis.error_reply('WEFTLARGE ' .. #entr
 ${missedLua("versionBefore")}
 local touchedEntry = version > versionBefore and mpack(commits) or ''
 -- From here on, the script writes to the store.
+-- Redis deletes an empty hash or set. So each key of a new store gets a member that no cell or client can have.
 if keyCount == 0 then
-  for j = 7, #KEYS do call('HSET', KEYS[j], hashOf('\0') == KEYS[j] and '\1' or '\0', '') end
+  for j = ${firstHash}, #KEYS do call('HSET', KEYS[j], hashOf('\0') == KEYS[j] and '\1' or '\0', '') end
   call('ZADD', ORDER, 0, string.rep('\255', END_BYTES))
   call('HSET', CLIENTS, '', '')
   call('ZADD', RECENCY, '+inf', '')
@@ -54,7 +59,7 @@ if version > versionBefore then
     end
   end
   local function callInParts(command, key, list)
-    for j = 1, #list, 4000 do call(command, key, unpack(list, j, math.min(j + 3999, #list))) end
+    for j = 1, #list, ${maxUnpacked} do call(command, key, unpack(list, j, math.min(j + ${maxUnpacked - 1}, #list))) end
   end
   for h, list in pairs(sets) do callInParts('HSET', h, list) end
   for h, list in pairs(dels) do callInParts('HDEL', h, list) end
@@ -70,7 +75,7 @@ if version > versionBefore then
   call('XADD', CHANGES, id, '', entry)
   call('XADD', TOUCHED, id, '', touchedEntry)
   -- Redis trims in blocks of up to 100 entries, so most commits would find nothing to trim.
-  if halfVersion == version or floor(version / 64) > floor(versionBefore / 64) then
+  if halfVersion == version or floor(version / ${versionsPerTrim}) > floor(versionBefore / ${versionsPerTrim}) then
     local oldest = format('%.0f', kept + 1)
     call('XTRIM', CHANGES, 'MINID', '~', oldest)
     call('XTRIM', TOUCHED, 'MINID', '~', oldest)
@@ -97,19 +102,20 @@ if ARGV[2] and (isNewHistory or version > versionBefore) then
     end
   end
 end
+-- Stores the new marks of each client, and then forgets the clients beyond MAX_CLIENTS that were used least recently.
 if uses > 0 then
   for name, client in pairs(clients) do
     if client.lastUse then
       local from = max(client.sequenceWatermark, client.first)
       local parts = { spack('>dd', client.sequenceWatermark, client.versionWatermark) }
-      local keptMarks = sub(client.stored, 17 + 8 * (client.sequenceWatermark - client.base), 16 + 8 * (from - client.base))
-      parts[2] = keptMarks .. string.rep('\0', 8 * (from - client.sequenceWatermark) - #keptMarks)
+      local keptMarks = sub(client.stored, ${clientHeaderBytes + 1} + ${markBytes} * (client.sequenceWatermark - client.base), ${clientHeaderBytes} + ${markBytes} * (from - client.base))
+      parts[2] = keptMarks .. string.rep('\0', ${markBytes} * (from - client.sequenceWatermark) - #keptMarks)
       for sequence = from, max(client.top, client.base + client.count - 1) do
         local mark = client.own[sequence - client.start]
         if mark then parts[#parts + 1] = spack('>d', mark)
         else
           local i = sequence - client.base
-          parts[#parts + 1] = i < client.count and i >= 0 and sub(client.stored, 17 + 8 * i, 24 + 8 * i) or '\0\0\0\0\0\0\0\0'
+          parts[#parts + 1] = i < client.count and i >= 0 and sub(client.stored, ${clientHeaderBytes + 1} + ${markBytes} * i, ${clientHeaderBytes + markBytes} + ${markBytes} * i) or '\0\0\0\0\0\0\0\0'
         end
       end
       call('HSET', CLIENTS, name, table.concat(parts))
@@ -132,5 +138,5 @@ end
 if isNewHistory or uses > 0 or version > versionBefore then
   call('SET', META, mpack({ server, history, version, versionWatermark, kept, usesBefore, halfVersion, bytes, latestClient or false, full and full.reserved or 0, ${redisFormat} }))
 end
-return mpack({ 0, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
+return mpack({ ${status.done}, now, server, history, version, kept, versionWatermarkBefore, replies }) .. missed .. touchedEntry
 `

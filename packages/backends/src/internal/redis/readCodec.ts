@@ -5,6 +5,7 @@ import { Value } from "@weft/domain/core/values/Value"
 import type { Reader, Writer } from "../shared/msgpack.ts"
 import { capEnd } from "./commitCodec.ts"
 import type { ScriptResponse } from "./Server.ts"
+import { versionBytes } from "./scriptLayout.ts"
 
 /** A higher limit of a range is sent as none. No store in Redis has so many keys. */
 const maxLimit = 2 ** 32
@@ -46,5 +47,5 @@ export const readRecentKeys = (from: Reader): RecentKeys => {
 export const readCell = (from: Reader): Cell | undefined => {
   if (from.takeFalse()) return undefined
   const version = from.peekDouble()
-  return { version, value: new Value(from.bytes(8)!) }
+  return { version, value: new Value(from.bytes(versionBytes)!) }
 }
