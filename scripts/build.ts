@@ -96,7 +96,7 @@ const shippedExport = (target: unknown): unknown =>
       }
     : target
 
-const shippedBin = (target: unknown): unknown =>
+const shippedFile = (target: unknown): unknown =>
   typeof target === "string" ? target.replace(/^\.\/(.*)\.ts$/, "./dist/$1.js") : target
 
 const mapValues = (record: unknown, f: (value: unknown) => unknown): unknown =>
@@ -104,18 +104,22 @@ const mapValues = (record: unknown, f: (value: unknown) => unknown): unknown =>
     ? Object.fromEntries(Object.entries(record).map(([key, value]) => [key, f(value)]))
     : f(record)
 
+const mapKeys = (record: Json, f: (key: string) => unknown): Json =>
+  Object.fromEntries(Object.entries(record).map(([key, value]) => [f(key), value]))
+
 const stage = (name: string): void => {
   const from = join(root, "packages", name)
   const to = join(staged, name)
   for (const path of sources(name)) cpSync(join(from, path), join(to, path))
   cpSync(join(root, "LICENSE"), join(to, "LICENSE"))
-  const { bin, exports: _, ...manifest } = readJson(join(from, "package.json"))
+  const { bin, browser, exports: _, ...manifest } = readJson(join(from, "package.json"))
   writeJson(join(to, "package.json"), {
     ...manifest,
     engines: { node: "^22.19 || >=24" },
     files: ["src", "testing", "dist", "docs", "deploy", "CHANGELOG.md", "README.md", "LICENSE"],
     exports: mapValues(publishedExports(name), shippedExport),
-    ...(bin === undefined ? {} : { bin: mapValues(bin, shippedBin) })
+    ...(bin === undefined ? {} : { bin: mapValues(bin, shippedFile) }),
+    ...(browser === undefined ? {} : { browser: mapKeys(browser as Json, shippedFile) })
   })
 }
 

@@ -19,6 +19,7 @@ const checks: ReadonlyArray<Check> = [
   { name: "format", hint: "oxfmt; npm run fix corrects all" },
   { name: "effect", hint: "Effect diagnostics (effect-tsgo)" },
   { name: "conventions", hint: "paths of one machine, casts without a reason, tests that change globals" },
+  { name: "api", hint: "the public names equal the report in api/; npm run api renews it" },
   { name: "unused", hint: "knip: unused exports, files and dependencies" },
   { name: "publish", hint: "build, publint and attw over the packages as published to npm" }
 ]

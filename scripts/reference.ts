@@ -7,14 +7,12 @@
 import { spawnSync } from "node:child_process"
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs"
 import { join, relative } from "node:path"
+import { modulesOf } from "./api/report.ts"
 import { root } from "./files.ts"
 
 const tools = join(root, "scripts", "reference")
 const work = join(root, ".cache", "reference")
 const out = join(root, "dist", "reference")
-
-/** Exports that get no page: indexes repeat the modules, and the others are not for applications. */
-const leftOut = /^\.$|\*|\/(internal|testing|weft|byLength)\b/
 
 const slashed = (path: string): string => path.replaceAll("\\", "/")
 
@@ -32,14 +30,11 @@ const entryPoint = (name: string, source: string): string => {
   return slashed(file)
 }
 
-const entryPointsOf = (folder: string): ReadonlyArray<string> => {
-  const { exports, name }: { exports: Record<string, string>; name: string } = JSON.parse(
-    readFileSync(join(folder, "package.json"), "utf8")
-  )
-  return Object.entries(exports)
-    .filter(([path]) => !leftOut.test(path))
-    .map(([path, source]) => entryPoint(name + path.slice(1), join(folder, source)))
-}
+/** Main entries get no page, because they repeat the modules. Only that of `@weft/raft` has names of its own. */
+const entryPointsOf = (folder: string): ReadonlyArray<string> =>
+  modulesOf(folder)
+    .filter(({ isMain, path }) => !isMain || path === "@weft/raft")
+    .map(({ file, path }) => entryPoint(path, file))
 
 const installed = join(tools, "node_modules", ".package-lock.json")
 if (!existsSync(installed) || statSync(installed).mtimeMs < statSync(join(tools, "package-lock.json")).mtimeMs) {

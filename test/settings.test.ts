@@ -5,16 +5,13 @@ import { join } from "node:path"
 import { Context, Effect, Layer, Redacted, type SchemaAST } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { afterAll, expect, it } from "vitest"
-import {
-  CephSettings,
-  FileSettings,
-  PostgresSettings,
-  raftOptionsOf,
-  RaftSettings,
-  RedisSettings
-} from "@weft/backends/BackendRegistry"
 import * as Backends from "@weft/backends/Backends"
 import { Backend } from "@weft/domain/Backend"
+import { CephSettings } from "../packages/backends/src/internal/ceph/settings.ts"
+import { FileSettings } from "../packages/backends/src/internal/file/settings.ts"
+import { PostgresSettings } from "../packages/backends/src/internal/postgres/settings.ts"
+import { raftOptionsOf, RaftSettings } from "../packages/backends/src/internal/raft/settings.ts"
+import { RedisSettings } from "../packages/backends/src/internal/redis/settings.ts"
 import { workerArguments } from "../packages/backends/test/file/faults/faults.ts"
 import { temporaryDirectory, withoutStrace } from "../packages/backends/test/services/kit.ts"
 import * as RemoteStore from "../packages/server/src/RemoteStore.ts"

@@ -1,8 +1,7 @@
-/** Locks on paths: `LocalLock` beside a plain map of counts per ancestor, and `StoreLock` on a file beside a durable commit. */
+/** Locks on paths: `LocalLock` beside a plain map of counts per ancestor, and `Lock` on a file beside a durable commit. */
 import * as Effect from "effect/Effect"
 import * as LocalLock from "@weft/domain/LocalLock"
-import type * as Lock from "@weft/domain/LockTree"
-import * as StoreLock from "@weft/domain/StoreLock"
+import * as Lock from "@weft/domain/Lock"
 import { cpuMillis, effectRate, warmUp, type Subject, type Workload } from "../lib.ts"
 import { besideCommit } from "../support/disk.ts"
 import { must } from "../support/peers.ts"
@@ -93,10 +92,10 @@ const atDepth = (depth: number): Workload => ({
   limit: limit(depth)
 })
 
-const inStore = () => StoreLock.make("bench").write(pathOf(5, "x")).withLock(Effect.void)
+const inStore = () => Lock.make("bench").write(pathOf(5, "x")).withLock(Effect.void)
 
 const onDisk: Subject = {
-  name: "StoreLock.write at depth 5, on a file, one fiber",
+  name: "Lock.write at depth 5, on a file, one fiber",
   run: (seconds) => besideCommit(inStore(), seconds)
 }
 

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as RaftBackend from "@weft/backends/RaftBackend"
 import { Store } from "@weft/domain/Store"
-import * as StoreLock from "@weft/domain/StoreLock"
+import * as Lock from "@weft/domain/Lock"
 import * as Context from "effect/Context"
 import { fiberRate } from "../support/disk.ts"
 
@@ -15,7 +15,7 @@ export interface Load {
   readonly seconds: number
 }
 
-const lock = StoreLock.make("bench").write("/lock").withLock(Effect.void)
+const lock = Lock.make("bench").write("/lock").withLock(Effect.void)
 
 const received = Effect.callback<Load>((resume) => {
   process.once("message", (load) => resume(Effect.succeed(load as Load)))

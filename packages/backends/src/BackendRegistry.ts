@@ -15,14 +15,13 @@ import type { Backend } from "@weft/domain/Backend"
 import { invalidInput, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as InprocBackend from "./InprocBackend.ts"
-import type * as CephBackend from "./CephBackend.ts"
-import type * as FileBackend from "./FileBackend.ts"
+import { cephFromText, CephSettings } from "./internal/ceph/settings.ts"
+import { fileFromText, FileSettings } from "./internal/file/settings.ts"
 import { raftFromText, raftOptions, RaftSettings } from "./internal/raft/settings.ts"
-import { decodeAddress, splitAddress, withoutPassword } from "./internal/shared/addressSecrets.ts"
-import * as Settings from "./Settings.ts"
+import { decodeAddress, invalidSettings, withoutPassword } from "./internal/shared/addressSecrets.ts"
+import type * as Settings from "./Settings.ts"
 import type * as PostgresBackend from "./PostgresBackend.ts"
 import { postgresFromText, PostgresSettings } from "./internal/postgres/settings.ts"
-import type * as RaftBackend from "./RaftBackend.ts"
 import type * as RedisBackend from "./RedisBackend.ts"
 import { loadRedis } from "./internal/redis/redisPackage.ts"
 import { RedisSettings, settingsOfAddress } from "./internal/redis/settings.ts"
@@ -111,9 +110,6 @@ export class BackendRegistry {
   }
 }
 
-const invalidSettings = (name: string) => (why: string) =>
-  invalidInput(`The settings of the store "${name}" are invalid: ${why}`)
-
 const openWith = <S>(plugin: Plugin<S>, decoded: Effect.Effect<S, string>) =>
   Effect.flatMap(Effect.mapError(decoded, invalidSettings(plugin.name)), (settings) =>
     Effect.tryPromise({ try: () => plugin.open(settings), catch: (cause) => notInstalled(plugin, cause) })
@@ -127,40 +123,11 @@ const notInstalled = (plugin: Plugin<any>, cause: unknown): StoreError => {
   return unavailable(`The store "${plugin.name}" ${what}. Nothing was opened.${how}`, { cause })
 }
 
-const { Count, StoreLimits, Whole } = Settings
-
 const memory: Plugin<{}> = {
   name: "memory",
   summary: "in memory; lost when the process ends",
   settings: Schema.Struct({}),
   open: () => Promise.resolve(InprocBackend.layer())
-}
-
-/** Settings of the store `file`. */
-export const FileSettings = Schema.Struct({
-  path: Schema.NonEmptyString,
-  ...Settings.optional({
-    journal: Schema.Literals(["wal", "rollback"]),
-    mode: Settings.FileMode,
-    cacheBytes: Count,
-    maxLogBytes: Whole,
-    flushCells: Count,
-    // SQLite ignores other sizes.
-    pageBytes: Whole.pipe(Schema.decodeTo(Schema.Literals([512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536]))),
-    walPages: Whole,
-    pollMillis: Whole,
-    limits: StoreLimits
-  } satisfies Settings.FieldsFor<FileBackend.Options, "path">)
-})
-
-/** Reads `desk.weft` or `desk.weft?journal=rollback`. */
-export const fileFromText = (
-  text: string
-): { readonly path: string; readonly journal?: string; readonly mode?: string } => {
-  const [, path = "", query] = /^(.*?)(?:\?([\w.]+=.*))?$/s.exec(text) ?? []
-  const { path: second, ...settings } = Settings.fromQuery(query)
-  // A second path gets a name that the Schema refuses.
-  return { ...settings, ...(second !== undefined && { "path after ?": second }), path }
 }
 
 const file: Plugin<typeof FileSettings.Type> = {
@@ -170,8 +137,6 @@ const file: Plugin<typeof FileSettings.Type> = {
   fromText: fileFromText,
   open: async (settings) => (await import("./FileBackend.ts")).layer(settings)
 }
-
-export { PostgresSettings, RaftSettings, RedisSettings }
 
 /** Reads `postgres://user:password@host:5432/database?namespace=desk`. */
 const postgres = (name: "postgres" | "postgresql", summary: string): Plugin<typeof PostgresSettings.Type> => ({
@@ -195,33 +160,6 @@ const redis = (name: "redis" | "rediss", summary: string): Plugin<typeof RedisSe
   install: "npm install redis"
 })
 
-/** Settings of the store `ceph`. */
-export const CephSettings = Schema.Struct({
-  monitors: Schema.NonEmptyString,
-  pool: Schema.NonEmptyString,
-  ...Settings.optional({
-    name: Schema.NonEmptyString,
-    client: Schema.NonEmptyString,
-    key: Schema.NonEmptyString,
-    replySeconds: Whole,
-    retries: Count,
-    cacheBytes: Count,
-    maxWriteBytes: Whole,
-    flushRows: Whole,
-    shardCells: Whole,
-    limits: StoreLimits
-  } satisfies Settings.FieldsFor<CephBackend.Options, "monitors" | "pool">)
-})
-
-/** Reads `//client:key@monitor,monitor/pool?name=desk`. */
-export const cephFromText = (text: string): unknown => {
-  const { credentials, place, query } = splitAddress(text)
-  const [, client, key] = (credentials === undefined ? undefined : /^([^:]*)(?::(.*))?$/s.exec(credentials)) ?? []
-  const [, monitors, pool] = /^([^/]*)\/?(.*)$/s.exec(place) ?? []
-  const given = Object.entries({ monitors, pool, client, key }).filter(([, value]) => value !== undefined)
-  return { ...Settings.fromQuery(query), ...Object.fromEntries(given) }
-}
-
 const ceph: Plugin<typeof CephSettings.Type> = {
   name: "ceph",
   summary: "a Ceph cluster; for many processes on many machines",
@@ -237,15 +175,6 @@ const raft: Plugin<typeof RaftSettings.Type> = {
   fromText: raftFromText,
   open: async (settings) => (await import("./RaftBackend.ts")).layer(raftOptions(settings))
 }
-
-/** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
-export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError> =>
-  address.startsWith("raft:")
-    ? decodeAddress(address, RaftSettings, raftFromText(address.slice(5))).pipe(
-        Effect.mapError(invalidSettings("raft")),
-        Effect.map(raftOptions)
-      )
-    : Effect.fail(invalidInput("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))
 
 /** The part of `@weft/server/RemoteStore` that opens a store. */
 interface RemoteStore {

@@ -9,15 +9,12 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Backend } from "@weft/domain/Backend"
 import type { StoreError } from "@weft/domain/StoreError"
-import {
-  CephSettings,
-  FileSettings,
-  PostgresSettings,
-  RaftSettings,
-  RedisSettings,
-  Registry,
-  type Named
-} from "./BackendRegistry.ts"
+import { type Named, Registry } from "./BackendRegistry.ts"
+import { CephSettings } from "./internal/ceph/settings.ts"
+import { FileSettings } from "./internal/file/settings.ts"
+import { PostgresSettings } from "./internal/postgres/settings.ts"
+import { RaftSettings } from "./internal/raft/settings.ts"
+import { RedisSettings } from "./internal/redis/settings.ts"
 
 /**
  * Settings of the built-in stores: `{ _tag: "memory" }`, `{ _tag: "file", path }`, `{ _tag: "redis", url }`,

@@ -2,7 +2,7 @@
  * For packages that build data structures of their own on the engine, as `@weft/tuplespace` does.
  *
  * Start with `Operation.make`: it turns a synchronous function over a `TxView` into an effect that joins transactions
- * and runs on every store. These names may change between minor versions.
+ * and runs on every store. These names may change in any version.
  */
 
 // Operations: read and write cells, wait for a change, and name the store that they run on.

@@ -1,11 +1,22 @@
 /**
- * Exports the Raft protocol core, which decides what a node does but performs no I/O. To run a node, import
- * `@weft/raft/RaftNode`. Storages and transports have their own modules, too.
+ * Entry point of `@weft/raft`: what you need to write a state machine, a storage or a transport of your own. To run a
+ * node, import `@weft/raft/RaftNode`.
  */
-export * from "./core/encoding/Bytes.ts"
-export * from "./core/encoding/Codec.ts"
-export * from "./core/membership/Configurations.ts"
-export * from "./core/invariant.ts"
-export * from "./core/Raft.ts"
-export * from "./core/clients/Replica.ts"
-export * from "./core/Types.ts"
+export { ProgramTooOld } from "./core/clients/Replica.ts"
+export type { ApplyContext, ChunkRestore, StateMachine } from "./core/clients/StateMachine.ts"
+export { defaultLimits, type Limits } from "./core/Config.ts"
+export { decodeMessage, encodeMessage } from "./core/encoding/Codec.ts"
+export type {
+  ArrivedChunk,
+  Configuration,
+  CorruptedRange,
+  Entry,
+  HardState,
+  IndexRange,
+  Install,
+  Message,
+  NodeId,
+  PersistWork,
+  Restored,
+  SnapshotMeta
+} from "./core/Types.ts"

@@ -3,3 +3,4 @@ export { formatAddress, isLoopback, isUnspecified, parseAddress } from "./tcp/ad
 export { defaultLimits } from "./core/Config.ts"
 export { certificatesIn, dropsAuthority } from "./tcp/pem.ts"
 export { Unauthenticated } from "./tcp/Unauthenticated.ts"
+export { isJoint, membersOf } from "./core/membership/Configurations.ts"

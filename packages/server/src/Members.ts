@@ -17,6 +17,8 @@ import { checkMember, MemberRpcs } from "./protocol/MemberRpcs.ts"
 import { protocolError } from "./protocol/protocolError.ts"
 import { defaultRetry, untilAnswered } from "./client/retry.ts"
 
+export type { Cluster }
+
 /**
  * Changes the members of the cluster behind a server. Every call is idempotent.
  *

@@ -2,6 +2,5 @@
  * The RPCs of a store and their handlers, to serve a store over any transport of `effect/rpc`. `RemoteBackend` is the
  * client. For TCP, use `StoreServer` and `RemoteStore`.
  */
-export { protocols } from "./protocol/protocols.ts"
 export { layerSerialization, StoreRpcs } from "./protocol/StoreRpcs.ts"
-export { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"
+export { layerHandlers } from "./serve/storeHandlers.ts"

@@ -50,7 +50,7 @@ import type { WebSocketOptions } from "./serve/webSockets.ts"
 import { ConnectionStore, layerHandlers } from "./serve/storeHandlers.ts"
 
 export type { Credentials } from "./serve/credentials.ts"
-export { checkSafety, defaultPort }
+export { defaultPort }
 
 export interface Options extends ListenOptions, WorkLimits {
   /** Default {@link defaultPort}. 0: any free port. */

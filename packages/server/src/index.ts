@@ -1,6 +1,11 @@
-/** The main entry of `@weft/server`: collections over RPC, for servers and clients. */
+/**
+ * The main entry of `@weft/server`: collections over RPC, for servers and clients. `Client` needs Node, so the field
+ * `browser` of package.json leaves it out of a bundle for browsers. A page connects by `BrowserClient`.
+ */
+export * as Api from "./Api.ts"
+export * as Client from "./Client.ts"
 export * as Collections from "./Collections.ts"
 export * as ServerFunction from "./ServerFunction.ts"
 export * as ServerQuery from "./ServerQuery.ts"
-export type { Client, Rpcs, Services } from "./collections/kinds.ts"
+export type { Rpcs, Services } from "./collections/kinds.ts"
 export { Remote, type RemoteOptions } from "./client/Remote.ts"

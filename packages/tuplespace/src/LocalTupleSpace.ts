@@ -22,7 +22,7 @@ import type { Compiled, Match, Predicates } from "./core/Template.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
-import { type Limits, limitsOf } from "./TupleSpace.ts"
+import { type Limits, limitsOf } from "./internal/limits.ts"
 import type { Definition, Interest, Leased, LocalTupleSpace, Notice, TupleSpace } from "./TupleSpace.ts"
 
 /** Makes a space in this process. Every call makes a new space, even with the same name. */

@@ -13,7 +13,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
-import * as Changes from "@weft/domain/Changes"
+import * as Changes from "@weft/domain/internal/Changes"
 import {
   type Codec,
   codecOf,
@@ -47,7 +47,8 @@ import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { prepareRewrite } from "./internal/rewriteTuples.ts"
 import type { Migration } from "@weft/domain/Migrations"
 import { describer } from "./internal/describer.ts"
-import { limitsOf, type Definition, type Interest, type Leased, type Notice, type TupleSpace } from "./TupleSpace.ts"
+import { limitsOf } from "./internal/limits.ts"
+import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 
 /** Most dead letters that one transaction takes. */
 const maxDeadLetters = 10_000

@@ -9,7 +9,6 @@ import type * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
-import { wholeOption } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Match, Predicates, Template } from "./core/Template.ts"
 
@@ -229,20 +228,4 @@ interface ShareableSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates
     max: number | undefined,
     taken: (tuples: ReadonlyArray<T>, requeue: () => void) => A
   ) => Effect.Effect<A, StoreError>
-}
-
-const defaults = { maxReturns: 5, maxWaiters: 100_000, maxTuples: 10_000_000, listenerBuffer: 1024 } as const
-
-/** Limits of a space. */
-export type Limits = { readonly [L in keyof typeof defaults]: number }
-
-/** Returns the limits of a space, with defaults for those that are not set. Throws `RangeError` for an invalid one. */
-export const limitsOf = (definition: { readonly [L in keyof Limits]?: number | undefined }): Limits => {
-  const limitOf = (name: keyof Limits) => wholeOption(name, definition[name] ?? defaults[name])
-  return {
-    maxReturns: limitOf("maxReturns"),
-    maxWaiters: limitOf("maxWaiters"),
-    maxTuples: limitOf("maxTuples"),
-    listenerBuffer: limitOf("listenerBuffer")
-  }
 }

@@ -3,7 +3,6 @@
  * read those that match a template.
  */
 export * as LocalTupleSpace from "./LocalTupleSpace.ts"
-export * as SpaceStatus from "./SpaceStatus.ts"
 export * as StoreTupleSpace from "./StoreTupleSpace.ts"
 export type { Interest, Leased, Notice } from "./TupleSpace.ts"
 export * as TupleSpace from "./TupleSpace.ts"

@@ -5,7 +5,7 @@ import * as path from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Store } from "@weft/domain/Store"
-import * as StoreLock from "@weft/domain/StoreLock"
+import * as Lock from "@weft/domain/Lock"
 import * as LockSuite from "@weft/domain/testing/LockSuite"
 import { provideStore } from "@weft/domain/testing/internal/provideStore"
 import * as FileBackend from "../../src/FileBackend.ts"
@@ -22,7 +22,7 @@ LockSuite.suite("locks in a file", {
   settle: calls.settle,
   tree: (options) => {
     files++
-    return provideStore(StoreLock.make(`tree ${files}`, options), layer())
+    return provideStore(Lock.make(`tree ${files}`, options), layer())
   }
 })
 
@@ -38,7 +38,7 @@ describe("waiters on a file", () => {
   it.live("64 waiting writers: a release wakes at most two", () =>
     Effect.suspend(() => {
       files++
-      const tree = StoreLock.make("desk")
+      const tree = Lock.make("desk")
       const requests = Effect.map(tree.status, (all) => all.filter(({ path }) => path.length === 1).length)
       return LockSuite.wakeUpsPerRelease(tree.write("/a"), { writers: 64, requests }).pipe(
         Effect.map((woken) => {

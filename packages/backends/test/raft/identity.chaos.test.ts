@@ -8,7 +8,7 @@ import * as Version from "@weft/domain/core/commits/Version"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import type { Endpoint } from "@weft/raft/Transport"
 import * as RaftBackend from "../../src/RaftBackend.ts"
-import { Replica } from "../../src/Replica.ts"
+import { Replica } from "../../src/internal/raft/Replica.ts"
 import { client, contents, memoryDirectory, value } from "../file/support.ts"
 import { freePort } from "../services/kit.ts"
 

@@ -10,12 +10,12 @@ import * as DCounter from "@weft/domain/DCounter"
 import * as DQueue from "@weft/domain/DQueue"
 import * as Sessions from "@weft/domain/Sessions"
 import { Store } from "@weft/domain/Store"
-import * as StoreLock from "@weft/domain/StoreLock"
+import * as Lock from "@weft/domain/Lock"
 import * as Tx from "@weft/domain/Tx"
 import * as Prng from "@weft/domain/testing/Prng"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import * as RaftBackend from "../../src/RaftBackend.ts"
-import { Replica } from "../../src/Replica.ts"
+import { Replica } from "../../src/internal/raft/Replica.ts"
 import * as raft from "./support.ts"
 import { client, contents, memoryDirectory, textOf, value } from "../file/support.ts"
 
@@ -97,7 +97,7 @@ describe("the store on Raft", () => {
       const holder = yield* Layer.build(Store.layer(Layer.succeedContext(nodes[0]!)))
       const next = yield* Layer.build(Store.layer(Layer.succeed(Backend, counting)))
       const { stats } = Context.get(next, Store).engine
-      const lock = StoreLock.make("locks").write("/path")
+      const lock = Lock.make("locks").write("/path")
       const waiting = yield* Effect.provideContext(
         lock.withLock(
           Effect.gen(function* () {
@@ -127,7 +127,7 @@ describe("the store on Raft", () => {
       const holder = yield* Layer.build(Store.layer(Layer.succeedContext(nodes[0]!)))
       const next = yield* Layer.build(Store.layer(Layer.succeed(Backend, Backend.of({ ...backend, commit }))))
       const { stats } = Context.get(next, Store).engine
-      const tree = StoreLock.make("locks")
+      const tree = Lock.make("locks")
       const lock = tree.write("/path")
       const isHeld = yield* Deferred.make<void>()
       const release = yield* Deferred.make<void>()

@@ -6,7 +6,7 @@ import type { Backend } from "@weft/domain/Backend"
 import * as DRef from "@weft/domain/DRef"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import * as StoreLock from "@weft/domain/StoreLock"
+import * as Lock from "@weft/domain/Lock"
 import * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
 import * as Tx from "@weft/domain/Tx"
 import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
@@ -68,7 +68,7 @@ export const storeSuites = (
   LockSuite.suite("locks", {
     settle: calls.settle,
     momentStep,
-    tree: (options) => provideStore(StoreLock.make(`tree ${++trees}`, options), layer())
+    tree: (options) => provideStore(Lock.make(`tree ${++trees}`, options), layer())
   })
   LockSuite.deadSessionSuite("a holder that was taken for dead", { processes })
 

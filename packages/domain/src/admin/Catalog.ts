@@ -1,9 +1,6 @@
 /**
- * Lists the collections that a store contains, and opens them without the application that made them. Command lines,
- * web pages and exports use it.
- *
- * The store keeps a description of each collection's Schemas, but no code. So values have their encoded form: a number
- * where the application's Schema gives a `DateTime`, a plain object for a class.
+ * Opens collections by the descriptions of their Schemas that the store keeps. The store keeps no code, so values have
+ * their encoded form. `public/Catalog.ts` has the part that users see.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

@@ -3,7 +3,26 @@
  * with `@weft/domain/testing/BackendSuite`.
  */
 export * as Apply from "../core/commits/Apply.ts"
-export type * from "../core/commits/Commit.ts"
+export type {
+  Cell,
+  Change,
+  ChangesRequest,
+  CommitId,
+  CommitRecord,
+  CommitRequest,
+  Durability,
+  Entry,
+  KeyChange,
+  Outcome,
+  Range,
+  RangeCheck,
+  ReadCheck,
+  ReadReply,
+  ReadRequest,
+  RecentKeys,
+  Reply,
+  Write
+} from "../core/commits/Commit.ts"
 export * as Limits from "../core/commits/Limits.ts"
 export * as Version from "../core/commits/Version.ts"
 export { outcomeOf, sealRequest } from "../core/machine/Machine.ts"

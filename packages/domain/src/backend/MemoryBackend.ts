@@ -1,9 +1,4 @@
-/**
- * A store in the memory of this process. It needs no installation, and its data is lost when the process ends.
- * `@weft/backends` exports it as `InprocBackend`.
- *
- * Each call of `layer` makes a new store. To share one, keep the Layer in a constant and provide it once.
- */
+/** The store in the memory of this process. The Raft store uses its streams of changes, too. */
 import * as Effect from "effect/Effect"
 import * as Base64Url from "effect/encoding/Base64Url"
 import * as Layer from "effect/Layer"

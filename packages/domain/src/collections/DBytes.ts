@@ -21,7 +21,7 @@ import type { Store } from "../transaction/Store.ts"
 import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
-import { clearItems } from "./base/Items.ts"
+import { blockBytes, clearItems } from "./base/Items.ts"
 import { isTooLarge } from "../transaction/scan.ts"
 
 /** A part of the bytes: from the offset `from` (0) to before `until` (the end). */
@@ -98,9 +98,6 @@ export const make = <Id = Store>(name: string, options?: { readonly store?: Stor
 
 /** Most bytes that one read returns. */
 const maxReadBytes = 1024 ** 3
-
-/** The bytes of one cell. */
-export const blockBytes = 16 * 1024
 
 class Impl implements DBytes<any> {
   readonly name: string

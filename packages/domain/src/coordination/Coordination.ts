@@ -19,7 +19,22 @@ import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import { Store } from "../transaction/Store.ts"
 import * as StoreLock from "../locks/StoreLock.ts"
 
-export type * from "./CoordinationTypes.ts"
+export type {
+  Barrier,
+  Compatible,
+  Coordination,
+  Election,
+  Holds,
+  Latch,
+  ModeLock,
+  ModeOptions,
+  ModeStatus,
+  NamedStatus,
+  Passage,
+  ReadWriteLock,
+  Semaphore,
+  Term
+} from "./CoordinationTypes.ts"
 
 export interface Options<Id = Store> {
   /** Store to use. Take the store of the data that the locks protect. Default: `Store`. */

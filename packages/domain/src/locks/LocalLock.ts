@@ -40,9 +40,6 @@ const maxCachedPaths = 4096
 export const make = <P = Lock.Path>(name: string, options: Options<P> = {}): Lock.Tree<P> =>
   new LocalTree(name, options)
 
-/** Returns how often waiting requests of a local tree were checked again, or -1 for another tree. For tests. */
-export const wakeUps = (tree: Lock.Tree<never>): number => (tree instanceof LocalTree ? tree.wakeUps : -1)
-
 class LocalTree<P> implements Lock.Tree<P> {
   readonly name: string
   readonly status: Effect.Effect<ReadonlyArray<Lock.LockStatus>>

@@ -6,7 +6,19 @@ import type * as LockModel from "./LockTree.ts"
 import * as StoreLock from "./StoreLock.ts"
 import type { Store } from "../transaction/Store.ts"
 
-export * from "./LockTree.ts"
+export type {
+  AnyLock,
+  Claims,
+  Held,
+  Hold,
+  Lock,
+  LockStatus,
+  Path,
+  PathSchema,
+  RequestOptions,
+  Tree
+} from "./LockTree.ts"
+export { AlreadyHeld, Deadlock, LockError, LockLost, LockTimeout, render } from "./LockTree.ts"
 export { make, names, type Options } from "./StoreLock.ts"
 
 /** The default tree, which `read` and `write` use. */

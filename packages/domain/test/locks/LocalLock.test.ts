@@ -4,6 +4,9 @@ import { Deferred, Effect, Exit, Fiber, Option, Schema, SchemaGetter, Scope } fr
 import * as LocalLock from "../../src/locks/LocalLock.ts"
 import * as LockSuite from "../../testing/LockSuite.ts"
 
+/** Returns how often the waiting requests of a local tree were checked again. */
+const wakeUpsOf = (tree: object): number => Reflect.get(tree, "wakeUps")
+
 LockSuite.suite("LocalLock", { tree: (options) => Effect.sync(() => LocalLock.make("test", options)) })
 
 /** Full size: the limit unless said otherwise. */
@@ -51,11 +54,11 @@ describe("LocalLock", () => {
       })
       const seen: Array<number> = []
       const fibers = yield* Effect.forEach(Array.from({ length: 64 }), () =>
-        Effect.forkChild(tree.write("/a").withLock(Effect.sync(() => void seen.push(LocalLock.wakeUps(tree)))), {
+        Effect.forkChild(tree.write("/a").withLock(Effect.sync(() => void seen.push(wakeUpsOf(tree)))), {
           startImmediately: true
         })
       )
-      assert.strictEqual(LocalLock.wakeUps(tree), 0)
+      assert.strictEqual(wakeUpsOf(tree), 0)
       yield* Deferred.succeed(gate, undefined)
       yield* Fiber.join(holder)
       for (const fiber of fibers) yield* Fiber.join(fiber)

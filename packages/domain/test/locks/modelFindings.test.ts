@@ -17,6 +17,7 @@ import * as lockOps from "../../src/locks/internal/lockOps.ts"
 import * as sessionOps from "../../src/sessions/sessionOps.ts"
 import type { TxView } from "../../src/transaction/run/TxView.ts"
 import * as Lock from "../../src/locks/Lock.ts"
+import { chain } from "../../src/locks/LockTree.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import { markStale, applyRequest, ModelStore, type Pending, runOperation } from "../../testing/internal/ModelStore.ts"
 
@@ -50,7 +51,7 @@ class Town {
     more = {}
   ): Key {
     if (this.store.cell(SessionCells.existsKey(sid)) === undefined) this.commit((tx) => sessionOps.open(tx, sid))
-    const nodes = Rules.expand((claims.read ?? []).map(Lock.chain), (claims.write ?? []).map(Lock.chain))
+    const nodes = Rules.expand((claims.read ?? []).map(chain), (claims.write ?? []).map(chain))
     const cleanup = { kind: "unlock", tree, nodes, holding: [], owner: sid, nonce: "", ...more } as const
     const { value, version } = this.commit((tx) => lockOps.append(tx, sessionOf(sid), cleanup))
     return Cells.recordPrefix(sid) + stampBytes(version, value!)
@@ -87,7 +88,7 @@ describe("known flaws of lock designs", () => {
   it("1: a sign of life is no conflict for the session's own requests; its end is one", () => {
     const town = new Town()
     town.commit((tx) => sessionOps.open(tx, "a"))
-    const nodes = Rules.expand([], [Lock.chain("/x")])
+    const nodes = Rules.expand([], [chain("/x")])
     const cleanup = { kind: "unlock", tree, nodes, holding: [], owner: "a", nonce: "" } as const
     const { request } = runOperation(town.store, (tx) => lockOps.append(tx, sessionOf("a"), cleanup))
     const before = town.store.version
@@ -186,7 +187,7 @@ describe("known flaws of lock designs", () => {
     const first = town.ask("a", { write: ["/x"] })
     const second = town.ask("b", { write: ["/x"] })
     const stands = runOperation(town.store, (tx) =>
-      lockOps.stateOf(tx, second, tree, Rules.expand([], [Lock.chain("/x")]))
+      lockOps.stateOf(tx, second, tree, Rules.expand([], [chain("/x")]))
     ).value
     assert.isObject(stands)
     town.release(first)

@@ -7,7 +7,7 @@ import type * as Schema from "effect/Schema"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import { clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
 import { InspectCollections, InspectProcesses } from "@weft/domain/internal"
-import * as SpaceStatus from "@weft/tuplespace/SpaceStatus"
+import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { type Client, type LockRequest, maxRows, type Space } from "../protocol/AdminAnswers.ts"
 import { may, mayRead, type Read, type Viewer } from "./Viewer.ts"
 

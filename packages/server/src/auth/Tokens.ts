@@ -1,11 +1,4 @@
-/**
- * Makes tokens for the clients of a server, and the hashes that the server keeps instead of them.
- *
- * ```ts
- * const token = yield* Tokens.generate // for the client
- * const server = StoreServer.layer({ users: { shop: Tokens.hash(token) } })
- * ```
- */
+/** Makes tokens and their hashes, and tells them apart. `../Tokens.ts` has the part that users see. */
 import { randomBytes } from "node:crypto"
 import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"

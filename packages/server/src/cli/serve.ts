@@ -27,7 +27,7 @@ import { splitAddress } from "@weft/backends/Settings"
 import { Backend } from "@weft/domain/Backend"
 import { Description } from "@weft/domain/internal"
 import { OfferedNames } from "../auth/rawStore.ts"
-import { tokenProblem } from "../auth/safety.ts"
+import { checkSafety, tokenProblem } from "../auth/safety.ts"
 import * as Monitoring from "../Monitoring.ts"
 import * as Page from "../Page.ts"
 import { readCredentials } from "../serve/credentialFiles.ts"
@@ -183,7 +183,7 @@ const run = Effect.fnUntraced(function* (given: ServeOptions) {
   const members = Option.isSome(given.module) ? yield* loadModule(given.module.value) : undefined
   // `loadModule` has checked the members.
   const server = members === undefined ? StoreServer.layer(settings) : StoreServer.layerWith(members as {}, settings)
-  if (Option.isSome(httpPort)) yield* StoreServer.checkSafety({ host: httpHost, token, users, allowAnyone })
+  if (Option.isSome(httpPort)) yield* checkSafety({ host: httpHost, token, users, allowAnyone })
   // The page knows no certificates. Without tokens it would let in those whom the server refuses.
   const hasPage = token !== undefined || users !== undefined || (admin === undefined && tls?.ca === undefined)
   const pageTokens = updates.pipe(Stream.filter((update) => tokenProblem({ ...update, host: httpHost }) === undefined))

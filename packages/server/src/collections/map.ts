@@ -4,7 +4,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { DMap, MapIndex } from "@weft/domain/DMap"
-import type { Range } from "@weft/domain/KeyRange"
+import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import {

@@ -22,7 +22,7 @@ import {
   type Restore,
   SessionLost
 } from "@weft/domain/internal/client"
-import type * as Lock from "@weft/domain/LockTree"
+import type * as Lock from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../client/fences.ts"

@@ -11,7 +11,7 @@ import { ClientLocks, outsideTransactions } from "@weft/domain/internal"
 import { type CoordinationDescription, lockErrors, type Tool } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import * as StoreLock from "@weft/domain/StoreLock"
+import * as Lock from "@weft/domain/Lock"
 import { requireRights, whileAllowed } from "../auth/permitted.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { LockRequest } from "./fields.ts"
@@ -110,7 +110,7 @@ const untilQuestion = <A>(
 const synchronizerHandlers = (description: CoordinationDescription, all: Coordination.Coordination<any>) => {
   const { maxWaiters, store } = description
   const call = callsOf(description)
-  const elections = StoreLock.make(electionTree, { store, maxWaiters })
+  const elections = Lock.make(electionTree, { store, maxWaiters })
   const ofLatch = <A>(
     p: Latch,
     waits: boolean,

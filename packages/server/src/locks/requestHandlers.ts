@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import type { StoreKey } from "@weft/domain/extension"
 import { ClientLocks } from "@weft/domain/internal"
-import type * as Lock from "@weft/domain/LockTree"
+import type * as Lock from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Grant, LockRequest } from "./fields.ts"
 

@@ -5,6 +5,8 @@ import * as Schema from "effect/Schema"
 import * as Semaphore from "effect/Semaphore"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import {
+  chain,
+  LockError,
   lockDescriptionOf,
   lockErrors,
   mapClaims,
@@ -12,7 +14,7 @@ import {
   type SessionLost,
   type TreeDescription
 } from "@weft/domain/internal/client"
-import * as Lock from "@weft/domain/LockTree"
+import type * as Lock from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import { withinGrace } from "../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../client/fences.ts"
@@ -67,7 +69,7 @@ const treeTable = (d: TreeDescription) => ({
     { ...changeFields, abandoned: omittable(RequestId) },
     Schema.Void,
     (p, { locks }) => locks.tree(d).downgrade(p),
-    { ...upkeep, error: Lock.LockError }
+    { ...upkeep, error: LockError }
   ),
   release: releaseCall(),
   status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnRights)
@@ -77,7 +79,7 @@ type TreeTable = ReturnType<typeof treeTable>
 
 /** Whether a downgrade has changed nothing. */
 const isRefusal = (error: unknown): boolean =>
-  error instanceof Lock.LockError ||
+  error instanceof LockError ||
   (error instanceof StoreError && (error.reason._tag === "InvalidInput" || error.reason._tag === "LimitExceeded"))
 
 /** Upgrades and downgrades a held lock. A change begins only when the store has all earlier ones. */
@@ -142,7 +144,7 @@ class Changes {
     })
     // If an upgrade can't be taken back, only the end of the lock or the session removes it.
     const fiber = session.settle(reduced, (error) =>
-      abandoned === undefined ? isRefusal(error) : error instanceof Lock.LockError
+      abandoned === undefined ? isRefusal(error) : error instanceof LockError
     )
     this.#last = Fiber.await(fiber)
     return fiber
@@ -158,7 +160,7 @@ const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeD
   }
   // Without a Schema, P is Lock.Path.
   const encode = path === undefined ? (given: P) => given as Lock.Path : Schema.encodeSync(path)
-  const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => Lock.chain(encode(given)).at(-1)!)
+  const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given)).at(-1)!)
   const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
     const keys = keysOf(claims)
     if (keys instanceof StoreError) return lockErrors.alwaysFailing(keys)

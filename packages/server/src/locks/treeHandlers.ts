@@ -5,11 +5,10 @@ import { type Key, KeyError, type Part } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { ClientLocks } from "@weft/domain/internal"
-import { mapClaims, type TreeDescription } from "@weft/domain/internal/client"
-import { parts } from "@weft/domain/LockTree"
+import { mapClaims, parts, type TreeDescription } from "@weft/domain/internal/client"
 import { denied, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import * as StoreLock from "@weft/domain/StoreLock"
+import * as Lock from "@weft/domain/Lock"
 import { covers, missingRight, type Need } from "../auth/needs.ts"
 import { rightsOf, whileAllowed } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
@@ -49,7 +48,7 @@ const partsOf = (key: Key): ReadonlyArray<Part> => {
 }
 
 export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
-  const tree = StoreLock.make(name, { store, maxWaiters })
+  const tree = Lock.make(name, { store, maxWaiters })
   const needOf = (path: ReadonlyArray<Part>): Need => ({ kind: "lock", tree: name, path })
 
   const withPaths = <A>(keys: Claims<Key>, use: (claims: Claims<ReadonlyArray<Part>>) => Served<A>): Served<A> => {

@@ -11,7 +11,7 @@ import { type Key, KeyError, type Part, Stamp } from "@weft/domain/core/keys/Key
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import type { Change, Difference, Followed, Snapshot } from "@weft/domain/Changes"
-import type { Range } from "@weft/domain/KeyRange"
+import type { Range } from "@weft/domain/Key"
 import { StoreError } from "@weft/domain/StoreError"
 
 /**

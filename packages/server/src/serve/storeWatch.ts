@@ -6,7 +6,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import { Replica } from "@weft/backends/Replica"
+import { Replica } from "@weft/backends/internal"
 import { Backend } from "@weft/domain/Backend"
 import { checksPerSilence, type Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { unavailable } from "@weft/domain/internal/errors"

@@ -18,6 +18,7 @@ import { perCollection } from "@weft/domain/core/SystemKeys"
 import { Value } from "@weft/domain/core/values/Value"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { checkSafety } from "../../src/auth/safety.ts"
 import { audit, rights } from "../../src/auth/Rights.ts"
 import * as Tokens from "../../src/auth/Tokens.ts"
 import * as Client from "../../src/Client.ts"
@@ -87,13 +88,13 @@ describe("tokens", () => {
       Effect.gen(function* () {
         const short = Redacted.make("x".repeat(31))
         for (const given of [{ token: short }, { token: [admin, short] }, { token: admin, users: { ada: [short] } }]) {
-          const { message } = yield* Effect.flip(StoreServer.checkSafety({ host: "0.0.0.0", ...given }))
+          const { message } = yield* Effect.flip(checkSafety({ host: "0.0.0.0", ...given }))
           expect(message).toContain("fewer than 32 characters")
           expect(message).not.toContain("xxx")
-          yield* StoreServer.checkSafety(given)
+          yield* checkSafety(given)
         }
-        yield* Effect.flip(StoreServer.checkSafety({ token: Redacted.make("sha256:abc") }))
-        yield* Effect.flip(StoreServer.checkSafety({ token: admin, users: { ada: Tokens.hash(admin) } }))
+        yield* Effect.flip(checkSafety({ token: Redacted.make("sha256:abc") }))
+        yield* Effect.flip(checkSafety({ token: admin, users: { ada: Tokens.hash(admin) } }))
       })
     ))
 })

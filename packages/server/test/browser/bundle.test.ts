@@ -1,5 +1,6 @@
 /** The size of a typical page. */
 import { gzipSync } from "node:zlib"
+import { build } from "esbuild"
 import { expect, it } from "vitest"
 import { bundlePage } from "./bundle.ts"
 
@@ -11,4 +12,10 @@ it("a typical page has nothing of the engine or the server, and stays below 100 
   const heavy = /\/transaction\/engine\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
   expect(modules.filter((id) => heavy.test(id))).toEqual([])
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
+})
+
+it("a page can import the main entry, although its Client needs Node", async () => {
+  const stdin = { contents: `export { Api } from "@weft/server"`, resolveDir: import.meta.dirname }
+  const { errors } = await build({ stdin, bundle: true, platform: "browser", write: false, logLevel: "silent" })
+  expect(errors).toEqual([])
 })

@@ -15,7 +15,7 @@ import { DRef, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
-import * as Sessions from "@weft/domain/Sessions"
+import * as Sessions from "@weft/domain/internal/Sessions"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { run, serve } from "../support/served.ts"
 

@@ -18,6 +18,7 @@ import * as Coordination from "@weft/domain/Coordination"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import * as LocalLock from "@weft/domain/LocalLock"
+import { Holding } from "@weft/domain/internal/client"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Sessions from "@weft/domain/Sessions"
@@ -327,7 +328,7 @@ describe("a client's session", () => {
             .write("/a")
             .withLock(
               Effect.tap(
-                Effect.forkDetach(Effect.provideService(desk.write("/a").withLock(Effect.never), Lock.Holding, [])),
+                Effect.forkDetach(Effect.provideService(desk.write("/a").withLock(Effect.never), Holding, [])),
                 () => untilRequests(2)
               )
             )

@@ -11,7 +11,7 @@ import { outsideLocks, releaseInBackground, retry, shapeOf, versionedOf, type Tx
 import { isInTransaction, withoutYield } from "@weft/domain/internal"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
-import * as Sessions from "@weft/domain/Sessions"
+import * as Sessions from "@weft/domain/internal/Sessions"
 import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { isNewFor } from "../core/matchTakers.ts"

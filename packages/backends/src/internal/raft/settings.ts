@@ -1,13 +1,16 @@
 /** The settings of a Raft store that an address or a configuration can give, and the options that they stand for. */
 import { readFileSync, statSync } from "node:fs"
+import * as Effect from "effect/Effect"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { defaultLimits } from "@weft/raft/internal"
 import type * as TcpTransport from "@weft/raft/TcpTransport"
 import type * as RaftBackend from "../../RaftBackend.ts"
 import * as Settings from "../../Settings.ts"
-import { decodeText, splitAddress } from "../shared/addressSecrets.ts"
+import { decodeAddress, decodeText, invalidSettings, splitAddress } from "../shared/addressSecrets.ts"
 import { type Contents, followFiles } from "../shared/followFiles.ts"
 import { ownAddress, parseSeeds } from "./discovery.ts"
 
@@ -121,3 +124,12 @@ export const raftOptions = (given: typeof RaftSettings.Type): RaftBackend.Option
     }
   }
 }
+
+/** Returns the options of the node that an address `raft://...` names, for `RaftBackend.recover`. */
+export const raftOptionsOf = (address: string): Effect.Effect<RaftBackend.Options, StoreError> =>
+  address.startsWith("raft:")
+    ? decodeAddress(address, RaftSettings, raftFromText(address.slice(5))).pipe(
+        Effect.mapError(invalidSettings("raft")),
+        Effect.map(raftOptions)
+      )
+    : Effect.fail(invalidInput("This is no address of a Raft node. Nothing was changed. Name one: raft://..."))

@@ -8,6 +8,7 @@
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import { invalidInput } from "@weft/domain/internal/errors"
 
 /** The beginning of a setting with a secret, also under names that other libraries use. */
 const secretSetting = /[?&][\w.-]*(?:pass(?:word)?|pwd|key|token|secret|auth|url)=/i
@@ -75,3 +76,6 @@ const knownSettings = ({ ast }: Schema.Constraint): string =>
   ast._tag === "Objects"
     ? `. The settings are ${ast.propertySignatures.map(({ name }) => String(name)).join(", ")}`
     : ""
+
+export const invalidSettings = (name: string) => (why: string) =>
+  invalidInput(`The settings of the store "${name}" are invalid: ${why}`)

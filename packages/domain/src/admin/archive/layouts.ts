@@ -10,7 +10,7 @@ import { deliveriesOf, failureOf, withDeliveries } from "../../core/values/Value
 import { fromCounter, toCounter, Value } from "../../core/values/Value.ts"
 import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { type Collection, presenceMarker } from "../../collections/base/Collection.ts"
-import { blockBytes } from "../../collections/DBytes.ts"
+import { blockBytes } from "../../collections/base/Items.ts"
 import type { Description } from "../../collections/base/Description.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import type { QueueCells } from "../../collections/queue/QueueCells.ts"

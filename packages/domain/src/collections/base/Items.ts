@@ -197,3 +197,6 @@ export const evictExpired = (base: Collection<any>, tx: TxView, limit = 256): nu
   }
   return count
 }
+
+/** The size of an item of a `DBytes`, in bytes. */
+export const blockBytes = 16 * 1024

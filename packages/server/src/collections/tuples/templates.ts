@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import { fromData, toData } from "@weft/tuplespace/TemplateData"
+import { fromData, toData } from "@weft/tuplespace/internal/client"
 import type { Wire } from "../../protocol/Wire.ts"
 
 export const templateField = { template: Schema.String }

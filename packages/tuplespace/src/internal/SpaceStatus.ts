@@ -8,9 +8,9 @@ import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import { SpaceKeys } from "./internal/SpaceKeys.ts"
-import { ticketsBelow } from "./internal/TakerTickets.ts"
-import type { Interest } from "./TupleSpace.ts"
+import { SpaceKeys } from "./SpaceKeys.ts"
+import { ticketsBelow } from "./TakerTickets.ts"
+import type { Interest } from "../TupleSpace.ts"
 
 export interface SpaceStatus {
   /** The number of tuples, at most `maxCounted`. */

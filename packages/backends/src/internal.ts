@@ -1,0 +1,5 @@
+/** What only Weft's own packages need. Nothing here loads a store. These names can change in any version. */
+export { fileFromText } from "./internal/file/settings.ts"
+export { Replica } from "./internal/raft/Replica.ts"
+export { raftOptionsOf } from "./internal/raft/settings.ts"
+export { type Contents, followFiles } from "./internal/shared/followFiles.ts"

@@ -1,0 +1,33 @@
+/** Reads the settings of the file store from an address. */
+import * as Schema from "effect/Schema"
+import type * as FileBackend from "../../FileBackend.ts"
+import * as Settings from "../../Settings.ts"
+
+const { Count, StoreLimits, Whole } = Settings
+
+/** Settings of the store `file`. */
+export const FileSettings = Schema.Struct({
+  path: Schema.NonEmptyString,
+  ...Settings.optional({
+    journal: Schema.Literals(["wal", "rollback"]),
+    mode: Settings.FileMode,
+    cacheBytes: Count,
+    maxLogBytes: Whole,
+    flushCells: Count,
+    // SQLite ignores other sizes.
+    pageBytes: Whole.pipe(Schema.decodeTo(Schema.Literals([512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536]))),
+    walPages: Whole,
+    pollMillis: Whole,
+    limits: StoreLimits
+  } satisfies Settings.FieldsFor<FileBackend.Options, "path">)
+})
+
+/** Reads `desk.weft` or `desk.weft?journal=rollback`. */
+export const fileFromText = (
+  text: string
+): { readonly path: string; readonly journal?: string; readonly mode?: string } => {
+  const [, path = "", query] = /^(.*?)(?:\?([\w.]+=.*))?$/s.exec(text) ?? []
+  const { path: second, ...settings } = Settings.fromQuery(query)
+  // A second path gets a name that the Schema refuses.
+  return { ...settings, ...(second !== undefined && { "path after ?": second }), path }
+}

@@ -1,0 +1,20 @@
+/**
+ * The types of what `changes` and `follow` of a collection emit. Each change has the old value, the new value and a
+ * version, from which a stream can resume. If the store has forgotten some commits, the stream emits a `Gap`. Then read
+ * the collection again and continue.
+ */
+export type {
+  Added,
+  Change,
+  Deleted,
+  Difference,
+  Evicted,
+  Followed,
+  Gap,
+  Options,
+  Position,
+  Snapshot,
+  Unreadable,
+  UnreadableEntry,
+  Updated
+} from "../collections/base/Changes.ts"

@@ -1,0 +1,6 @@
+/**
+ * A process that holds locks or runs jobs has a session, which Weft opens and renews for it. If the process dies, its
+ * session ends after a lease, and other processes release what it held. Provide `Lease` to choose how long that takes,
+ * and `Owner` to give the process a name.
+ */
+export { Lease, Owner, SessionLost } from "../sessions/SessionEnd.ts"

@@ -1,0 +1,9 @@
+/**
+ * Makes tokens for the clients of a server, and the hashes that the server keeps instead of them.
+ *
+ * ```ts
+ * const token = yield* Tokens.generate // for the client
+ * const server = StoreServer.layer({ users: { shop: Tokens.hash(token) } })
+ * ```
+ */
+export { type Accepted, generate, hash } from "./auth/Tokens.ts"

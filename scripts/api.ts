@@ -1,0 +1,39 @@
+/**
+ * `npm run check:api` compares the public names of the packages with the report in `api/`, so that each new name shows
+ * in a review. `npm run api` renews the report. Both fail if neither the guide nor a README names a public module.
+ */
+import { readdirSync, writeFileSync } from "node:fs"
+import { join } from "node:path"
+import { differences, isNamed, modulesOf, reportOf } from "./api/report.ts"
+import { root, sources } from "./files.ts"
+
+const files = sources()
+const guide = files.flatMap(({ path, text }) =>
+  /^(docs\/guide\/.*|(packages\/\w+\/)?README)\.md$/.test(path) ? text : []
+)
+const problems: Array<string> = []
+const totals = { modules: 0, names: 0 }
+
+for (const name of readdirSync(join(root, "packages"))) {
+  const path = `api/${name}.txt`
+  const modules = modulesOf(join(root, "packages", name))
+  const report = reportOf(modules)
+  if (process.argv.includes("--write")) writeFileSync(join(root, path), report)
+  else {
+    const changed = differences(files.find((file) => file.path === path)?.text ?? "", report)
+    if (changed.length > 0)
+      problems.push(`${path} is out of date. If you mean this change, run npm run api.`, ...changed)
+  }
+  for (const module of modules.filter(({ isMain }) => !isMain)) {
+    totals.modules++
+    totals.names += module.names.size
+    if (!guide.some((text) => isNamed(module, text))) {
+      problems.push(`Neither the guide nor a README names ${module.path}. Say there what it is for, or hide it.`)
+    }
+  }
+}
+
+console.log(
+  [...problems, `${totals.modules} public modules with ${totals.names} names, besides the main entries`].join("\n")
+)
+process.exitCode = problems.length === 0 ? 0 : 1
