@@ -1,8 +1,11 @@
 /** `PostgresTx.transact` ends by itself if its connection falls silent at any statement that it sends. */
 import { assert, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Layer, Option, Stream } from "effect"
-import { Tx } from "@weft/domain"
+import { TestClock } from "effect/testing"
+import { Backend, Store, Tx } from "@weft/domain"
+import { inTime } from "../../../src/internal/postgres/withSql/inTime.ts"
 import type { JointConnection } from "../../../src/internal/postgres/withSql/JointConnection.ts"
+import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import * as PostgresTx from "../../../src/PostgresTx.ts"
 import { onPostgres } from "../../services/onPostgres.ts"
 import { clientLayer, makeTable, placeAt, startProxy, storeLayer } from "./support.ts"
@@ -11,12 +14,13 @@ import { clientLayer, makeTable, placeAt, startProxy, storeLayer } from "./suppo
 const impatient = { replyMillis: 1500, patienceMillis: 1500 }
 const again = { times: 20 }
 
-/** Starts a stream that keeps its connection for longer than the time limit. */
-const forkSlow = Effect.fnUntraced(function* <E>(rows: Stream.Stream<unknown, E>) {
-  const begun = yield* Deferred.make<void>()
-  const wait = Effect.andThen(Deferred.succeed(begun, undefined), Effect.sleep(impatient.patienceMillis + 500))
+/** Starts a stream that keeps its connection until `end` runs. */
+const forkStream = Effect.fnUntraced(function* <E>(rows: Stream.Stream<unknown, E>) {
+  const [begun, mayEnd] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+  const wait = Effect.andThen(Deferred.succeed(begun, undefined), Deferred.await(mayEnd))
   const fiber = yield* Effect.forkDetach(Stream.runForEach(rows, () => wait))
-  return yield* Effect.as(Deferred.await(begun), fiber)
+  yield* Deferred.await(begun)
+  return { end: Effect.andThen(Deferred.succeed(mayEnd, undefined), Fiber.join(fiber)) }
 })
 
 onPostgres("PostgresTx on a connection that falls silent", (on) => {
@@ -36,6 +40,22 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
     return { ...table, proxy, run, written: Effect.retry(Effect.provide(table.written, context), again) }
   })
 
+  /** Here the time limit has a clock of its own. `pastLimit` starts an effect, and then moves that clock past the limit. */
+  const setUpWithClock = Effect.gen(function* () {
+    const place = placeAt(on.url())
+    const clock = yield* TestClock.make()
+    const backend = Effect.map(PostgresBackend.make(place), (store) => ({
+      ...store,
+      external: { ...store.external!, inTime: inTime(1000, clock) }
+    }))
+    const context = yield* Layer.build(Layer.merge(Store.layer(Layer.effect(Backend, backend)), clientLayer(place.url)))
+    const table = yield* Effect.provide(makeTable(place), context)
+    const run = <A, E>(body: Effect.Effect<A, E, Store>) => Effect.provide(PostgresTx.transact(body), context)
+    const pastLimit = <A, E, R>(self: Effect.Effect<A, E, R>) =>
+      Effect.tap(Effect.forkChild(self, { startImmediately: true }), clock.adjust(1001))
+    return { ...table, pastLimit, run, written: Effect.provide(table.written, context) }
+  })
+
   for (const statement of ["BEGIN", "SAVEPOINT"])
     it.live(`fails at ${statement}, writes nothing, and goes on with another connection`, () =>
       Effect.gen(function* () {
@@ -49,16 +69,21 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
 
   it.live("a savepoint waits for a stream of the body, however long that takes", () =>
     Effect.gen(function* () {
-      const { run, sql, write, written } = yield* setUp
-      const body = Effect.andThen(forkSlow(sql`select 1`.stream), Tx.transact(write("a")))
-      yield* Effect.retry(run(body), { times: 3 })
+      const { pastLimit, run, sql, write, written } = yield* setUpWithClock
+      const body = Effect.gen(function* () {
+        const stream = yield* forkStream(sql`select 1`.stream)
+        const nested = yield* pastLimit(Tx.transact(write("a")))
+        yield* stream.end
+        yield* Fiber.join(nested)
+      })
+      yield* run(body)
       assert.deepStrictEqual(yield* written, [["a"], ["a"]])
     })
   )
 
   it.live("commits nothing after a savepoint that was never sent, even if the body ignores the error", () =>
     Effect.gen(function* () {
-      const { run, sql, write, written } = yield* setUp
+      const { pastLimit, run, sql, write, written } = yield* setUpWithClock
       const body = Effect.gen(function* () {
         yield* Effect.ignore(Tx.transact(Effect.andThen(write("dropped"), Effect.fail("no"))))
         // That is the connection of each body. Its own streams would be waited for.
@@ -66,11 +91,11 @@ onPostgres("PostgresTx on a connection that falls silent", (on) => {
           JointConnection,
           number
         ]
-        const stream = yield* forkSlow(inner.executeStream("select 1", [], undefined))
-        yield* Effect.ignore(sql`select 1`)
-        yield* Fiber.join(stream)
+        const stream = yield* forkStream(inner.executeStream("select 1", [], undefined))
+        yield* Fiber.await(yield* pastLimit(sql`select 1`))
+        yield* stream.end
       })
-      yield* Effect.exit(run(body))
+      assert.include((yield* Effect.flip(run(body))).message, "got no response to a savepoint")
       assert.deepStrictEqual(yield* written, [[], []])
     })
   )

@@ -3,15 +3,16 @@
  * Nothing can interrupt these, and the user's client has no time limit. So a server that has fallen silent, as after a
  * failover to another host, would hold the transaction and its connection until TCP gives up.
  */
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import { ConnectionError, SqlError } from "effect/sql/SqlError"
-import { withRealClock } from "../Server.ts"
 
 /** `what` names the statement. The driver cancels it, and closes a connection that does not confirm that. */
 export type InTime = <A>(what: string, response: Effect.Effect<A, SqlError>) => Effect.Effect<A, SqlError>
 
+/** A server does not wait for the clock of an application's test, so the limit runs on the real clock by default. */
 export const inTime =
-  (maxMillis: number): InTime =>
+  (maxMillis: number, clock = Clock.Clock.defaultValue()): InTime =>
   (what, response) => {
     const orElse = () => {
       const message =
@@ -21,5 +22,5 @@ export const inTime =
         new SqlError({ reason: new ConnectionError({ message, cause: undefined, operation: "execute" }) })
       )
     }
-    return withRealClock(Effect.timeoutOrElse(response, { duration: maxMillis, orElse }))
+    return Effect.provideService(Effect.timeoutOrElse(response, { duration: maxMillis, orElse }), Clock.Clock, clock)
   }
