@@ -5,10 +5,10 @@ import { Effect, Fiber, Layer, Logger, Redacted, References } from "effect"
 import { describe, expect, it } from "vitest"
 import * as Backends from "@weft/backends/Backends"
 import { DCounter, Store } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
 import { authority, next, server } from "../packages/server/test/support/certificates.ts"
 import { freePort } from "../packages/server/test/support/freePort.ts"
 import { run } from "../packages/server/test/support/served.ts"
-import { until } from "../packages/server/test/support/serveHere.ts"
 import { directory } from "../packages/server/test/support/serveProcess.ts"
 
 const ids = ["a", "b", "c"]
@@ -49,7 +49,7 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
   const change = Effect.fnUntraced(function* (some: ReadonlyArray<string>, files: Files) {
     const before = count("took new secrets")
     for (const id of some) write(id, files)
-    yield* until(Effect.sync(() => count("took new secrets") >= before + some.length))
+    yield* until(() => count("took new secrets") >= before + some.length)
     yield* goesOn(nodes.filter((_, i) => some.includes(ids[i]!)))
   })
   /** Checks that no commit has failed, and that each has counted once. */
@@ -61,7 +61,7 @@ const cluster = Effect.fnUntraced(function* (first: Files) {
       nodes.reduce((sum, { client }) => sum + client.done, 0)
     )
   })
-  const isLockedOut = until(Effect.sync(() => count('raft node "c": no connection') > 0))
+  const isLockedOut = until(() => count('raft node "c": no connection') > 0)
   return { change, isLockedOut, logs, stop }
 })
 

@@ -4,6 +4,7 @@ import { Effect, Fiber, Layer, Redacted, Schedule, Schema, Stream } from "effect
 import { DJobs, DSet, DTopic, Store, Tx } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
 import * as RemoteStore from "@weft/server/RemoteStore"
+import { until } from "@weft/domain/testing/until"
 import { withRedis } from "../packages/backends/test/services/onRedis.ts"
 import { token } from "../packages/server/test/support/machine.ts"
 import { site } from "../packages/server/test/support/runBook.ts"
@@ -14,9 +15,6 @@ const shipments = DJobs.make("shipments", { value: Schema.Int })
 const news = DTopic.make("news", { value: Schema.Int })
 const nightly = Coordination.mutex("nightly")
 const leader = Coordination.election("leader")
-
-const until = <E>(isTrue: Effect.Effect<boolean, E>) =>
-  Effect.repeat(isTrue, { until: (isTrue) => isTrue, schedule: Schedule.spaced(50) })
 
 /** Opens a store once. Returns a function that runs an effect there, and retries it until it succeeds. */
 const connect = (url: string) =>
@@ -68,7 +66,7 @@ const shop = Effect.fnUntraced(function* (url: string) {
     yield* run(place(seen.placed))
     const stored = yield* run(orders.values())
     yield* until(Effect.map(run(shipped.size), (size) => size === stored.length))
-    yield* until(Effect.sync(() => seen.tokens.length > 1 && seen.read.at(-1)!.value === seen.placed))
+    yield* until(() => seen.tokens.length > 1 && seen.read.at(-1)!.value === seen.placed)
     assert.isAbove(seen.slowDeliveries, 1)
     for (const [i, token] of seen.tokens.slice(1).entries()) assert.isAbove(token, seen.tokens[i]!)
     assert.lengthOf(
@@ -77,7 +75,7 @@ const shop = Effect.fnUntraced(function* (url: string) {
     )
     return stored
   })
-  yield* until(Effect.sync(() => seen.tokens.length > 0 && seen.slowDeliveries > 0))
+  yield* until(() => seen.tokens.length > 0 && seen.slowDeliveries > 0)
   return { finish, goesOn, seen }
 })
 

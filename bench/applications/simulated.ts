@@ -13,6 +13,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as DJobs from "@weft/domain/DJobs"
 import { Sim } from "@weft/domain/testing/Sim"
 import * as Tx from "@weft/domain/Tx"
+import * as FarStore from "@weft/domain/testing/FarStore"
 import { type Measure, percentile, type Subject, type Workload } from "../lib.ts"
 import { callersOf, latencyCounts, withCounts } from "../support/callers.ts"
 import { growth, sum } from "../support/counts.ts"
@@ -20,7 +21,7 @@ import { type OpenStore, openStore } from "../support/store.ts"
 import { checkConsistency, makeTerminals } from "./ordersModel.ts"
 import { type Style, weftShop } from "./ordersWeft.ts"
 
-const DELAY_MILLIS = 1
+const oneWay = Effect.sleep(1)
 
 interface World {
   /** A store for each process. */
@@ -31,21 +32,15 @@ interface World {
   readonly random: () => number
 }
 
-const far = <A, E>(call: () => Effect.Effect<A, E>) =>
-  Effect.tap(Effect.delay(Effect.suspend(call), DELAY_MILLIS), () => Effect.sleep(DELAY_MILLIS))
-
 const inWorld = async (processes: number, use: (world: World) => Promise<Measure>): Promise<Measure> => {
   const sim = new Sim({ taskMillis: 0.001 })
   const server = InprocBackend.make()
   const backend = Layer.succeed(Backend, {
-    capabilities: { ...server.capabilities, reach: "network", history: false },
-    read: (request) => far(() => server.read(request)),
-    commit: (requests) => far(() => server.commit(requests)),
-    outcome: (id) => far(() => server.outcome(id)),
+    ...FarStore.remote(server, { there: oneWay, back: oneWay }),
     changes: (request) =>
       server.changes(request).pipe(
         Stream.chunks,
-        Stream.tap(() => Effect.sleep(DELAY_MILLIS)),
+        Stream.tap(() => oneWay),
         Stream.flattenIterable
       )
   })

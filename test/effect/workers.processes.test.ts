@@ -4,6 +4,7 @@ import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect } from "effect"
 import { KeyValueStore, RateLimiter } from "effect/persistence"
+import { until } from "@weft/domain/testing/until"
 import { directory } from "./stores.ts"
 import { layer, limit, numbers } from "./worker.ts"
 
@@ -28,15 +29,9 @@ it.live("every element of a queue is handled although a process is killed, and n
       start()
       yield* Effect.forEach(all, (n) => queue.offer(n), { concurrency: 32, discard: true })
       const times = Effect.forEach(all, (n) => Effect.map(store.get(`${n}`), Number), { concurrency: 32 })
-      const until = (least: number): Effect.Effect<void, KeyValueStore.KeyValueStoreError> =>
-        Effect.flatMap(times, (each) =>
-          each.filter((n) => n > 0).length >= least
-            ? Effect.void
-            : Effect.andThen(Effect.sleep("20 millis"), until(least))
-        )
-      yield* until(count / 2)
+      yield* until(times, (each) => each.filter((n) => n > 0).length >= count / 2, { pause: Effect.sleep(20) })
       running[0]!.kill("SIGKILL")
-      yield* until(count)
+      yield* until(times, (each) => each.filter((n) => n > 0).length >= count, { pause: Effect.sleep(20) })
       // Results are found again by other processes. A few are found at the same time.
       assert.isAtMost(Number(yield* store.get("squares")), 30)
       const limiter = yield* RateLimiter.RateLimiter

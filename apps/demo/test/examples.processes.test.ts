@@ -6,6 +6,8 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { fileURLToPath } from "node:url"
 import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
+import { Effect } from "effect"
+import { until } from "@weft/domain/testing/until"
 
 let folder = ""
 const running: Array<ChildProcess> = []
@@ -92,9 +94,13 @@ const service = async (store: string) => {
 }
 
 /** Waits until the tree matches, because a request of another process takes a moment to arrive. */
-const until = async (client: Client, pattern: RegExp) => {
-  while (!pattern.test(await client.tree())) await new Promise((go) => setTimeout(go, 20))
-}
+const untilTree = (client: Client, pattern: RegExp) =>
+  Effect.runPromise(
+    until(
+      Effect.promise(() => client.tree()),
+      (tree) => pattern.test(tree)
+    )
+  )
 
 /** An address that nothing uses now. For a minute after a connection, Linux gives its port to nobody who asks for any. */
 const freeAddress = () =>
@@ -175,7 +181,7 @@ describe("examples", () => {
       const first = /^granted (\d+)$/.exec(await ada.line())
       assert.isNotNull(first)
       bob.say("read /a/b /x")
-      await until(eve, /\/a\/b\n +waits S client 1 of process \d+/)
+      await untilTree(eve, /\/a\/b\n +waits S client 1 of process \d+/)
       assert.isTrue(bob.isQuiet)
       ada.say("write /z")
       assert.strictEqual(await ada.line(), "error: release first")
@@ -191,7 +197,7 @@ describe("examples", () => {
       cid.say("write /a")
       assert.match(await cid.line(), /^granted /)
       bob.say("write /a/b")
-      await until(eve, /waits X client/)
+      await untilTree(eve, /waits X client/)
       one.child.kill("SIGKILL")
       assert.match(await bob.line(), /^granted /)
       assert.notMatch(await eve.tree(), new RegExp(`process ${one.child.pid}`))

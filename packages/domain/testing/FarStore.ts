@@ -1,4 +1,4 @@
-/** A store for several processes that is 1 ms away, and counts its calls. Use it in simulated time. */
+/** Stores that are 1 ms away from the processes that share them. Use them in simulated time. */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
@@ -7,7 +7,44 @@ import * as MemoryBackend from "../src/backend/MemoryBackend.ts"
 import * as StoreError from "../src/backend/StoreError.ts"
 import type { CommitRequest } from "../src/core/commits/Commit.ts"
 import { priorityPrefix } from "../src/core/commits/Footprint.ts"
-import { Store } from "../src/transaction/Store.ts"
+import { Store, type StoreOptions } from "../src/transaction/Store.ts"
+
+type Service = Backend["Service"]
+
+/** What happens to a call on its way to the server, and to the response on its way back. Each takes 1 ms by default. */
+export interface Route {
+  readonly there?: Effect.Effect<void, StoreError.StoreError>
+  readonly back?: Effect.Effect<void>
+}
+
+/** Sends one call. */
+export const send = <A, E>(
+  call: () => Effect.Effect<A, E>,
+  { back = Effect.sleep(1), there = Effect.sleep(1) }: Route = {}
+) => Effect.tap(Effect.flatMap(there, call), back)
+
+/** Delays the calls of a store. Its streams of changes are not delayed. */
+export const delayed = (server: Service, route?: Route): Service => ({
+  ...server,
+  sync: undefined,
+  read: (request) => send(() => server.read(request), route),
+  commit: (requests) => send(() => server.commit(requests), route),
+  outcome: (id) => send(() => server.outcome(id), route)
+})
+
+/** The same, but like most stores on a network it keeps no history, and has no optional member. */
+export const remote = (server: Service, route?: Route): Service => {
+  const { capabilities, changes, commit, outcome, read } = delayed(server, route)
+  return { capabilities: { ...capabilities, reach: "network", history: false }, read, commit, outcome, changes }
+}
+
+/** Starts a process on a store, until the scope closes. `run` runs an effect in that process. */
+export const openProcess = Effect.fnUntraced(function* (backend: Service, options?: StoreOptions) {
+  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend), options))
+  const store = Context.get(context, Store)
+  const run = <A, E, R = Store>(self: Effect.Effect<A, E, R>) => Effect.provideContext(self, context)
+  return { store, engine: store.engine, stats: store.engine.stats, run }
+})
 
 const isPriority = ({ writes: [first] }: CommitRequest): boolean =>
   first?._tag === "Append" && first.prefix === priorityPrefix
@@ -17,7 +54,7 @@ const noReply = StoreError.make(
 )
 
 /**
- * Makes the store. It loses the reply to every `loseEvery`th commit. `open` starts a process. With `dies`, that reaches
+ * Makes a store that counts its calls. It loses the reply to every `loseEvery`th commit. `open` starts a process. With `dies`, that reaches
  * the store no more after its first commit for which `isClaim` holds.
  */
 export const make = (isClaim: (request: CommitRequest) => boolean, loseEvery = Infinity) => {
@@ -25,10 +62,7 @@ export const make = (isClaim: (request: CommitRequest) => boolean, loseEvery = I
   const counts = { calls: 0, commits: 0, claims: 0, conflicts: 0, priorities: 0 }
   const open = (dies = false) => {
     let isDead = false
-    const far = <A>(call: () => Effect.Effect<A, StoreError.StoreError>) =>
-      Effect.suspend(() => {
-        return isDead ? Effect.fail(noReply) : Effect.tap(Effect.delay(Effect.suspend(call), 1), Effect.sleep(1))
-      })
+    const there = Effect.suspend(() => (isDead ? Effect.fail(noReply) : Effect.sleep(1)))
     const commit: typeof server.commit = (requests) =>
       Effect.flatMap(server.commit(requests), (replies) => {
         if (requests.some(isClaim)) counts.claims++
@@ -37,21 +71,20 @@ export const make = (isClaim: (request: CommitRequest) => boolean, loseEvery = I
         counts.conflicts += replies.filter(({ _tag }) => _tag === "Conflict").length
         return ++counts.commits % loseEvery === 0 ? Effect.fail(noReply) : Effect.succeed(replies)
       })
-    const backend = Layer.succeed(Backend, {
-      capabilities: { ...server.capabilities, reach: "network", history: false },
+    const far = remote({ ...server, commit }, { there })
+    const process = openProcess({
+      ...far,
       read: (request) => {
         // After a conflict, a process polls for priorities in the background. No take waits for that.
         if (request.ranges[0]?.start !== priorityPrefix) counts.calls++
-        return far(() => server.read(request))
+        return far.read(request)
       },
       commit: (requests) => {
         counts.calls++
-        return far(() => commit(requests))
-      },
-      outcome: (id) => far(() => server.outcome(id)),
-      changes: server.changes
+        return far.commit(requests)
+      }
     })
-    return Effect.map(Layer.build(Store.layer(backend)), (context) => Context.get(context, Store))
+    return Effect.map(process, ({ store }) => store)
   }
   return { counts, open }
 }

@@ -25,6 +25,7 @@ import * as Sessions from "../src/sessions/Sessions.ts"
 import { Store } from "../src/transaction/Store.ts"
 import { atEveryMoment } from "./internal/Interruptions.ts"
 import { inSimulatedTime } from "./sessions/simulatedTime.ts"
+import { until } from "./until.ts"
 
 type Process = Context.Context<Store>
 
@@ -50,9 +51,6 @@ const addCleanup = (sid: string, name: string) =>
     tx.set(SessionCells.cleanupPrefix(sid) + encodePart(name), cleanup)
   })
 const awaitsCleanup = (name: string) => operation((tx) => tx.get(cleanupKey(name)) !== undefined)
-
-const waitUntil = <E, R>(condition: Effect.Effect<boolean, E, R>): Effect.Effect<void, E, R> =>
-  Effect.flatMap(condition, (isTrue) => (isTrue ? Effect.void : Effect.andThen(Effect.sleep(5), waitUntil(condition))))
 
 /** Removes a session, as an observer does after a lease without a heartbeat. */
 const removeSession = (sid: string) =>
@@ -89,7 +87,7 @@ const livingSessionTests = (options: Options): void => {
       const session = yield* inProcess(a)(Sessions.make())
       yield* inProcess(b)(Sessions.make())
       // Four heartbeats take a lease.
-      yield* waitUntil(Effect.map(inProcess(b)(heartbeatsOf(session.id)), (heartbeats) => heartbeats >= 12))
+      yield* until(Effect.map(inProcess(b)(heartbeatsOf(session.id)), (heartbeats) => heartbeats >= 12))
       assert.isFalse(session.isLost())
       assert.isTrue(yield* inProcess(b)(sessionExists(session.id)))
     })
@@ -111,8 +109,8 @@ const livingSessionTests = (options: Options): void => {
       for (let i = 0; i < 70; i++) yield* inProcess(a)(addCleanup("dead", `d${i}`))
       const living = yield* inProcess(b)(Sessions.make())
       yield* inProcess(a)(addCleanup(living.id, "living"))
-      yield* waitUntil(Effect.map(inProcess(a)(sessionExists("dead")), (is) => !is))
-      for (let i = 0; i < 70; i++) yield* waitUntil(Effect.map(inProcess(a)(awaitsCleanup(`d${i}`)), (is) => !is))
+      yield* until(Effect.map(inProcess(a)(sessionExists("dead")), (is) => !is))
+      for (let i = 0; i < 70; i++) yield* until(Effect.map(inProcess(a)(awaitsCleanup(`d${i}`)), (is) => !is))
       assert.isTrue(yield* inProcess(a)(awaitsCleanup("living")))
       assert.isFalse(living.isLost())
     })
@@ -122,7 +120,7 @@ const livingSessionTests = (options: Options): void => {
     Effect.gen(function* () {
       yield* inProcess(a)(addCleanup("long gone", "left"))
       yield* inProcess(b)(Sessions.make())
-      yield* waitUntil(Effect.map(inProcess(a)(awaitsCleanup("left")), (is) => !is))
+      yield* until(Effect.map(inProcess(a)(awaitsCleanup("left")), (is) => !is))
     })
   )
 
@@ -161,7 +159,7 @@ const deadSessionTests = (options: Options): void => {
       const work = Effect.onInterrupt(Effect.never, () => Effect.sync(() => void interrupted++))
       const workOfLost = yield* Effect.forkChild(Effect.flip(lost.guard(work)))
       const workOfKept = yield* Effect.forkChild(kept.guard(work))
-      yield* waitUntil(inProcess(b)(removeSession(lost.id)))
+      yield* until(inProcess(b)(removeSession(lost.id)))
       assert.strictEqual((yield* Fiber.join(workOfLost))._tag, "SessionLost")
       assert.strictEqual(interrupted, 1)
       assert.isTrue(lost.isLost())
@@ -176,7 +174,7 @@ const deadSessionTests = (options: Options): void => {
   test("a process that has lost its session opens a new one", (a, b) =>
     Effect.gen(function* () {
       const first = yield* inProcess(a)(Sessions.current(Store))
-      yield* waitUntil(inProcess(b)(removeSession(first.id)))
+      yield* until(inProcess(b)(removeSession(first.id)))
       yield* inProcess(a)(Sessions.renew(Store, first))
       const second = yield* inProcess(a)(Sessions.current(Store))
       assert.notStrictEqual(second.id, first.id)
@@ -194,8 +192,8 @@ const deadSessionTests = (options: Options): void => {
       )
       // They should wait when the session ends.
       yield* Effect.sleep("5 seconds")
-      yield* waitUntil(inProcess(b)(removeSession(first.id)))
-      yield* waitUntil(Effect.sync(() => first.isLost()))
+      yield* until(inProcess(b)(removeSession(first.id)))
+      yield* until(() => first.isLost())
       yield* Effect.sleep("5 seconds")
       for (const queue of queues) yield* inProcess(b)(queue.offer(1))
       // An item that was taken under a session that then ended would be delivered again.

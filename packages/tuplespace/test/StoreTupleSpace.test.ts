@@ -5,11 +5,11 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { Store } from "@weft/domain/Store"
 import { withShortAnswers } from "@weft/domain/testing/internal/ShortAnswers"
+import { until } from "@weft/domain/testing/until"
 import * as StoreTupleSpace from "../src/StoreTupleSpace.ts"
 import { any } from "../src/TupleSpace.ts"
 import { provideStore, countRangeReads, countWakeUps } from "../testing/provideStore.ts"
 import * as TupleSpaceSuite from "../testing/TupleSpaceSuite.ts"
-import { waitUntil } from "../testing/tuples/testHelpers.ts"
 
 const later = () =>
   Layer.sync(Backend, () => {
@@ -39,7 +39,7 @@ it.live("a take can wait for a value that JSON can't represent", () =>
     const space = StoreTupleSpace.make("sums", { tuple: Schema.Tuple([Schema.Struct({ total: Schema.BigInt })]) })
     const taker = yield* Effect.forkChild(space.take([{ total: 1n }]))
     const context = yield* Effect.context<Store>()
-    yield* waitUntil(
+    yield* until(
       Effect.provide(
         Effect.map(space.interests, ({ length }) => length === 1),
         context
@@ -140,7 +140,7 @@ it.live("takers that wait get many large tuples at once", () =>
       Effect.forEach(numbers, () => space.take([any, any]), { concurrency: "unbounded" })
     )
     const context = yield* Effect.context<Store>()
-    yield* waitUntil(
+    yield* until(
       Effect.provide(
         Effect.map(space.interests, ({ length }) => length === numbers.length),
         context

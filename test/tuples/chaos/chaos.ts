@@ -16,6 +16,7 @@ import { Store } from "@weft/domain/Store"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as Tx from "@weft/domain/Tx"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { until } from "@weft/domain/testing/until"
 import { Audit } from "./Audit.ts"
 import { ledger, space, spaceName } from "./load.ts"
 
@@ -243,9 +244,6 @@ const follow = (audit: Audit) =>
     })
     yield* Effect.forkScoped(ended)
   })
-
-const until = (isSo: () => boolean): Effect.Effect<void> =>
-  Effect.suspend(() => (isSo() ? Effect.void : Effect.andThen(Effect.sleep(2), until(isSo))))
 
 const validate = (
   options: Options,

@@ -4,6 +4,7 @@ import * as vm from "node:vm"
 import { assert, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Layer, Schema } from "effect"
 import { DRef, Store, Tx } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { Wiretap } from "./wiretap.ts"
@@ -18,9 +19,6 @@ const usedBytes = (): number => {
   const { arrayBuffers, heapUsed } = process.memoryUsage()
   return heapUsed + arrayBuffers
 }
-
-const until = (condition: () => boolean): Effect.Effect<void> =>
-  Effect.suspend(() => (condition() ? Effect.void : Effect.delay(until(condition), 10)))
 
 const atOnce = { concurrency: 50 }
 

@@ -7,6 +7,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as Version from "@weft/domain/core/commits/Version"
 import { LocalNetwork } from "@weft/raft/LocalNetwork"
 import type { Endpoint } from "@weft/raft/Transport"
+import { until } from "@weft/domain/testing/until"
 import * as RaftBackend from "../../src/RaftBackend.ts"
 import { Replica } from "../../src/internal/raft/Replica.ts"
 import { client, contents, memoryDirectory, value } from "../file/support.ts"
@@ -15,9 +16,6 @@ import { freePort } from "../services/kit.ts"
 type Options = Partial<RaftBackend.Options>
 
 const ids = ["a", "b", "c"]
-const eventually = <A, E>(self: Effect.Effect<A, E>, until: (value: A) => boolean) =>
-  Effect.repeat(self, { until, schedule: Schedule.spaced(10) })
-
 const start = Effect.fnUntraced(function* (options: RaftBackend.Options) {
   const scope = yield* Scope.fork(yield* Effect.scope)
   const stop = Scope.close(scope, Exit.void)
@@ -65,7 +63,7 @@ const site = Effect.fnUntraced(function* (given: (id: string) => Options = () =>
 
 /** Waits until the node knows of three voters, which have all had the log. */
 const untilComplete = (node: Node["node"]) =>
-  eventually(node.status, ({ commit, configuration: { configuration, index } }) => {
+  until(node.status, ({ commit, configuration: { configuration, index } }) => {
     const { lineage, outgoing, voters } = configuration
     return voters.length === 3 && outgoing.length === 0 && lineage?.absent?.length === 0 && index <= commit
   })
@@ -114,7 +112,7 @@ describe("a lost disk", () => {
       const refusals = yield* Effect.all([refusal("a", briefly), refusal("c", briefly)], { concurrency: 2 })
       for (const text of refusals) assert.include(text, "no leader")
       const [a, , c] = yield* startAll()
-      yield* eventually(
+      yield* until(
         Effect.sync(() => c!.node.driver.raft.recoverTo),
         (index) => index === 0
       )
@@ -150,7 +148,7 @@ describe("a lost majority", () => {
       let endpoint: Endpoint | undefined
       const watched = { open: (own: Endpoint) => transport.open((endpoint = own)) }
       const survivor = yield* Effect.forkScoped(start(optionsOf("a", { transport: watched })))
-      yield* eventually(
+      yield* until(
         Effect.sync(() => endpoint?.identity()),
         (identity) => identity !== undefined
       )
@@ -229,7 +227,7 @@ it.live.each(["members", "join"] as const)("nodes meet again when all addresses 
     for (const { get, node } of yield* Effect.forEach(Object.entries(after), moved, { concurrency: 3 })) {
       assert.strictEqual(yield* get, "kept")
       const stored = Effect.map(node.status, ({ configuration }) => configuration.configuration.addresses)
-      yield* eventually(stored, (book) => JSON.stringify(book) === JSON.stringify(after))
+      yield* until(stored, (book) => JSON.stringify(book) === JSON.stringify(after))
     }
   }).pipe(Effect.scoped)
 )

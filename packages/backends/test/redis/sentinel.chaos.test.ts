@@ -4,7 +4,7 @@ import { Effect, Fiber, Layer, Logger, Option, Schema, Stream } from "effect"
 import { DJobs, DMap, DQueue, DRef, DTopic, Store, Tx } from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
 import * as RedisBackend from "../../src/RedisBackend.ts"
-import { until } from "../services/kit.ts"
+import { until, untilTrue } from "../services/kit.ts"
 import { withRedis } from "../services/onRedis.ts"
 import type { RedisServer } from "../services/redis.ts"
 import { primaryName, type SentinelGroup, startGroup } from "../services/sentinel.ts"
@@ -17,9 +17,6 @@ const groupOf = (sentinels: number, downAfterMillis: number) =>
     Effect.promise(() => startGroup(sentinels, downAfterMillis)),
     (group) => Effect.promise(() => group.remove())
   )
-
-const waitFor = (what: string, isTrue: () => boolean) =>
-  Effect.promise(() => until(what, async () => isTrue() || undefined, 120))
 
 /** Orders until `old` is replaced. A Sentinel refuses before it has heard from the replica, and gives up after a stall. */
 const orderFailover = (old: RedisServer, { sentinels: [sentinel] }: SentinelGroup) =>
@@ -102,7 +99,7 @@ class Load {
     const { progress } = this
     const hasGoneOn = () =>
       this.lastRead > produced && progress.locks > locks && progress.jobs > jobs && progress.items > items
-    return waitFor("progress", hasGoneOn)
+    return untilTrue("progress", hasGoneOn)
   })
 }
 
@@ -209,7 +206,7 @@ withRedis("Sentinel failovers", () => {
         // The processes live on, so no lease that runs out can hide what they still hold.
         yield* Fiber.interruptAll([producer, ...lockers])
         const last = yield* Effect.provide(untilAllDone, yield* process())
-        yield* waitFor("the last message", () => load.lastRead === last)
+        yield* untilTrue("the last message", () => load.lastRead === last)
         assert.deepStrictEqual(load.violations, [])
         assert.isAtLeast(load.breaks, failovers, "each failover has lost a message that was read")
       }).pipe(Effect.provide(Logger.layer([]))),

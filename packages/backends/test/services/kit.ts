@@ -5,6 +5,7 @@ import * as net from "node:net"
 import * as os from "node:os"
 import * as path from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"
+import * as Effect from "effect/Effect"
 
 /** A program that tests need, and the Debian packages that bring it. */
 export interface Needed {
@@ -118,3 +119,7 @@ export const until = async <A>(
   const logged = log === undefined ? "" : `\n${execFileSync("tail", ["-n", "20", log], { encoding: "utf8" })}`
   throw new Error(`${what}: not within ${seconds} s${logged}`, { cause: last })
 }
+
+/** The same as an Effect, for a condition that a server brings about. */
+export const untilTrue = (what: string, isTrue: () => boolean) =>
+  Effect.promise(() => until(what, async () => isTrue() || undefined, 120))

@@ -3,7 +3,6 @@ import * as Clock from "effect/Clock"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
-import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
 import * as Scheduler from "effect/Scheduler"
 import * as Schema from "effect/Schema"
@@ -16,15 +15,13 @@ import * as StoreError from "../../src/backend/StoreError.ts"
 import { JobCells } from "../../src/jobs/stored/JobCells.ts"
 import { startMillis } from "../../src/jobs/stored/newJob.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
-import { Archive, DJobs, Migrations, Store, Tx } from "../../src/index.ts"
+import { Archive, DJobs, Migrations, Tx } from "../../src/index.ts"
 import type { TxView } from "../../src/transaction/run/TxView.ts"
 import { Sim } from "../../testing/Sim.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 const upTo = (count: number) => Array.from({ length: count }, (_, i) => i)
-
-const far = <A, E>(call: () => Effect.Effect<A, E>) =>
-  Effect.tap(Effect.delay(Effect.suspend(call), 1), () => Effect.sleep(1))
 
 /** Starts a producer and idle workers, each with a store of its own. A job takes 20 ms. */
 const start = Effect.fnUntraced(function* (count: number, { hidesTaken = false } = {}) {
@@ -32,21 +29,16 @@ const start = Effect.fnUntraced(function* (count: number, { hidesTaken = false }
   const started: Array<number> = []
   const open = Effect.gen(function* () {
     const calls = { roundTrips: 0, isDead: false }
-    const call = <A, E>(send: () => Effect.Effect<A, E>) =>
-      Effect.suspend(() => (calls.isDead ? Effect.never : (calls.roundTrips++, far(send))))
-    const backend = Backend.of({
-      ...server,
-      sync: undefined,
-      read: (request) => call(() => server.read(request)),
+    const there = Effect.suspend(() => (calls.isDead ? Effect.never : (calls.roundTrips++, Effect.sleep(1))))
+    const far = FarStore.delayed(server, { there })
+    const process = yield* FarStore.openProcess({
+      ...far,
       commit: (requests) =>
-        Effect.map(
-          call(() => server.commit(requests)),
-          (replies) => (hidesTaken ? replies.map((reply) => ({ ...reply, taken: undefined })) : replies)
+        Effect.map(far.commit(requests), (replies) =>
+          hidesTaken ? replies.map((reply) => ({ ...reply, taken: undefined })) : replies
         )
     })
-    const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))
-    const { engine } = yield* Effect.provideContext(Store, context)
-    return { calls, engine, run: Effect.provideContext(context) }
+    return { calls, ...process }
   })
   const producer = yield* open
   const handler = (n: number) => Effect.suspend(() => (started.push(n), Effect.sleep(20)))
@@ -332,7 +324,7 @@ const withLostReplies = Effect.fnUntraced(function* () {
     changes: () => Stream.never,
     commit: (requests) =>
       Effect.tap(
-        far(() => server.commit(requests)),
+        FarStore.send(() => server.commit(requests)),
         () => (network.isCut && requests.some(isTake) ? Effect.fail(lost) : Effect.void)
       ),
     // It remembers that no job was active at an old version.
@@ -342,8 +334,8 @@ const withLostReplies = Effect.fnUntraced(function* () {
       range: ({ start }) => (start === active ? [] : undefined)
     }
   })
-  const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend), { commitGraceMillis: 100 }))
-  return { network, server, run: Effect.provideContext(context) }
+  const { run } = yield* FarStore.openProcess(backend, { commitGraceMillis: 100 })
+  return { network, server, run }
 })
 
 const isTake = ({ writes }: CommitRequest) => writes.some((write) => write._tag === "Take" && write.to !== undefined)

@@ -11,6 +11,7 @@ import * as FaultyBackend from "../../testing/FaultyBackend.ts"
 import * as LockSuite from "../../testing/LockSuite.ts"
 import { provideStore } from "../../testing/internal/provideStore.ts"
 import { StoreCalls } from "../../testing/internal/StoreCalls.ts"
+import { until } from "../../testing/until.ts"
 
 const calls = new StoreCalls()
 let trees = 0
@@ -64,15 +65,11 @@ it.live("a request under another lock reads the queue before it once, however ma
   return Effect.gen(function* () {
     const { waiters } = (yield* Store).engine
     const tree = StoreLock.make("queue")
-    const waitFor = (count: number) =>
-      Effect.gen(function* () {
-        while (waiters.size < count) yield* Effect.sleep(1)
-      })
     for (let i = 0; i <= 100; i++) yield* Effect.forkChild(tree.write("/a").withLock(Effect.never))
-    yield* waitFor(100)
+    yield* until(() => waiters.size >= 100)
     entriesRead = 0
     yield* Effect.forkChild(tree.write("/b").withLock(tree.write("/a").withLock(Effect.void)))
-    yield* waitFor(101)
+    yield* until(() => waiters.size >= 101)
     assert.isBelow(entriesRead, 2000)
   }).pipe(Effect.provide(Store.layer(Layer.succeed(Backend, counting))))
 })

@@ -5,6 +5,7 @@ import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { make as storeError } from "../../src/backend/StoreError.ts"
 import type { CommitRequest } from "../../src/core/commits/Commit.ts"
 import { Sim } from "../../testing/Sim.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 
 export class Servers {
   /** The stores that fail at once, and those that never answer. */
@@ -45,8 +46,6 @@ export class Servers {
       if (this.silent.has(name)) return Effect.delay(reachable, 1000)
       return this.down.has(name) ? Effect.fail(isDown(name)) : Effect.sleep(1)
     })
-    const far = <A>(call: () => Effect.Effect<A, StoreError>) =>
-      Effect.tap(Effect.flatMap(reachable, call), Effect.sleep(1))
     const commit = (request: CommitRequest) =>
       Effect.map(
         this.#commitMillis > 0 ? Effect.delay(store.commit([request]), this.#commitMillis) : store.commit([request]),
@@ -55,14 +54,8 @@ export class Servers {
           return reply!
         }
       )
-    return {
-      capabilities: { ...store.capabilities, reach: "network", history: false },
-      read: (request) => far(() => store.read(request)),
-      commit: (requests) => far(() => turn.withPermit(Effect.forEach(requests, commit))),
-      outcome: (id) => far(() => store.outcome(id)),
-      changes: store.changes,
-      raiseEpoch: store.raiseEpoch
-    }
+    const inTurn: typeof store.commit = (requests) => turn.withPermit(Effect.forEach(requests, commit))
+    return { ...FarStore.remote({ ...store, commit: inTurn }, { there: reachable }), raiseEpoch: store.raiseEpoch }
   }
 }
 
@@ -79,7 +72,3 @@ export const keysOf = (count: number): ReadonlyArray<number> =>
     while (Partitions.indexOf(key, count) !== index) key++
     return key
   })
-
-/** Waits until a condition holds, for at most ten simulated minutes. */
-export const until = <E, R>(condition: Effect.Effect<boolean, E, R>) =>
-  Effect.timeout(Effect.repeat(Effect.delay(condition, 100), { until: (holds) => holds }), "10 minutes")

@@ -2,7 +2,8 @@
 import { assert, describe, it } from "vitest"
 import { Clock, Effect, Fiber, Layer, Schema } from "effect"
 import { DJobs, Store, Tx } from "../../src/index.ts"
-import { keysOf, Servers, simulate, until } from "./support.ts"
+import { until } from "../../testing/until.ts"
+import { keysOf, Servers, simulate } from "./support.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.Int })
 
@@ -30,7 +31,7 @@ describe.each([
       yield* Effect.forkScoped(Shards.worker(queue, handler, { concurrency: 5 }))
       yield* Effect.sleep(500)
       assert.strictEqual(sum((yield* Shards.all(queue.counts)).map(({ active }) => active)), 5)
-      yield* until(Effect.sync(() => started.length === 120))
+      yield* until(() => started.length === 120, { pause: Effect.sleep(100), maxPauses: 6_000 })
       assert.strictEqual(most, 5)
       assert.strictEqual(new Set(started.slice(0, 45)).size, 8)
       assert.isBelow(yield* Clock.currentTimeMillis, begin + 26_000)

@@ -1,19 +1,17 @@
 /** `set` of a map reads nothing from a remote store, and the size stays exact. `WEFT_SEED=n` replays a run. */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import { expect, it } from "vitest"
-import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../src/collections/map/DMap.ts"
-import { Store } from "../../src/transaction/Store.ts"
+import type { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { chooseSeed, Prng } from "../../testing/Prng.ts"
 import { Sim } from "../../testing/Sim.ts"
+import * as FarStore from "../../testing/FarStore.ts"
 
 const seed = chooseSeed()
 const map = DMap.make("map", { key: Schema.Int, value: Schema.Int })
@@ -23,20 +21,16 @@ const simulate = (test: (open: ReturnType<typeof opener>) => Effect.Effect<unkno
   new Sim({ seed }).run(Effect.orDie(Effect.scoped(test(opener()))))
 
 const opener = () => {
-  const { sync: _, ...server } = MemoryBackend.make()
-  const far = <A, E>(call: Effect.Effect<A, E>) => Effect.tap(Effect.delay(call, 1), () => Effect.sleep(1))
+  const far = FarStore.delayed(MemoryBackend.make())
   return Effect.gen(function* () {
     let keysRead = 0
-    const backend = Backend.of({
-      ...server,
-      read: (request) => ((keysRead += request.keys.length), far(server.read(request))),
-      commit: (requests) => far(server.commit(requests))
+    const { run, stats } = yield* FarStore.openProcess({
+      ...far,
+      read: (request) => ((keysRead += request.keys.length), far.read(request))
     })
-    const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, backend)))
-    const run = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provideContext(self, context)
     // The first two writes register the Schema.
     yield* run(Effect.repeat(map.set(0, 0), { times: 1 }))
-    return { run, stats: Context.get(context, Store).engine.stats, keysRead: () => keysRead }
+    return { run, stats, keysRead: () => keysRead }
   })
 }
 

@@ -14,10 +14,9 @@ import { liveQuery } from "../../src/transaction/run/liveQuery.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { nextOf } from "../../testing/collections/liveLaws.ts"
+import { until } from "../../testing/until.ts"
 
 const numbers = DMap.make("numbers", { key: Schema.Int, value: Schema.Int })
-
-const until = (holds: () => boolean) => Effect.repeat(Effect.sleep(1), { until: holds })
 
 const storeOn = (backend: Backend["Service"]) => Store.layer(Layer.succeed(Backend, backend))
 

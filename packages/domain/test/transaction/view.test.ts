@@ -11,11 +11,8 @@ import * as DRef from "../../src/collections/DRef.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import * as View from "../../src/transaction/View.ts"
+import { until } from "../../testing/until.ts"
 import { setups, later, raw } from "./support.ts"
-
-/** Lets other fibers run until a condition is true. */
-const waitUntil = (isTrue: () => boolean): Effect.Effect<void> =>
-  Effect.whileLoop({ while: () => !isTrue(), body: () => Effect.yieldNow, step: () => {} })
 
 for (const setup of setups) {
   describe(`a live view, ${setup.name}`, () => {
@@ -31,13 +28,12 @@ for (const setup of setups) {
           )
           yield* Effect.forkChild(follow)
           // Two changes at once would be one.
-          const until = (count: number) => waitUntil(() => seen.length >= count)
-          yield* until(1)
+          yield* until(() => seen.length >= 1)
           yield* raw.set("elsewhere", 1)
           yield* raw.set("a2", 1)
-          yield* until(2)
+          yield* until(() => seen.length >= 2)
           yield* raw.remove("a1")
-          yield* until(3)
+          yield* until(() => seen.length >= 3)
           expect(seen).toEqual([["a1"], ["a1", "a2"], ["a2"]])
           expect(yield* view.get).toEqual(["a2"])
         }).pipe(Effect.scoped, Effect.provide(setup.layer()))
@@ -71,7 +67,7 @@ for (const setup of setups) {
           })
           const view = yield* View.make(first)
           yield* raw.remove("a")
-          yield* waitUntil(() => hasThrown)
+          yield* until(() => hasThrown)
           yield* raw.set("a2", 1)
           yield* Stream.runHead(Stream.filter(SubscriptionRef.changes(view.ref), ({ value }) => value === "a2"))
         }).pipe(Effect.scoped, Effect.provide(setup.layer()))
@@ -99,7 +95,7 @@ describe("a view in a transaction, answering later", () => {
         const view = yield* View.make(raw.get("limit"))
         // Now it waits for a change, and reads no more.
         const { stats } = (yield* Store).engine
-        yield* waitUntil(() => stats.waits > 0)
+        yield* until(() => stats.waits > 0)
         const decide = Tx.transact(
           Effect.gen(function* () {
             const limit = yield* view.get

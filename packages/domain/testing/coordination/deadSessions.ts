@@ -8,14 +8,8 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import { assert, describe, it } from "@effect/vitest"
 import * as Coordination from "../../src/coordination/Coordination.ts"
-import type { Store } from "../../src/transaction/Store.ts"
 import { type DeadSessionOptions, sessionId, removeSession } from "../locks/deadSessions.ts"
-
-const waitUntil = (check: Effect.Effect<boolean, unknown, Store>) =>
-  Effect.gen(function* () {
-    for (let i = 0; i < 10_000 && !(yield* check); i++) yield* Effect.sleep(1)
-    assert.isTrue(yield* check)
-  })
+import { until } from "../until.ts"
 
 /** Registers the tests with vitest. */
 export const deadSessionTests = (name: string, { processes }: DeadSessionOptions): void => {
@@ -36,7 +30,10 @@ export const deadSessionTests = (name: string, { processes }: DeadSessionOptions
               )
             )
           ]
-          yield* Effect.provideContext(waitUntil(Effect.map(modes.status, ({ length }) => length === 2)), b)
+          yield* Effect.provideContext(
+            until(modes.status, ({ length }) => length === 2, { maxPauses: 1_000 }),
+            b
+          )
           const next = yield* Effect.forkChild(Effect.provideContext(exclusive.take().withLock(Effect.succeed(7)), b))
           const session = yield* Effect.provideContext(sessionId, a)
           assert.isTrue(yield* Effect.provideContext(removeSession(session), b))
@@ -56,7 +53,10 @@ export const deadSessionTests = (name: string, { processes }: DeadSessionOptions
           const [a, b] = yield* processes
           const barrier = Coordination.barrier("desk", { parties: 2 })
           const callOfA = yield* Effect.forkChild(Effect.provideContext(Effect.exit(barrier.await), a))
-          yield* Effect.provideContext(waitUntil(Effect.map(barrier.waiting, (count) => count === 1)), b)
+          yield* Effect.provideContext(
+            until(barrier.waiting, (count) => count === 1, { maxPauses: 1_000 }),
+            b
+          )
           const session = yield* Effect.provideContext(sessionId, a)
           assert.isTrue(yield* Effect.provideContext(removeSession(session), b))
           assert.include(String(yield* Fiber.join(callOfA)), "LockLost")

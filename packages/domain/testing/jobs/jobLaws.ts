@@ -12,18 +12,11 @@ import * as DJobs from "../../src/jobs/DJobs.ts"
 import { Store } from "../../src/transaction/Store.ts"
 import * as Tx from "../../src/transaction/Tx.ts"
 import { ensure, type Law } from "../collections/concurrentLaws.ts"
+import { until } from "../until.ts"
 
 /** Waits until a condition is true. Uses the real clock, because a store may need time for its responses. */
-export const waitUntil = <E, R>(
-  what: string,
-  condition: Effect.Effect<boolean, E, R>,
-  tries = 4_000
-): Effect.Effect<void, E, R> =>
-  Effect.flatMap(condition, (isTrue) => {
-    if (isTrue) return Effect.void
-    if (tries === 0) return Effect.die(new Error(`not within 20 s: ${what}`))
-    return Effect.andThen(TestClock.withLive(Effect.sleep("5 millis")), waitUntil(what, condition, tries - 1))
-  })
+export const waitUntil = <E, R>(what: string, condition: Effect.Effect<boolean, E, R>, maxPauses = 4_000) =>
+  until(condition, { what, maxPauses, pause: TestClock.withLive(Effect.sleep(5)) })
 
 /** Moves the simulated clock in small steps, so that fibers whose sleep ends in between can continue. */
 const letTimePass = (millis: number, step: number): Effect.Effect<void> =>

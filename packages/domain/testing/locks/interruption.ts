@@ -8,6 +8,7 @@ import type { Coordination } from "../../src/coordination/CoordinationTypes.ts"
 import type * as Lock from "../../src/locks/LockTree.ts"
 import type { StoreError } from "../../src/backend/StoreError.ts"
 import { atEveryMoment, type ForkInterrupted } from "../internal/Interruptions.ts"
+import { until } from "../until.ts"
 import type { Helpers } from "./testHelpers.ts"
 
 /** A lock, and the number of requests for it. */
@@ -23,9 +24,6 @@ const lockMethods: ReadonlyArray<readonly [string, LockMethod]> = [
   ["scoped", (lock) => Effect.scoped(Effect.flatMap(lock.scoped, ({ guard }) => guard(Effect.void)))]
 ]
 
-const waitUntil = <E>(condition: Effect.Effect<boolean, E>): Effect.Effect<void, E> =>
-  Effect.flatMap(condition, (isTrue) => (isTrue ? Effect.void : Effect.andThen(Effect.sleep(1), waitUntil(condition))))
-
 /** The lock is free, or held by another fiber until the interrupted request waits or has ended. */
 const requestAndInterrupt =
   ({ lock, requests }: TestedLock, method: LockMethod, isHeld: boolean) =>
@@ -34,17 +32,17 @@ const requestAndInterrupt =
       const gate = yield* Deferred.make<void>()
       const holder = isHeld ? yield* Effect.forkChild(lock.withLock(Deferred.await(gate))) : undefined
       const otherRequests = isHeld ? 1 : 0
-      yield* waitUntil(Effect.map(requests, (count) => count === otherRequests))
+      yield* until(requests, (count) => count === otherRequests)
       const fiber = yield* forkInterrupted(method(lock))
       if (holder !== undefined) {
-        yield* waitUntil(Effect.map(requests, (count) => count > otherRequests || fiber.pollUnsafe() !== undefined))
+        yield* until(requests, (count) => count > otherRequests || fiber.pollUnsafe() !== undefined)
         yield* Deferred.succeed(gate, undefined)
         yield* Fiber.join(holder)
       }
       yield* Fiber.await(fiber)
       // This request is granted after everything that is left of the interrupted one.
       yield* lock.withLock(Effect.void)
-      yield* waitUntil(Effect.map(requests, (count) => count === 0))
+      yield* until(requests, (count) => count === 0)
     })
 
 const checkEveryMoment = (testedLock: TestedLock, method: LockMethod, isHeld: boolean) =>
@@ -149,15 +147,15 @@ export const coordinationInterruptionTests = ({ test }: Helpers<Coordination>): 
         const interruptions = yield* atEveryMoment((forkInterrupted) =>
           Effect.gen(function* () {
             const fiber = yield* forkInterrupted(twoParties.await)
-            yield* waitUntil(Effect.map(twoParties.waiting, (count) => count === 1 || fiber.pollUnsafe() !== undefined))
+            yield* until(twoParties.waiting, (count) => count === 1 || fiber.pollUnsafe() !== undefined)
             const first = yield* Effect.forkChild(twoParties.await)
             yield* Fiber.await(fiber)
             // If the interrupted party has left, another one takes its place.
             const hasPassed = () => first.pollUnsafe() !== undefined
-            yield* waitUntil(Effect.map(twoParties.waiting, (count) => count === 1 || hasPassed()))
+            yield* until(twoParties.waiting, (count) => count === 1 || hasPassed())
             if (!hasPassed()) yield* twoParties.await
             yield* Fiber.join(first)
-            yield* waitUntil(Effect.map(twoParties.waiting, (count) => count === 0))
+            yield* until(twoParties.waiting, (count) => count === 0)
           })
         )
         assert.isAbove(interruptions, 2)

@@ -15,12 +15,13 @@ import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as Sessions from "@weft/domain/Sessions"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { until } from "@weft/domain/testing/until"
 import { rights } from "../../src/auth/Rights.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as Tcp from "../../src/Tcp.ts"
 import { run } from "../support/served.ts"
-import { twoServers, until } from "../support/twoServers.ts"
+import { twoServers } from "../support/twoServers.ts"
 
 const value = Schema.String
 const local = {

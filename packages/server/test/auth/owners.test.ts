@@ -6,7 +6,6 @@ import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Redacted from "effect/Redacted"
-import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
@@ -28,6 +27,7 @@ import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { until } from "@weft/domain/testing/until"
 import type { Rights } from "../../src/auth/needs.ts"
 import { maxSessions } from "../../src/auth/ownCells.ts"
 import { rights } from "../../src/auth/Rights.ts"
@@ -116,9 +116,6 @@ const ticketOf = (sid: string) => new Value(encodeString(sid, 0))
 const append = (prefix: Key, value: Value): Write => ({ _tag: "Append", prefix, index: 0, suffix: "", value })
 const ticketsOfShop = (sid: string) => LockCells.ticketPrefixesOf(tree, shop).map((each) => append(each, ticketOf(sid)))
 const lockShop = (sid: string) => [append(LockCells.recordPrefix(sid), unlock), ...ticketsOfShop(sid)]
-
-const until = <E, R>(isSo: Effect.Effect<boolean, E, R>) =>
-  Effect.repeat(isSo, { until: (so) => so, schedule: Schedule.spaced(5) })
 
 const refusal = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.map(Effect.flip(self), String)
 
@@ -305,9 +302,9 @@ describe("a user", () => {
         const held = yield* ada.does(Lock.read("/shop").scoped)
         const ofBob = yield* bob.holds((hold) => Lock.read("/shop").withLock(hold))
         yield* Effect.forkScoped(admin.does(Lock.write("/shop").withLock(Effect.void)))
-        yield* until(Effect.sync(() => below(tree).length === 6))
+        yield* until(() => below(tree).length === 6)
         const upgrade = yield* Effect.forkScoped(ada.does(held.upgrade({ write: ["/shop"] })))
-        yield* until(Effect.sync(() => below(tree).length === 8))
+        yield* until(() => below(tree).length === 8)
         yield* ada.does(Effect.repeat(orders.offer("time passes"), { times: 5 }))
         expect(upgrade.pollUnsafe()).toBeUndefined()
         yield* Effect.andThen(Fiber.interrupt(ofBob), Fiber.join(upgrade))
@@ -339,7 +336,7 @@ describe("a user", () => {
         const victim = yield* Effect.forkScoped(admin.does(secrets.take(["a", 1])))
         const takers = [bob, admin, ada].map(({ does }) => does(tasks.take(["a", 1])))
         const all = yield* Effect.forkScoped(Effect.all(takers, { concurrency: "unbounded" }))
-        yield* until(Effect.sync(() => waiting("tasks").length === 3 && waiting("secrets").length === 1))
+        yield* until(() => waiting("tasks").length === 3 && waiting("secrets").length === 1)
         const [{ cell, key }] = waiting("secrets") as [ReturnType<typeof waiting>[number]]
         const prefix = waiting("tasks")[0]!.key.slice(0, -stampBytes(0, 0).length)
         expect(yield* ada.send([set(prefix + LockCells.stampOf(key), cell.value)])).toBe("Committed")

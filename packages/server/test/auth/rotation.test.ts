@@ -6,11 +6,12 @@ import * as Queue from "effect/Queue"
 import * as Redacted from "effect/Redacted"
 import * as Stream from "effect/Stream"
 import { describe, expect, it } from "vitest"
+import { until } from "@weft/domain/testing/until"
 import type * as StoreServer from "../../src/StoreServer.ts"
 import { ada, authority, next, server } from "../support/certificates.ts"
 import { runWeft } from "../support/runWeft.ts"
 import { run, serve, version } from "../support/served.ts"
-import { busyClient, serveHere, until } from "../support/serveHere.ts"
+import { busyClient, serveHere } from "../support/serveHere.ts"
 import { directory } from "../support/serveProcess.ts"
 
 const admin = "a".repeat(32)

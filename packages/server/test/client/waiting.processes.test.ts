@@ -11,6 +11,7 @@ import { DCounter, Sessions, Store } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { until } from "@weft/domain/testing/until"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { directory, weftServe } from "../support/serveProcess.ts"
 
@@ -19,15 +20,6 @@ const full = process.env["WEFT_SCALE"] === "full"
 const total = DCounter.make("total")
 const space = StoreTupleSpace.make("jobs", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 const tree = Lock.make("tree")
-
-/** Waits until `look` returns `count`. */
-const until = <E, R>(
-  look: Effect.Effect<{ readonly length: number }, E, R>,
-  count: number
-): Effect.Effect<void, E, R> =>
-  Effect.flatMap(look, ({ length }) =>
-    length === count ? Effect.void : Effect.andThen(Effect.sleep(5), until(look, count))
-  )
 
 const requests = Effect.map(tree.status, (all) => all.filter(({ path }) => path.length > 0))
 
@@ -61,7 +53,7 @@ it("are served in their order, and each once", { timeout: 600_000 }, () =>
       const taken: Array<readonly [taker: number, tuple: number]> = []
       const release = yield* Latch.make()
       const holder = yield* Effect.forkChild(on(0)(tree.write("/a").withLock(release.await)))
-      yield* on(0)(until(requests, 1))
+      yield* on(0)(until(requests, ({ length }) => length === 1))
       const fibers: Array<Fiber.Fiber<unknown, unknown>> = []
       for (const i of waiters) {
         fibers.push(
@@ -70,7 +62,12 @@ it("are served in their order, and each once", { timeout: 600_000 }, () =>
             on(i)(Effect.map(space.take(["job", any]), ([, tuple]) => void taken.push([i, tuple])))
           )
         )
-        yield* on(i)(Effect.andThen(until(requests, i + 2), until(space.interests, i + 1)))
+        yield* on(i)(
+          Effect.andThen(
+            until(requests, ({ length }) => length === i + 2),
+            until(space.interests, ({ length }) => length === i + 1)
+          )
+        )
       }
       server.process.kill("SIGKILL")
       // The first tuple is put out while the server is away.

@@ -11,12 +11,13 @@ import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DQueue } from "@weft/domain"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { until } from "@weft/domain/testing/until"
 import * as Rights from "../../src/auth/Rights.ts"
 import { Remote } from "../../src/client/Remote.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import { run } from "../support/served.ts"
-import { twoServers, until } from "../support/twoServers.ts"
+import { twoServers } from "../support/twoServers.ts"
 
 class Hopeless extends Data.TaggedError("Hopeless")<{ readonly message: string }> {}
 

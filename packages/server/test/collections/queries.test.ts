@@ -10,6 +10,7 @@ import * as Stream from "effect/Stream"
 import { Backend, DMap, Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { nextOf } from "@weft/domain/testing/collections/liveLaws"
+import { until } from "@weft/domain/testing/until"
 import { rights, User } from "../../src/auth/Rights.ts"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
@@ -53,8 +54,6 @@ const connected = <A, E, R>(program: Effect.Effect<A, E, R>, user?: string) =>
     Effect.provideService(References.MinimumLogLevel, "None"),
     Effect.provide(Store.layerMemory)
   )
-
-const until = (holds: () => boolean) => Effect.repeat(Effect.sleep(1), { until: holds })
 
 it.live("a client runs a query once or follows it, and gets its typed errors", () =>
   connected(

@@ -7,9 +7,10 @@ import { expect, it } from "vitest"
 import { DMap, DTopic, type Store, Tx } from "@weft/domain"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { until } from "@weft/domain/testing/until"
 import * as Collections from "../../src/Collections.ts"
 import { run } from "../support/served.ts"
-import { twoServers, until } from "../support/twoServers.ts"
+import { twoServers } from "../support/twoServers.ts"
 
 const all = {
   map: DMap.make("map", { key: Schema.Int, value: Schema.Int }),

@@ -11,6 +11,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RaftBackend from "@weft/backends/RaftBackend"
+import { until } from "@weft/domain/testing/until"
 import * as Monitoring from "../../src/Monitoring.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { attack, prng, random } from "../support/hostile.ts"
@@ -99,18 +100,18 @@ it("a cluster is degraded without one node, and unavailable without two", () =>
       const quick = { tickMillis: 10, leaderWaitMillis: 200 }
       const [a, b, c] = yield* RaftBackend.makeCluster(["a", "b", "c"], () => quick)
       const { get } = yield* monitor(Layer.succeedContext(a!))
-      const until = (status: string, path: string, code: number) =>
-        Effect.gen(function* () {
-          const answer = yield* get(path)
-          if (!answer.text.includes(status) || answer.status !== code) return yield* Effect.fail(answer)
-        }).pipe(Effect.retry(Schedule.spaced("50 millis")))
-      yield* until('"ok"', "/healthz", 200)
+      const untilAnswer = (body: string, path: string, code: number) =>
+        until(
+          Effect.retry(get(path), Schedule.spaced(50)),
+          ({ status, text }) => text.includes(body) && status === code
+        )
+      yield* untilAnswer('"ok"', "/healthz", 200)
       yield* Context.get(b!, RaftBackend.Replica).node.stop
-      yield* until('"degraded"', "/healthz", 503)
-      yield* until("true", "/readyz", 200)
+      yield* untilAnswer('"degraded"', "/healthz", 503)
+      yield* untilAnswer("true", "/readyz", 200)
       yield* Context.get(c!, RaftBackend.Replica).node.stop
-      yield* until('"unavailable"', "/healthz", 503)
-      yield* until("false", "/readyz", 503)
+      yield* untilAnswer('"unavailable"', "/healthz", 503)
+      yield* untilAnswer("false", "/readyz", 503)
     })
   ))
 

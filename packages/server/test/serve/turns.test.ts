@@ -6,11 +6,12 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
 import { DCounter, DJobs, Tx } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
 import * as Collections from "../../src/Collections.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import { run } from "../support/served.ts"
-import { twoServers, until } from "../support/twoServers.ts"
+import { twoServers } from "../support/twoServers.ts"
 
 const counter = DCounter.make("counter")
 

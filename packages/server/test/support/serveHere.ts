@@ -8,16 +8,12 @@ import * as Fiber from "effect/Fiber"
 import * as Layer from "effect/Layer"
 import * as Metric from "effect/Metric"
 import * as References from "effect/References"
-import * as Schedule from "effect/Schedule"
 import * as Command from "effect/cli/Command"
 import { expect } from "vitest"
 import { DCounter, Store } from "@weft/domain"
+import { until } from "@weft/domain/testing/until"
 import { weft } from "../../src/cli/weft.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
-
-/** Waits until something is true. */
-export const until = <E, R>(isTrue: Effect.Effect<boolean, E, R>) =>
-  Effect.asVoid(Effect.repeat(isTrue, { until: (yes) => yes, schedule: Schedule.spaced(20) }))
 
 /** Runs `weft serve memory` until the scope ends. It has metrics of its own. */
 export const serveHere = Effect.fnUntraced(function* (environment: Record<string, string>, ...args: Array<string>) {

@@ -42,7 +42,3 @@ export const twoServers = Effect.fnUntraced(function* (collections: object, opti
   })
   return { client, local: Effect.provideContext(yield* Layer.build(Store.layer(backend))) }
 })
-
-/** Waits until a condition holds. If it never does, the test fails by its time limit. */
-export const until = <A, E, R>(look: Effect.Effect<A, E, R>, holds: (value: A) => boolean): Effect.Effect<A, E, R> =>
-  Effect.flatMap(look, (value) => (holds(value) ? Effect.succeed(value) : Effect.delay(until(look, holds), 5)))

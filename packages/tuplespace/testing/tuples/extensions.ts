@@ -4,9 +4,10 @@
  */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Schema, Stream } from "effect"
+import { until } from "@weft/domain/testing/until"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
-import { waitUntilWaiting, type Helpers, withClockAhead, reasonOf, waitUntil } from "./testHelpers.ts"
+import { waitUntilWaiting, type Helpers, withClockAhead, reasonOf } from "./testHelpers.ts"
 
 const { any, where } = TupleSpace
 
@@ -71,7 +72,7 @@ export const extensionTests = ({ test }: Helpers): void => {
         )
         yield* Effect.forkChild(listen)
         // It has started when it reports something.
-        yield* waitUntil(Effect.map(space.out(["done", 0]), () => notices.length > 0))
+        yield* until(Effect.map(space.out(["done", 0]), () => notices.length > 0))
         yield* space.takeAll(["done", any])
         yield* Effect.forkChild(space.take(["done", any]))
         yield* waitUntilWaiting(space, 1)
@@ -79,7 +80,7 @@ export const extensionTests = ({ test }: Helpers): void => {
           yield* space.out(["sum", n])
           yield* space.out(["done", n])
         }
-        yield* waitUntil(Effect.sync(() => notices.at(-1) === 3))
+        yield* until(() => notices.at(-1) === 3)
         assert.deepStrictEqual(
           notices.filter((number) => number !== 0),
           [1, 2, 3]
@@ -93,11 +94,11 @@ export const extensionTests = ({ test }: Helpers): void => {
           Effect.sync(() => notices.push(notice._tag === "Out" && notice.tuple[0]))
         )
         yield* Effect.forkChild(listen)
-        yield* waitUntil(Effect.map(space.out(["done", 0]), () => notices.length > 0))
+        yield* until(Effect.map(space.out(["done", 0]), () => notices.length > 0))
         yield* Effect.forkChild(Effect.andThen(space.take(["sum", any]), space.out(["answer", 1])))
         yield* waitUntilWaiting(space, 1)
         yield* space.out(["sum", 1])
-        yield* waitUntil(Effect.sync(() => notices.includes("sum") && notices.includes("answer")))
+        yield* until(() => notices.includes("sum") && notices.includes("answer"))
         assert.deepStrictEqual(notices.slice(-2), ["sum", "answer"])
       }))
 

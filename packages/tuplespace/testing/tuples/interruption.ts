@@ -5,16 +5,17 @@
 import { assert, describe } from "@effect/vitest"
 import { Effect, Fiber, Option } from "effect"
 import { atEveryMoment, waitTurns, type ForkInterrupted } from "@weft/domain/testing/internal/Interruptions"
+import { until } from "@weft/domain/testing/until"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
-import { type Helpers, waitUntil } from "./testHelpers.ts"
+import { type Helpers } from "./testHelpers.ts"
 
 const { any } = TupleSpace
 
 /** Waits until no take waits any more. Returns how many tuples are left. */
 const countRemaining = (space: SuiteSpace) =>
   Effect.gen(function* () {
-    yield* waitUntil(Effect.map(space.interests, ({ length }) => length === 0))
+    yield* until(Effect.map(space.interests, ({ length }) => length === 0))
     return (yield* space.takeAll(["done", any])).length
   })
 
@@ -34,7 +35,7 @@ export const interruptionTests = ({ test }: Helpers): void => {
             const fiber = yield* forkInterrupted(take(space, () => void received++))
             if (!isTupleStored) {
               const hasEnded = Effect.sync(() => fiber.pollUnsafe() !== undefined)
-              yield* waitUntil(
+              yield* until(
                 Effect.flatMap(hasEnded, (isTrue) =>
                   isTrue ? hasEnded : Effect.map(space.interests, (all) => all.length === 1)
                 )

@@ -4,9 +4,10 @@
  */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option } from "effect"
+import { until } from "@weft/domain/testing/until"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import type { SuiteSpace } from "./suiteSpace.ts"
-import { waitUntilWaiting, type Helpers, withClockAhead, waitUntil } from "./testHelpers.ts"
+import { waitUntilWaiting, type Helpers, withClockAhead } from "./testHelpers.ts"
 
 const { any } = TupleSpace
 
@@ -103,7 +104,7 @@ export const limitTests = ({ test }: Helpers): void => {
         yield* space.out(["done", 1], { timeToLive: "1 milli" })
         yield* space.out(["done", 2], { timeToLive: "1 hour" })
         const isAccepted = Effect.map(limitOf(space.out(["done", 3])), (limit) => limit === "none")
-        yield* waitUntil(isAccepted)
+        yield* until(isAccepted)
         assert.deepStrictEqual(yield* space.readAll(["done", any]), [
           ["done", 2],
           ["done", 3]

@@ -5,8 +5,9 @@
 import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Schema } from "effect"
 import * as Prng from "@weft/domain/testing/Prng"
+import { until } from "@weft/domain/testing/until"
 import * as TupleSpace from "../../src/TupleSpace.ts"
-import { waitUntil, waitUntilWaiting, type Helpers, type Options } from "./testHelpers.ts"
+import { waitUntilWaiting, type Helpers, type Options } from "./testHelpers.ts"
 
 const { any, is, where } = TupleSpace
 
@@ -139,7 +140,7 @@ export const lindaRuleTests = ({ test }: Helpers, { seriesLength = 10_000, steps
         const before = wakeUps === undefined ? 0 : yield* wakeUps
         for (let n = 1; n <= 64; n++) {
           yield* space.out(["done", n])
-          yield* waitUntil(Effect.sync(() => served >= n))
+          yield* until(() => served >= n)
           assert.strictEqual(served, n)
         }
         if (wakeUps !== undefined) {

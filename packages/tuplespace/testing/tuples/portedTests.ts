@@ -4,11 +4,12 @@
  */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Schema } from "effect"
+import { until } from "@weft/domain/testing/until"
 import * as TupleSpace from "../../src/TupleSpace.ts"
 import * as Worker from "../../src/Worker.ts"
 import * as Workers from "../../src/Workers.ts"
 import { WorkerSpace } from "./suiteSpace.ts"
-import { waitUntilWaiting, type Helpers, type TestedSpace, waitUntil } from "./testHelpers.ts"
+import { waitUntilWaiting, type Helpers, type TestedSpace } from "./testHelpers.ts"
 import * as Suite from "./workers.ts"
 
 const { any, is, where } = TupleSpace
@@ -100,7 +101,7 @@ export const portedTests = ({ test }: Helpers): void => {
         const inner = Effect.timeoutOption(space.take(["done", 1]), "10 millis")
         const outer = yield* Effect.timeoutOption(inner, "1 hour")
         assert.deepStrictEqual(outer, Option.some(Option.none()))
-        yield* waitUntil(Effect.map(space.interests, ({ length }) => length === 0))
+        yield* until(Effect.map(space.interests, ({ length }) => length === 0))
       }))
 
     test("interests lists an exact and an open template", (space) =>
@@ -223,12 +224,12 @@ export const workerTests = ({ test }: Helpers): void => {
               yield* workers.start(Suite.takesAndAnswers, undefined),
               yield* workers.start(Suite.readsAndAnswers, undefined)
             ]
-            yield* waitUntil(Effect.map(space.interests, (all) => all.filter(({ takes }) => takes).length === 2))
+            yield* until(Effect.map(space.interests, (all) => all.filter(({ takes }) => takes).length === 2))
             return all
           })
         )
         for (const { ended } of started) assert.isFalse(yield* ended)
-        yield* waitUntil(Effect.map(space.interests, ({ length }) => length === 0))
+        yield* until(Effect.map(space.interests, ({ length }) => length === 0))
         assert.strictEqual(yield* space.count(["failed", any, any, any]), 0)
       }))
 

@@ -4,6 +4,7 @@ import { Clock, Effect } from "effect"
 import type { Scope } from "effect"
 import { MomentStep } from "@weft/domain/testing/internal/Interruptions"
 import { withUnboundMethods } from "@weft/domain/testing/internal/withUnboundMethods"
+import { until } from "@weft/domain/testing/until"
 import type { WorkerRuntime } from "../../src/Workers.ts"
 import { predicates, type SuiteSpace, tuple } from "./suiteSpace.ts"
 
@@ -67,10 +68,6 @@ export const reasonOf = (error: unknown): string | undefined =>
     ? (error.reason as { readonly _tag: string })._tag
     : undefined
 
-/** Waits until `look` returns true. If it never does, the test fails by its time limit. */
-export const waitUntil = <E>(condition: Effect.Effect<boolean, E>): Effect.Effect<void, E> =>
-  Effect.flatMap(condition, (isTrue) => (isTrue ? Effect.void : Effect.andThen(Effect.sleep(2), waitUntil(condition))))
-
 /** Runs an effect with a clock that is `millis` ahead. */
 export const withClockAhead = <A, E, R>(self: Effect.Effect<A, E, R>, millis: number): Effect.Effect<A, E, R> =>
   Effect.flatMap(Clock.Clock, (clock) => {
@@ -83,4 +80,4 @@ export const withClockAhead = <A, E, R>(self: Effect.Effect<A, E, R>, millis: nu
 
 /** Waits until exactly `count` takes and reads are waiting in the space. */
 export const waitUntilWaiting = (space: SuiteSpace, count: number) =>
-  waitUntil(Effect.map(space.interests, ({ length }) => length === count))
+  until(Effect.map(space.interests, ({ length }) => length === count))

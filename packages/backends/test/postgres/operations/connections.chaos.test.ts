@@ -7,7 +7,8 @@ import { describeUnless } from "../../services/describeUnless.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { startPgBouncer, withoutPgBouncer } from "../../services/pgbouncer.ts"
 import type { PostgresServer } from "../../services/postgres.ts"
-import { ask, networkTo, open, scoped, serverOf, sessionOf, untilRow, untilTrue } from "./support.ts"
+import { untilTrue } from "../../services/kit.ts"
+import { ask, networkTo, open, scoped, serverOf, sessionOf, untilRow } from "./support.ts"
 
 /** Each copy of it that takes effect makes a new version. */
 const increment: Write = { _tag: "Add", key: "counter", delta: 1 }

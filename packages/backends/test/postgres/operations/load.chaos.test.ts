@@ -8,7 +8,8 @@ import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
-import { apart, ask, networkTo, scoped, serverOf, untilTrue } from "./support.ts"
+import { untilTrue } from "../../services/kit.ts"
+import { apart, ask, networkTo, scoped, serverOf } from "./support.ts"
 
 const isFull = process.env["WEFT_SCALE"] === "full"
 

@@ -4,7 +4,6 @@ import { Effect, type Scope } from "effect"
 import { epochOf } from "@weft/domain/core/commits/Version"
 import * as PostgresBackend from "../../../src/PostgresBackend.ts"
 import { Client } from "../../redis/support.ts"
-import { until } from "../../services/kit.ts"
 import { connect, type PostgresServer, type Settings, startPostgres } from "../../services/postgres.ts"
 
 /** Removes a server or a pooler when the scope closes. */
@@ -17,9 +16,6 @@ export const ask = <Row = Record<string, unknown>>(server: PostgresServer, sql: 
   Effect.promise(() => server.ask<Row>(sql))
 
 export const untilRow = (server: PostgresServer, sql: string) => Effect.promise(() => server.untilRow(sql))
-
-export const untilTrue = (what: string, isSo: () => boolean) =>
-  Effect.promise(() => until(what, async () => isSo() || undefined, 120))
 
 /** A session of another application. */
 export const sessionOf = (url: string) =>

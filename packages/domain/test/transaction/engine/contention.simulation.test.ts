@@ -1,7 +1,5 @@
 /** What orders and payments cost as processes are added, 1 ms away from their store. `WEFT_SEED=n` replays a run. */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
@@ -9,10 +7,10 @@ import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as DMap from "../../../src/collections/map/DMap.ts"
 import { priorityPrefix } from "../../../src/core/commits/Footprint.ts"
-import { Store } from "../../../src/transaction/Store.ts"
 import * as Tx from "../../../src/transaction/Tx.ts"
 import { chooseSeed, Prng } from "../../../testing/Prng.ts"
 import { Sim } from "../../../testing/Sim.ts"
+import * as FarStore from "../../../testing/FarStore.ts"
 
 const seed = chooseSeed()
 const terminals = 16
@@ -42,35 +40,32 @@ const drawTransaction = (random: Prng, warehouse: number) => {
 const simulate = (processes: number) => {
   const sim = new Sim({ seed })
   const random = new Prng(seed)
-  const { sync: _, ...server } = MemoryBackend.make()
-  const far = <A, E>(call: Effect.Effect<A, E>) => Effect.tap(Effect.delay(call, 1), () => Effect.sleep(1))
+  const far = FarStore.delayed(MemoryBackend.make())
   let priorities = 0
   const backend = Backend.of({
-    ...server,
-    capabilities: { ...server.capabilities, reach: "network" },
-    read: (request) => far(server.read(request)),
+    ...far,
+    capabilities: { ...far.capabilities, reach: "network" },
     commit: (requests) => {
       priorities += requests.filter(
         ({ writes: [first] }) => first?._tag === "Append" && first.prefix === priorityPrefix
       ).length
-      return far(server.commit(requests))
+      return far.commit(requests)
     }
   })
   const program = Effect.gen(function* () {
-    const open = () => Layer.build(Layer.fresh(Store.layer(Layer.succeed(Backend, backend))))
-    const stores = yield* Effect.forEach(numbers(processes), open)
+    const stores = yield* Effect.forEach(numbers(processes), () => FarStore.openProcess(backend))
     const fill = (map: typeof stock, size: number) => map.setMany(numbers(size).map((key) => [key, 0]))
-    yield* Effect.provideContext(Effect.all([fill(warehouses, 2), fill(districts, 20), fill(stock, 1000)]), stores[0]!)
+    yield* stores[0]!.run(Effect.all([fill(warehouses, 2), fill(districts, 20), fill(stock, 1000)]))
     const start = sim.elapsedMillis
     let left = transactions
     const terminal = Effect.fnUntraced(function* (i: number) {
       const store = stores[Math.floor((i * processes) / terminals)]!
-      while (left-- > 0) yield* Effect.provideContext(drawTransaction(random, i % 2), store)
+      while (left-- > 0) yield* store.run(drawTransaction(random, i % 2))
     })
     yield* Effect.forEach(numbers(terminals), terminal, { concurrency: "unbounded" })
     const tripsEach = ((sim.elapsedMillis - start) / 2) * (terminals / transactions)
-    const counted = yield* Effect.provideContext(districts.values(), stores[0]!)
-    const attempts = stores.reduce((sum, store) => sum + Context.get(store, Store).engine.stats.attempts, 0)
+    const counted = yield* stores[0]!.run(districts.values())
+    const attempts = stores.reduce((sum, { stats }) => sum + stats.attempts, 0)
     return { tripsEach, priorities, attemptsEach: attempts / transactions, total: counted.reduce((a, b) => a + b) }
   })
   return sim.run(Effect.scoped(program))

@@ -1,12 +1,10 @@
 /** Processes that share a store over a simulated network. */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Layer from "effect/Layer"
 import { Backend } from "../../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import { ReadCache } from "../../../../src/backend/ReadCache.ts"
 import * as ReadBatcher from "../../../../src/backend/ReadBatcher.ts"
-import { Store } from "../../../../src/transaction/Store.ts"
+import * as FarStore from "../../../../testing/FarStore.ts"
 
 export interface Link {
   /** Whether the process has a read cache and a batcher, like a client of Redis or of a server. */
@@ -17,16 +15,12 @@ export interface Link {
 
 /** Makes a store. The result opens a process. */
 export const farStore = () => {
-  const { sync: _, ...server } = MemoryBackend.make()
+  const server = MemoryBackend.make()
   return Effect.fnUntraced(function* ({ hasCache = false, millis = () => 1 }: Link = {}) {
     const travel = Effect.suspend(() => Effect.sleep(millis()))
-    const far = <A, E>(call: Effect.Effect<A, E>) => Effect.tap(Effect.andThen(travel, call), travel)
-    const plain = Backend.of({
-      ...server,
-      recentKeys: undefined,
-      read: (request) => far(server.read(request)),
-      commit: (requests) => far(server.commit(requests))
-    })
+    const route = { there: travel, back: travel }
+    const far = <A, E>(call: Effect.Effect<A, E>) => FarStore.send(() => call, route)
+    const plain = Backend.of({ ...FarStore.delayed(server, route), recentKeys: undefined })
     const cache = new ReadCache()
     const withKeys = <A extends { readonly version: number }>(reply: A, since: number) => ({
       ...reply,
@@ -48,8 +42,6 @@ export const farStore = () => {
         return replies
       })
     })
-    const context = yield* Layer.build(Store.layer(Layer.succeed(Backend, hasCache ? cached : plain)))
-    const run = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provideContext(self, context)
-    return { run, stats: Context.get(context, Store).engine.stats }
+    return yield* FarStore.openProcess(hasCache ? cached : plain)
   })
 }
