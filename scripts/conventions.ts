@@ -11,7 +11,41 @@ interface Rule {
   readonly message: string
 }
 
+const published = /^packages\/\w+\/src\//
+
+/** Classes of the platform, and those of Effect that only the command line asks for. */
+const foreignClasses =
+  "Error RangeError TypeError AggregateError Uint8Array Map Set Date IncomingMessage TLSSocket PlatformError CliError"
+/** Our classes whose objects are thrown and caught inside one store, log or handler, and so stay in one copy of Weft. */
+const privateClasses =
+  "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown Ended Failure CommandError Ready Failed"
+
+/** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
+const ownState =
+  "objectIds objectCount lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions " +
+  "codecs last problems waits checkTimer known notPlain knownFits cachedPrefixes warned frozen kinds maps " +
+  "recordsByValue maskPrefixes orders isFinished noKeys noCells noStamps"
+
+const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
+
 const rules: ReadonlyArray<Rule> = [
+  {
+    files: published,
+    line: new RegExp(` instanceof ${noneOf(`${foreignClasses} ${privateClasses}`)}`),
+    message: "instanceof is false for objects of a second copy of Weft: use `Class.is` (core/typeId.ts)"
+  },
+  {
+    files: published,
+    line: new RegExp(
+      `^(export )?(let ${noneOf(ownState)}|const ${noneOf(ownState)}\\w+(: .*)? = (Symbol\\(|new Weak|new (Map|Set)(<.*>)?\\(\\)))`
+    ),
+    message: "a second copy of Weft would have its own: use sharedByCopies or Symbol.for, or list it in `ownState`"
+  },
+  {
+    files: published,
+    line: /[!=]== Store\b(?!\.)|\.store [!=]== [\w.]+\.base\.store\b(?!\.)/,
+    message: "a second copy of Weft has another class for the same store: compare their `key`"
+  },
   {
     files: /./,
     line: /(?<![\w.])\/(work|home|root|Users)\/[\w.-]+|https?:\/\/(registry\.|[\w.-]+\.(internal|corp|lan)\b)/,

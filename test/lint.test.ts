@@ -129,9 +129,23 @@ describe("conventions", () => {
     [".npmrc", `registry=${"https"}://registry.example.com/npm`],
     ["package-lock.json", `"resolved": "https://npm.example.com/a.tgz"`],
     ...texts("apps/demo/src/a.ts", `const a = b as ${"any"}`, `const a = b as ${"unknown"} as string`),
+    ...texts(
+      "packages/server/src/a.ts",
+      "const a = b instanceof StoreError",
+      "const a = b instanceof ErrorOfOurs",
+      "let count = 0",
+      "const byEngine = new WeakMap<Engine, number>()",
+      "export const byName = new Map<string, number>()",
+      `const mark: unique symbol = Symbol("mark")`,
+      "const a = b.store === Store"
+    ),
     ...texts("test/a.test.ts", `process.env["A"] ??= "b"`, "globalThis.fetch = f", "Map.prototype.get = f")
   ]
   for (const [path, text] of bad) it(`rejects ${text}`, () => assert.lengthOf(violations({ path, text }), 1))
+  it("accepts what works with a second copy of Weft", () => {
+    const text = `const a = b instanceof Error\nconst c = Symbol.for("c")\nconst d = sharedByCopies("d", () => new WeakMap())`
+    assert.isEmpty(violations({ path: "packages/server/src/a.ts", text }))
+  })
   it("accepts a cast that says why", () =>
     assert.isEmpty(violations({ path: "a.ts", text: "// Checked by the guard.\nconst a = b as any" })))
 })

@@ -19,19 +19,22 @@ interface Place {
   /** Where workers run. Default: in fibers. */
   readonly workers?: "threads" | "processes" | undefined
   readonly steps?: number
+  /** Opens the store. Default: `Store.layer`. */
+  readonly storeLayer?: typeof Store.layer
 }
 
 export const suiteOptions = ({
   address,
   open = Backends.layer,
   steps = 60,
+  storeLayer = Store.layer,
   workers
 }: Place): TupleSpaceSuite.Options => ({
   seriesLength: 40,
   steps,
   make: (definition) => {
     const store = address()
-    return Effect.map(Layer.build(Layer.fresh(Store.layer(open(store)))), (context) => ({
+    return Effect.map(Layer.build(Layer.fresh(storeLayer(open(store)))), (context) => ({
       space: provideStore(StoreTupleSpace.make("jobs", definition), context),
       other: provideStore(StoreTupleSpace.make("other", definition), context),
       wakeUps: countWakeUps(context),

@@ -112,7 +112,7 @@ const open = (options: Options) =>
   )
 
 const asStoreError = (error: unknown): StoreError =>
-  error instanceof StoreError ? error : unavailable("The Ceph store failed. Nothing was written.", { cause: error })
+  StoreError.is(error) ? error : unavailable("The Ceph store failed. Nothing was written.", { cause: error })
 
 const read = (store: CephStore, request: ReadRequest): Promise<ReadReply> =>
   store.localState.whileReading(async () => {
@@ -131,7 +131,7 @@ const commitBatch = (store: CephStore, requests: ReadonlyArray<CommitRequest>) =
   Effect.callback<ReadonlyArray<Reply>, StoreError>((resume) => {
     // A submitted commit cannot be withdrawn. If the caller is interrupted, the commit may still take effect.
     store.committer.submit(requests, (replies) =>
-      resume(replies instanceof StoreError ? Effect.fail(replies) : Effect.succeed(replies))
+      resume(StoreError.is(replies) ? Effect.fail(replies) : Effect.succeed(replies))
     )
   })
 

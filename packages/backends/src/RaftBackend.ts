@@ -130,7 +130,7 @@ export const make = Effect.fnUntraced(function* (
   yield* createStore(node, machine, options)
   const { join, members = {}, observer = false } = nodeOptions
   if (!observer && (join !== undefined || Object.hasOwn(members, node.id))) yield* awaitPromotion(node, options)
-  const reach = transport instanceof LocalNetwork ? "process" : "network"
+  const reach = LocalNetwork.is(transport) ? "process" : "network"
   return Context.make(Backend, backendOf(node, machine, { ...options, reach })).pipe(Context.add(Replica, { node }))
 })
 
@@ -322,7 +322,7 @@ const backendOf = (
     Effect.mapError(node.stopped, fromRaftError),
     Effect.fail(fromRaftError(stoppedError(node)))
   )
-  return {
+  return Backend.of({
     capabilities: {
       name: "raft",
       get durability() {
@@ -354,7 +354,7 @@ const backendOf = (
       cell: (key) => machine.machine.cell(key),
       range: (range) => machine.machine.range(range)
     }
-  }
+  })
 }
 
 /** Listens at the node's address. A single node needs none. */

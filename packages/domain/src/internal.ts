@@ -15,6 +15,7 @@ export {
   maxContended,
   maxContendedKeys
 } from "./transaction/engine/ContendedTransactions.ts"
+export { storeIn } from "./transaction/engine/StoreKey.ts"
 export { IsYielding } from "./transaction/engine/Policy.ts"
 export { inBackground } from "./transaction/engine/timers.ts"
 export { CurrentSqlTransaction } from "./transaction/external/CurrentSqlTransaction.ts"

@@ -7,8 +7,11 @@ import type * as Scope from "effect/Scope"
 import type { Message, NodeId } from "./core/Types.ts"
 import { RaftError, Stopped, Unreachable } from "./RaftError.ts"
 import type { Connections, Endpoint, Transport } from "./Transport.ts"
+import { typeId } from "./core/typeId.ts"
 
 export class LocalNetwork implements Transport {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "LocalNetwork")
   /** Messages from and to these nodes are lost. Change it at any time to test a failing network. */
   readonly isolated = new Set<NodeId>()
   private readonly nodes = new Map<NodeId, Endpoint>()

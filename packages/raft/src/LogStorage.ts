@@ -39,6 +39,7 @@ import type {
   SnapshotMeta
 } from "./core/Types.ts"
 import { type FailureReason, isFinalReason } from "./storage/FailureReason.ts"
+import { typeId } from "./core/typeId.ts"
 
 /** The file has a newer format than this version of Weft can read. Nothing was changed. */
 export class FormatNewer extends Schema.TaggedError<FormatNewer>()("FormatNewer", {
@@ -163,6 +164,8 @@ export class LogStorageError extends Schema.TaggedError<LogStorageError>()("LogS
   ]),
   reason: LogStorageReason
 }) {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "LogStorageError")
   override get message(): string {
     return `log storage ${this.storage}: ${this.operation}: ${this.reason.message}`
   }

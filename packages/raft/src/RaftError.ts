@@ -5,6 +5,7 @@
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import type { RefusedReason } from "./core/Types.ts"
+import { typeId } from "./core/typeId.ts"
 
 type Because = RefusedReason | "Removed" | "OtherCluster" | "SessionUnknown" | "Forgotten" | "TooManyOutstanding"
 
@@ -109,6 +110,8 @@ export class RaftError extends Schema.TaggedError<RaftError>()("RaftError", {
   operation: Schema.Literals(["start", "propose", "read", "awaitAll", "transfer", "remove", "recover"]),
   reason: RaftErrorReason
 }) {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "RaftError")
   override get message(): string {
     return `raft node ${this.node}: ${this.operation}: ${this.reason.message}`
   }

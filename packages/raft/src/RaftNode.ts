@@ -183,7 +183,7 @@ const startError = (node: NodeId, detail: string): RaftError =>
 const startDriverOf = (options: DriverOptions): Effect.Effect<Driver, RaftError | LogStorageError> =>
   Effect.callback((resume) =>
     startDriver(options, (made) => {
-      if (made instanceof LogStorageError) resume(Effect.fail(made))
+      if (LogStorageError.is(made)) resume(Effect.fail(made))
       else if (made instanceof Error) resume(Effect.fail(startError(options.raft.id, made.message)))
       else resume(Effect.succeed(made))
     })

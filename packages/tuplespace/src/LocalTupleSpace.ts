@@ -15,6 +15,7 @@ import { inMillis } from "@weft/domain/extension"
 import { isPauseNear, withoutYield } from "@weft/domain/internal"
 import { invalidInput, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import { typeId } from "@weft/domain/core/typeId"
 import { SpaceTable } from "./core/SpaceTable.ts"
 import type { Entry } from "./core/SpaceTable.ts"
 import * as Template from "./core/Template.ts"
@@ -32,12 +33,13 @@ export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}>(
 ): LocalTupleSpace<Extract<TS["Type"], ReadonlyArray<unknown>>, Ps> => new Space(name, definition)
 
 /** Whether a value is a space that `make` has made. */
-export const isLocal = (value: unknown): value is LocalTupleSpace<any, any> => value instanceof Space
+export const isLocal = (value: unknown): value is LocalTupleSpace<any, any> => Space.is(value)
 
 /** After so many new tuples with a time to live, expired tuples are removed. */
 const tuplesPerCleanup = 1024
 
 class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements LocalTupleSpace<T, Ps> {
+  static readonly is = typeId(this, "LocalTupleSpace")
   readonly name: string
   readonly definition: Definition<Schema.Constraint, Ps>
   /** The takes and reads that wait now, with their templates. Stamps show the order in which they came. */
@@ -150,7 +152,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return Stream.unwrap(
       Effect.gen({ self: this }, function* () {
         const compiled = this.compileOrError(template)
-        if (compiled instanceof StoreError) return yield* Effect.fail(compiled)
+        if (StoreError.is(compiled)) return yield* Effect.fail(compiled)
         const listener = yield* makeListener<T>(compiled, this.limits.listenerBuffer)
         yield* Effect.acquireRelease(
           Effect.sync(() => this.listeners.add(listener)),
@@ -238,10 +240,10 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     toResult: (entry: Entry<T>) => A
   ): Effect.Effect<A, StoreError> {
     const found = this.takeOldest(template, isTake, now)
-    if (found instanceof StoreError) return Effect.fail(found)
+    if (StoreError.is(found)) return Effect.fail(found)
     if (found !== undefined) return Effect.succeed(toResult(found))
     const compiled = this.compileOrError(template)
-    if (compiled instanceof StoreError) return Effect.fail(compiled)
+    if (StoreError.is(compiled)) return Effect.fail(compiled)
     if (this.table.waitingCount >= this.limits.maxWaiters) return Effect.fail(this.limitExceeded("maxWaiters"))
     return Effect.map(this.waitInQueue(compiled, template as ReadonlyArray<unknown>, isTake), toResult)
   }
@@ -249,9 +251,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   /** Returns the oldest match, and removes it if `isTake`. */
   private takeOldest(template: unknown, isTake: boolean, now: number): Entry<T> | StoreError | undefined {
     const compiled = this.compileOrError(template)
-    if (compiled instanceof StoreError) return compiled
+    if (StoreError.is(compiled)) return compiled
     const found = this.catchTemplateErrors(() => this.table.find(compiled, now))
-    if (isTake && found !== undefined && !(found instanceof StoreError)) this.table.remove(found)
+    if (isTake && found !== undefined && !StoreError.is(found)) this.table.remove(found)
     return found
   }
 
@@ -296,9 +298,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   ): Effect.Effect<A, StoreError> {
     const search = (now: number): Effect.Effect<A, StoreError> => {
       const compiled = this.compileOrError(template)
-      if (compiled instanceof StoreError) return Effect.fail(compiled)
+      if (StoreError.is(compiled)) return Effect.fail(compiled)
       const found = this.catchTemplateErrors(() => this.table.findAll(compiled, now, limit))
-      if (found instanceof StoreError) return Effect.fail(found)
+      if (StoreError.is(found)) return Effect.fail(found)
       if (isTake) for (const entry of found) this.table.remove(entry)
       return Effect.succeed(toResult(found))
     }
@@ -306,7 +308,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   private move(template: unknown, into: TupleSpace<T, any, any>, isTake: boolean): Effect.Effect<number, StoreError> {
-    if (!(into instanceof Space)) {
+    if (!Space.is(into)) {
       const message = `Tuples of the local space "${this.name}" can't go to "${into.name}", which is not local. Nothing was moved or copied. Take or read them, then use out`
       return Effect.fail(invalidInput(message))
     }
@@ -335,8 +337,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     try {
       return search()
     } catch (error) {
-      if (error instanceof Template.PredicateFailed) return this.predicateFailed(error)
-      if (error instanceof Template.InvalidField) return this.badTemplate(error.message)
+      if (Template.PredicateFailed.is(error)) return this.predicateFailed(error)
+      if (Template.InvalidField.is(error)) return this.badTemplate(error.message)
       throw error
     }
   }

@@ -28,7 +28,7 @@ import {
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
 import type { Key, Stamp } from "@weft/domain/core/keys/Key"
 import { decodePart } from "@weft/domain/core/keys/KeyDecode"
-import { isInTransaction, outsideTransactions, recoverAbandoned } from "@weft/domain/internal"
+import { isInTransaction, outsideTransactions, recoverAbandoned, storeIn } from "@weft/domain/internal"
 import { transactWith } from "@weft/domain/Tx"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -42,10 +42,11 @@ import { type Found, type Taken, tupleOf } from "./internal/SpaceTypes.ts"
 import * as blockingTakes from "./internal/blockingTakes.ts"
 import { byLength } from "./internal/byLength.ts"
 import * as clientTakes from "./internal/clientTakes.ts"
-import type { PlacedNotice, SpaceForClients } from "./internal/SpaceForClients.ts"
+import { offerToClients, type PlacedNotice, type SpaceForClients } from "./internal/SpaceForClients.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { prepareRewrite } from "./internal/rewriteTuples.ts"
 import type { Migration } from "@weft/domain/Migrations"
+import { typeId } from "@weft/domain/core/typeId"
 import { describer } from "./internal/describer.ts"
 import { limitsOf } from "./internal/limits.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
@@ -82,6 +83,7 @@ interface Prepared<T extends ReadonlyArray<unknown>> {
 }
 
 class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, Id> implements TupleSpace<T, Ps, Id> {
+  static readonly is = typeId(this, "StoreTupleSpace")
   readonly name: string
   readonly base: Collection<T>
   readonly cells: SpaceCells<T>
@@ -93,7 +95,6 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   private readonly isTuple: (value: unknown) => boolean
   private readonly watchers = new WeakMap<object, SpaceWatcher.SpaceWatcher<T>>()
   private readonly indexes: Indexes<T>
-  readonly "~spaceForClients": SpaceForClients<T>
 
   constructor(name: string, definition: StoreDefinition<Schema.Constraint, Ps, Id>) {
     this.name = name
@@ -116,7 +117,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     this.isBounded = definition.maxTuples !== undefined
     this.describe = describer(definition.tuple)
     this.isTuple = Schema.is(definition.tuple)
-    this["~spaceForClients"] = this.forClients(definition.tuple)
+    offerToClients(this, this.forClients(definition.tuple))
   }
 
   // Adding tuples ----------------------------------------------------------------------------------------------------
@@ -196,7 +197,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     into: TupleSpace<T, any, any>,
     isTake: boolean
   ): Effect.Effect<number, StoreError, any> {
-    if (!(into instanceof StoreTupleSpace) || into.base.store !== this.base.store) {
+    if (!StoreTupleSpace.is(into) || into.base.store.key !== this.base.store.key) {
       const message = `Tuples of space "${this.name}" can't go to "${into.name}", which is not in the same store. Nothing was moved or copied. Take or read them, then use out`
       return Effect.fail(invalidInput(message))
     }
@@ -385,7 +386,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     return Effect.withFiber((fiber) => {
       if (isInTransaction(fiber.context)) return this.readOperation("waiting", template, withinTransaction)
       const compiled = this.compileOrError(template)
-      if (compiled instanceof StoreError) return Effect.fail(compiled)
+      if (StoreError.is(compiled)) return Effect.fail(compiled)
       const store: StoreShape = Context.getUnsafe(fiber.context, this.base.store)
       if (this.indexes.isKnown(compiled, store)) return outsideTransaction(compiled, this.watcherOf(store))
       return Effect.flatMap(this.registerIndex(compiled, store), ({ watcher }) => outsideTransaction(compiled, watcher))
@@ -396,8 +397,8 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
   private prepare(template: unknown): Effect.Effect<Prepared<T>, StoreError, any> {
     return Effect.suspend(() => {
       const compiled = this.compileOrError(template)
-      if (compiled instanceof StoreError) return Effect.fail(compiled)
-      return Effect.flatMap(this.base.store, (store: StoreShape) => this.registerIndex(compiled, store))
+      if (StoreError.is(compiled)) return Effect.fail(compiled)
+      return Effect.flatMap(storeIn(this.base.store), (store) => this.registerIndex(compiled, store))
     })
   }
 
@@ -427,7 +428,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     try {
       return Template.compile(template, this.predicates)
     } catch (error) {
-      if (error instanceof Template.InvalidField) return this.invalidTemplate(error.message)
+      if (Template.InvalidField.is(error)) return this.invalidTemplate(error.message)
       throw error
     }
   }

@@ -85,7 +85,7 @@ const openStore = Effect.gen(function* () {
 })
 
 const isUnreadable = (error: Error): boolean =>
-  "reason" in error && error.reason instanceof Error && error.reason.cause instanceof LogStorageError
+  "reason" in error && error.reason instanceof Error && LogStorageError.is(error.reason.cause)
 
 const main = Effect.gen(function* () {
   const backend = yield* Effect.tapError(openStore, (error) =>

@@ -178,7 +178,7 @@ const open = (name: string, stored: ReadonlyArray<Registry.SchemaRecord>, checks
     }
   } catch (error) {
     // Whatever is wrong with the schemas of one collection, the others must be listed.
-    const reason = error instanceof StoreError ? error.reason.message : String(error).replace("TypeError: ", "")
+    const reason = StoreError.is(error) ? error.reason.message : String(error).replace("TypeError: ", "")
     return { kind: "unreadable", storedKind, name, reason, value: readable?.schema }
   }
 }

@@ -27,6 +27,7 @@ import type { Key } from "../core/keys/Key.ts"
 import type { Limits } from "../core/commits/Limits.ts"
 import type { Version } from "../core/commits/Version.ts"
 import type { StoreError } from "./StoreError.ts"
+import { backendVersions } from "./copies.ts"
 
 /** What a store supports and guarantees. */
 export interface Capabilities {
@@ -190,4 +191,7 @@ export class Backend extends Context.Service<
      */
     readonly hasTurn?: (() => boolean) | undefined
   }
->()("@weft/domain/Backend") {}
+>()("@weft/domain/Backend") {
+  /** Returns `backend`, marked with this version of Weft. `Store.layer` of another version then refuses it. */
+  static override readonly of = (backend: Backend["Service"]): Backend["Service"] => backendVersions.set(backend, true)
+}

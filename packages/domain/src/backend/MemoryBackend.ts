@@ -13,6 +13,7 @@ import { epochOf, type Version } from "../core/commits/Version.ts"
 import { epochAfter } from "./epochAfter.ts"
 import { closedError } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
+import { sharedByCopies } from "./copies.ts"
 
 export interface Options {
   readonly limits?: Partial<Limits> | undefined
@@ -122,7 +123,7 @@ class Streams {
   }
 }
 
-const streamsByStore = new WeakMap<Recent, Streams>()
+const streamsByStore = sharedByCopies("memoryStreams", () => new WeakMap<Recent, Streams>())
 
 const streamsOf = (machine: Recent): Streams => {
   let streams = streamsByStore.get(machine)

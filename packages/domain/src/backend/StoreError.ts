@@ -5,12 +5,15 @@
  * Conflicts between transactions are not errors. They go to the retry policy.
  */
 import * as Schema from "effect/Schema"
+import { typeId } from "../core/typeId.ts"
 
 /**
  * The cause of `Unavailable` if the store works again only when this process opens it again. Clients of a server get
  * another cause, because the server may start again without them.
  */
-export class Stopped extends Error {}
+export class Stopped extends Error {
+  static readonly is = typeId(this, "Stopped")
+}
 
 /** The store cannot be reached or is closed. Nothing was written by this call. */
 export class Unavailable extends Schema.TaggedError<Unavailable>()("Unavailable", {
@@ -107,13 +110,15 @@ export type Reason = typeof Reason.Type
 
 /** A failed store operation. See `reason`. */
 export class StoreError extends Schema.TaggedError<StoreError>()("StoreError", { reason: Reason }) {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "StoreError")
   override get message(): string {
     return `${this.reason._tag}: ${this.reason.message}`
   }
   /** Whether the same call may succeed later. `false` for `CommitUnknown`: ask `Store.outcome` first. */
   get isRetryable(): boolean {
     const { reason } = this
-    return reason._tag === "Overloaded" || (reason._tag === "Unavailable" && !(reason.cause instanceof Stopped))
+    return reason._tag === "Overloaded" || (reason._tag === "Unavailable" && !Stopped.is(reason.cause))
   }
 
   /** Whether the store no longer serves this process, however often it asks. Then nothing can wait for a change. */

@@ -74,7 +74,7 @@ const withTransaction =
       const committed = Tx.transact(attempt).pipe(
         independently,
         Effect.provideService(Store, store),
-        Effect.catchIf((error) => error instanceof StoreError, Effect.die)
+        Effect.catchIf((error) => StoreError.is(error), Effect.die)
       )
       // It needs what `self` needs but the scope, and fails as `self` does.
       return Effect.flatMap(committed as Effect.Effect<Effect.Success<typeof attempt>, E, R>, ({ later, value }) => {

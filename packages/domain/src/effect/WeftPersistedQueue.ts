@@ -141,14 +141,14 @@ const take = (
         // queue completes the element later.
         const completed = Effect.catchIf(
           Effect.andThen(Deferred.await(ended), complete()),
-          (error) => error instanceof StoreError,
+          (error) => StoreError.is(error),
           () => Effect.void
         )
         return Effect.onInterrupt(completed, () => Effect.sync(() => running.interruptUnsafe()))
       }
       const next: Effect.Effect<void, StoreError, Store> = Effect.catchIf(
         queue.process(handler),
-        (error) => !(error instanceof StoreError),
+        (error) => !StoreError.is(error),
         () => (isTaken ? Effect.void : next)
       )
       const running = yield* Effect.forkDetach(Effect.onError(next, (cause) => Deferred.failCause(taken, cause)))

@@ -81,7 +81,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     try {
       return this.expand(claims)
     } catch (error) {
-      if (error instanceof StoreError) return error
+      if (StoreError.is(error)) return error
       throw error
     }
   }
@@ -111,7 +111,7 @@ class LocalTree<P> implements Lock.Tree<P> {
       }
       return nodes
     } catch (cause) {
-      if (!(cause instanceof KeyError || cause instanceof Error)) throw cause
+      if (!(KeyError.is(cause) || cause instanceof Error)) throw cause
       const message = `A path for the lock tree "${this.name}" is invalid: ${cause.message}. Nothing was locked`
       throw invalidInput(message)
     }
@@ -158,7 +158,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     return Effect.uninterruptibleMask((restore): Effect.Effect<void, Lock.LockError | StoreError> => {
       if (request.state !== "granted") return Effect.fail(lockErrors.notHeld(this.label))
       const target = this.nodes(claims)
-      if (target instanceof StoreError) return Effect.fail(target)
+      if (StoreError.is(target)) return Effect.fail(target)
       const others = holding.filter((held) => held !== request)
       const conflict = this.table.ownConflict(others, target)
       if (conflict !== undefined) return Effect.fail(lockErrors.alreadyHeld(this.label, conflict.nodes))
@@ -196,7 +196,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     return Effect.suspend((): Effect.Effect<void, Lock.LockError | StoreError> => {
       if (request.state !== "granted") return Effect.fail(lockErrors.notHeld(this.label))
       const nodes = this.nodes(claims)
-      if (nodes instanceof StoreError) return Effect.fail(nodes)
+      if (StoreError.is(nodes)) return Effect.fail(nodes)
       const uncovered = Rules.uncovered(request.nodes, nodes).at(-1)
       if (uncovered !== undefined) return Effect.fail(lockErrors.notCovered(this.label, uncovered.node))
       this.table.downgrade(request, nodes)
@@ -289,7 +289,7 @@ class LocalLock<P> implements Lock.Lock<P> {
     return Effect.uninterruptibleMask((restore) =>
       Effect.withFiber((fiber): Effect.Effect<Option.Option<A>, E | StoreError, R2> => {
         const nodes = this.nodesToLock()
-        if (nodes instanceof StoreError) return Effect.fail(nodes)
+        if (StoreError.is(nodes)) return Effect.fail(nodes)
         const request = this.tree.acquireIfFree(nodes, this.options?.owner ?? `fiber ${fiber.id}`)
         return request === undefined ? Effect.succeedNone : Effect.asSome(this.runThenRelease(request, restore(self)))
       })
@@ -299,14 +299,14 @@ class LocalLock<P> implements Lock.Lock<P> {
   private nodesToLock(): ReadonlyArray<NodeMode> | StoreError {
     if (this.nodes !== undefined) return this.nodes
     const nodes = this.tree.nodes(this.claims)
-    if (!(nodes instanceof StoreError)) this.nodes = nodes
+    if (!StoreError.is(nodes)) this.nodes = nodes
     return nodes
   }
 
   private take(restore: Restore): Effect.Effect<Request, Lock.LockError | StoreError> {
     return Effect.withFiber((fiber) => {
       const nodes = this.nodesToLock()
-      if (nodes instanceof StoreError) return Effect.fail(nodes)
+      if (StoreError.is(nodes)) return Effect.fail(nodes)
       return this.tree.acquire(nodes, fiber, this.options, this.options?.owner ?? `fiber ${fiber.id}`, restore)
     })
   }
@@ -330,5 +330,5 @@ const noRequests: ReadonlyArray<Request> = []
 /** The caller's requests in local trees. The list also has requests of trees in a store. */
 const heldBy = (caller: Caller): ReadonlyArray<Request> => {
   const held = heldLocksOf(caller)
-  return held.length === 0 ? noRequests : held.filter((lock) => lock instanceof Request)
+  return held.length === 0 ? noRequests : held.filter((lock) => Request.is(lock))
 }

@@ -15,6 +15,7 @@ import type { Part } from "../core/keys/Key.ts"
 import * as KeyCodec from "../core/keys/KeyCodec.ts"
 import type { NodePath } from "../core/locks/LockRules.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { typeId } from "../core/typeId.ts"
 
 /** The lock is no longer held: its session ended, or it was released. Work that ran under it is interrupted. */
 export class LockLost extends Schema.TaggedError<LockLost>()("LockLost", { message: Schema.String }) {}
@@ -43,6 +44,8 @@ export class LockTimeout extends Schema.TaggedError<LockTimeout>()("LockTimeout"
 export class LockError extends Schema.TaggedError<LockError>()("LockError", {
   reason: Schema.Union([LockLost, Deadlock, AlreadyHeld, LockTimeout])
 }) {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "LockError")
   override get message(): string {
     return `${this.reason._tag}: ${this.reason.message}`
   }

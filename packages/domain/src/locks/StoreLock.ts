@@ -170,9 +170,7 @@ class StoreTree<P, Id> implements Lock.Tree<P, Id> {
       const before = known?.()
       if (before !== undefined) return use(before)
       const chains = mapClaims(this.name, claims, (path) => Lock.chain(this.encode(path)))
-      return chains instanceof StoreError.StoreError
-        ? Effect.fail(chains)
-        : use(Rules.expand(chains.read, chains.write))
+      return StoreError.StoreError.is(chains) ? Effect.fail(chains) : use(Rules.expand(chains.read, chains.write))
     })
   }
 

@@ -31,9 +31,6 @@ export interface End {
   readonly store: StoreShape
 }
 
-/** Number of jobs that this process has put. Not one for each outbox, because a queue may have several handles. */
-let putCount = 0
-
 export class Outbox<A> {
   readonly #jobs: DJobs<A, any, any>
   readonly #base: Collection<A>
@@ -57,7 +54,7 @@ export class Outbox<A> {
       const job = base.encode(tx, value, base.items)
       checkRoomToGrow(tx, base.items, job, maxRecordBytes)
       // The time comes first, so that old jobs leave first.
-      const id = `${Math.floor(tx.nowMillis()).toString(36).padStart(9, "0")}${engine.clientId}${(putCount++).toString(36)}`
+      const id = `${Math.floor(tx.nowMillis()).toString(36).padStart(9, "0")}${engine.clientId}${engine.uniqueNumber().toString(36)}`
       return { id, bytes: job.bytes }
     })
     return Effect.flatMap(encoded, ({ bytes, id }) => this.#waiting.set([target, id], bytes))

@@ -24,7 +24,7 @@ export interface PartitionStores<out E> {
 }
 
 /** Whether a store did not answer, or was busy. */
-export const isOutage = (error: unknown): error is StoreError => error instanceof StoreError && isTemporary(error)
+export const isOutage = (error: unknown): error is StoreError => StoreError.is(error) && isTemporary(error)
 
 interface Slot<E> {
   partition?: Markers.Partition

@@ -13,18 +13,19 @@ import { Store } from "../transaction/Store.ts"
 import * as Tx from "../transaction/Tx.ts"
 import { Outbox } from "./Outbox.ts"
 import type { PartitionStores } from "./PartitionStores.ts"
+import { sharedByCopies } from "../backend/copies.ts"
 
 /** Time between two looks of a worker into an outbox, and between two attempts to reach a partition. */
 const interval = "5 seconds"
 
 const invalid = (message: string) => Effect.fail(invalidInput(message))
 
-const outboxes = new WeakMap<object, Outbox<any>>()
+const outboxes = sharedByCopies("outboxes", () => new WeakMap<object, Outbox<any>>())
 
 /** Fails with `InvalidInput` for the handle of a queue that is used over RPC. */
 export const outboxOf = <A>(jobs: DJobs<A, any, any>): Effect.Effect<Outbox<A>, StoreError> => {
   const base = Description.of(jobs)?.base
-  if (base?.store !== Store)
+  if (base?.store.key !== Store.key)
     return invalid(
       `The job queue ${JSON.stringify(jobs.name)} is not one of the default store in this process, so it has no partitions. Nothing was done. Make it with DJobs.make, without the option store`
     )

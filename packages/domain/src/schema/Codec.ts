@@ -28,6 +28,7 @@ import { type Copier, copierOf, deepFreeze, isShareable } from "../core/values/S
 import { hasReplacementCharacter, findLoneSurrogate } from "../core/values/WellFormed.ts"
 import { invalidInput, undecodable } from "../backend/errors.ts"
 import { StoreError } from "../backend/StoreError.ts"
+import { typeId } from "../core/typeId.ts"
 
 /** Encodes or decodes a value. The message of its error says why the value does not fit. */
 type Conversion = Effect.Effect<unknown, Error, unknown>
@@ -37,6 +38,7 @@ type Conversion = Effect.Effect<unknown, Error, unknown>
  * the operation again with its result.
  */
 export class NeedsEffect {
+  static readonly is = typeId(this, "NeedsEffect")
   readonly effect: Conversion
   constructor(effect: Conversion) {
     this.effect = effect
@@ -198,7 +200,7 @@ export class Codec<A> implements LateEncoder {
       const again = this.encode(this.decode(new Value(bytes), key), schemaNumber, key).bytes
       return again.length === bytes.length && again.every((byte, i) => byte === bytes[i])
     } catch (error) {
-      if (error instanceof NeedsEffect || error instanceof StoreError) return false
+      if (NeedsEffect.is(error) || StoreError.is(error)) return false
       throw error
     }
   }

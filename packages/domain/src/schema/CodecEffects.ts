@@ -15,6 +15,7 @@ import type { StoreKey } from "../transaction/engine/StoreKey.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { transactWith } from "../transaction/Tx.ts"
 import { type Codec, NeedsEffect, undecodableValue } from "./Codec.ts"
+import { typeId } from "../core/typeId.ts"
 
 /** What a codec returned when it ran as an effect. */
 class CodecResults {
@@ -44,6 +45,7 @@ class KeptResults {
 
 /** Thrown to stop an operation while an effect runs. Then the operation runs again. */
 class PendingCodec {
+  static readonly is = typeId(this, "PendingCodec")
   readonly effect: Effect.Effect<unknown, StoreError, unknown>
   constructor(effect: Effect.Effect<unknown, StoreError, unknown>) {
     this.effect = effect
@@ -65,13 +67,13 @@ export class CodecEffects {
       Operation.make(store, label, (tx) => this.#runWith(kept, () => run(tx)), opening)
     const loop = (kept: KeptResults): Effect.Effect<B, StoreError, any> =>
       Effect.flatMap(once(kept), (result) =>
-        result instanceof PendingCodec ? Effect.andThen(result.effect, loop(kept)) : Effect.succeed(result)
+        PendingCodec.is(result) ? Effect.andThen(result.effect, loop(kept)) : Effect.succeed(result)
       )
     // Most codecs do not wait. If one does, the operation starts again, in a transaction that joins its runs.
     return Effect.flatMap(
       Effect.suspend(() => once(new KeptResults())),
       (result) =>
-        result instanceof PendingCodec
+        PendingCodec.is(result)
           ? transactWith(
               Effect.suspend(() => loop(new KeptResults())),
               { store }
@@ -86,7 +88,7 @@ export class CodecEffects {
     try {
       return run()
     } catch (error) {
-      if (error instanceof PendingCodec) return error
+      if (PendingCodec.is(error)) return error
       kept.mayHaveChanged = true
       throw error
     } finally {
@@ -101,7 +103,7 @@ export class CodecEffects {
     try {
       return codec.encode(input, schemaNumber, key)
     } catch (error) {
-      if (!(error instanceof NeedsEffect) || encoded === undefined) throw error
+      if (!NeedsEffect.is(error) || encoded === undefined) throw error
       const effect = Effect.mapError(error.effect, ({ message }) => codec.refuse(key, message, input))
       throw new PendingCodec(Effect.map(effect, (result) => void encoded.set(input, result)))
     }
@@ -117,7 +119,7 @@ export class CodecEffects {
     try {
       return decodeNow()
     } catch (error) {
-      if (!(error instanceof NeedsEffect) || decoded === undefined) throw error
+      if (!NeedsEffect.is(error) || decoded === undefined) throw error
       const effect = Effect.mapError(error.effect, ({ message }) => message)
       throw new PendingCodec(Effect.map(Effect.result(effect), (result) => void decoded.set(bytes, result)))
     }
@@ -130,7 +132,7 @@ export class CodecEffects {
       try {
         return convert(item)
       } catch (error) {
-        if (!(error instanceof PendingCodec)) throw error
+        if (!PendingCodec.is(error)) throw error
         pending.push(error.effect)
         return undefined as C
       }

@@ -33,7 +33,7 @@ export type Check<S extends Schema.Constraint> = [S["DecodingServices"] | S["Enc
   : "This Schema cannot be a key: it needs services to encode or decode"
 
 /** A Schema for stamps, in keys and in values. */
-export const StampSchema: Schema.declare<Stamp> = Schema.declare((input): input is Stamp => input instanceof Stamp, {
+export const StampSchema: Schema.declare<Stamp> = Schema.declare((input): input is Stamp => Stamp.is(input), {
   identifier: "Stamp",
   toCodecJson: () =>
     Schema.link<Stamp>()(
@@ -218,7 +218,7 @@ const messageOf = (exit: Exit.Failure<unknown, unknown>): string => {
 
 /** Converts a `KeyError` to a `StoreError`. Throws any other error. */
 export const fromKeyError = (error: unknown, label: string, key?: Key): StoreError => {
-  if (!(error instanceof KeyError)) throw error
+  if (!KeyError.is(error)) throw error
   if (error.limit !== undefined) {
     const { actual, max, name } = error.limit
     return limitExceeded(`${label}: ${error.message}. Nothing was written`, { limit: name, max, actual })

@@ -13,6 +13,7 @@ import type { Attempt } from "../transaction/run/Attempt.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { Codec } from "./Codec.ts"
 import { restoreSchema } from "./restoreSchema.ts"
+import { sharedByCopies } from "../backend/copies.ts"
 
 /** Reads values of one schema number. `codec` is the collection's own. */
 export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
@@ -90,7 +91,7 @@ class NewerReads {
   }
 }
 
-export const newerReads = new NewerReads()
+export const newerReads = sharedByCopies("newerReads", () => new NewerReads())
 
 export const wouldLoseFields = (key: Key, number: number): StoreError =>
   undecodable(

@@ -8,7 +8,7 @@ import type { Entry } from "../core/commits/Commit.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
 import { encodePart } from "../core/keys/KeyCodec.ts"
 import { schemaNumberOf } from "../core/values/ValueCodec.ts"
-import type { StoreKey, StoreShape } from "../transaction/engine/StoreKey.ts"
+import { type StoreKey, storeIn } from "../transaction/engine/StoreKey.ts"
 import { inSmallSteps, type KeySpan } from "../transaction/scan.ts"
 import { keysBelow } from "./SchemaRecords.ts"
 
@@ -26,7 +26,7 @@ export const readPage = (
   { end, start }: KeySpan
 ): Effect.Effect<{ readonly entries: ReadonlyArray<Entry>; readonly next: Key | undefined }, StoreError, any> =>
   inSmallSteps(pageCells, (limit) =>
-    Effect.flatMap(store, ({ engine }: StoreShape) =>
+    Effect.flatMap(storeIn(store), ({ engine }) =>
       Effect.map(engine.backend.read({ keys: [], ranges: [{ start, end, limit: limit() }] }), ({ ranges }) => {
         const entries = ranges[0]!
         return { entries, next: entries.length < limit() ? undefined : successor(entries.at(-1)!.key) }

@@ -31,6 +31,7 @@ import { leaseOf, OfClient } from "./sessionContext.ts"
 import { SessionEnd } from "./SessionEnd.ts"
 import * as sessionOps from "./sessionOps.ts"
 import * as Sessions from "./Sessions.ts"
+import { sharedByCopies } from "../backend/copies.ts"
 
 /** The longest lease of a client, in milliseconds. Others wait so long for the locks of a dead client. */
 const maxLeaseMillis = 600_000
@@ -57,7 +58,7 @@ interface Known {
   isObserving: boolean
 }
 
-const known = new WeakMap<Engine, Known>()
+const known = sharedByCopies("clientSessions", () => new WeakMap<Engine, Known>())
 
 const knownOf = (engine: Engine): Known => {
   let found = known.get(engine)

@@ -8,6 +8,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as Schema from "effect/Schema"
+import { typeId } from "../core/typeId.ts"
 
 /**
  * The session has ended. It was closed, it sent no heartbeat for a lease, or the store began a new epoch. What it held is
@@ -16,7 +17,10 @@ import * as Schema from "effect/Schema"
 export class SessionLost extends Schema.TaggedError<SessionLost>()("SessionLost", {
   message: Schema.String,
   session: Schema.String
-}) {}
+}) {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "SessionLost")
+}
 
 /**
  * How long a session lives without a heartbeat. A shorter lease detects dead processes sooner but costs more
@@ -40,6 +44,7 @@ export const ownerOf = ({ id }: { readonly id: string }, fiber: Fiber.Fiber<unkn
 export const newEpoch = "the store began a new epoch, so it may have lost commits"
 
 export abstract class SessionEnd {
+  static readonly is = typeId(this, "SessionEnd")
   readonly id: string
   readonly #ended: Deferred.Deferred<never, SessionLost> = Deferred.makeUnsafe()
   readonly #idle: Deferred.Deferred<void> = Deferred.makeUnsafe()

@@ -47,6 +47,7 @@ import { Store } from "../transaction/Store.ts"
 import { closedError } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { Transaction } from "../transaction/Transaction.ts"
+import { sharedByCopies, otherVersion, weftVersion } from "../backend/copies.ts"
 
 export type { Session } from "./sessionContext.ts"
 export { Lease, Owner, SessionLost } from "./SessionEnd.ts"
@@ -285,7 +286,7 @@ export const observe = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id>
 /** Marks a shared session as ended, so the next use opens another one. */
 export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<void, never, Id> =>
   Effect.map(store, ({ engine }: StoreShape) => {
-    if (session instanceof SessionEnd) session.end("another process removed it")
+    if (SessionEnd.is(session)) session.end("another process removed it")
     const sharedSession = shared.get(engine)
     if (sharedSession?.session === session) sharedSession.session = undefined
   })
@@ -297,7 +298,7 @@ interface SharedSession {
   opening: Effect.Effect<Session, StoreError> | undefined
 }
 
-const shared = new WeakMap<Engine, SharedSession>()
+const shared = sharedByCopies("sessions", () => new WeakMap<Engine, SharedSession>())
 
 /**
  * Returns the session that this process shares for all its work in a store. It is opened at the first use, opened again
@@ -308,6 +309,7 @@ export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreEr
     const ofClient = Context.get(context, OfClient)
     if (ofClient?.store.key === store.key) return ofClient.session
     const { engine } = Context.getUnsafe(context, store)
+    if (engine.weftVersion !== weftVersion) return Effect.fail(otherVersion("the store", engine.weftVersion))
     let sharedSession = shared.get(engine)
     if (sharedSession === undefined) {
       sharedSession = { session: undefined, close: undefined, opening: undefined }

@@ -13,18 +13,19 @@ import { afterSighting, type Sighting } from "../core/sessions/Sightings.ts"
 import { timeoutsOf } from "../core/sessions/Timeouts.ts"
 import type { Engine } from "../transaction/engine/Engine.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import { hostClock, inBackground } from "../transaction/engine/timers.ts"
+import { inBackground, isHostClock } from "../transaction/engine/timers.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import * as Sessions from "./Sessions.ts"
+import { sharedByCopies } from "../backend/copies.ts"
 
 const { failoverMillis, leaseMillis: defaultLeaseMillis } = timeoutsOf()
 
 const heartbeatsOf = ({ user }: Engine) => Cells.rangeOf(Cells.prefixes.heartbeat, user)
 
 /** Stores that look at the sessions now, and those that will when they close. */
-const observing = new WeakSet<object>()
-const lookingAtClose = new WeakSet<object>()
+const observing = sharedByCopies("observing", () => new WeakSet<object>())
+const lookingAtClose = sharedByCopies("lookingAtClose", () => new WeakSet<object>())
 
 /**
  * Call it in a take or a request that does not wait. The process then observes the others in the background,
@@ -48,7 +49,7 @@ export const recoverAbandoned = <Id>(tx: TxView, store: StoreKey<Id>): void => {
   lookingAtClose.add(engine)
   // Other clocks, such as simulated ones, mean nothing to the next process.
   const look = Clock.clockWith((clock) =>
-    clock === hostClock ? Effect.ignore(Effect.timeoutOption(provided(lookOnce(store)), failoverMillis)) : Effect.void
+    isHostClock(clock) ? Effect.ignore(Effect.timeoutOption(provided(lookOnce(store)), failoverMillis)) : Effect.void
   )
   engine.fork(Scope.addFinalizer(engine.scope, look), true)
 }

@@ -15,10 +15,11 @@ import { startOf } from "./engine/ChangeFeed.ts"
 import * as Engine from "./engine/Engine.ts"
 import { transact } from "./run/runTransaction.ts"
 import type { EngineOptions } from "./engine/StoreClient.ts"
-import type { StoreKey, StoreShape } from "./engine/StoreKey.ts"
+import { type StoreKey, type StoreShape, storeIn } from "./engine/StoreKey.ts"
 import * as MemoryBackend from "../backend/MemoryBackend.ts"
 import type { Needs } from "./Needs.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { sharedByCopies } from "../backend/copies.ts"
 
 /** Options of a store's engine in this process. Each name says its unit. */
 export type StoreOptions = Partial<EngineOptions>
@@ -127,7 +128,7 @@ export interface NamedStore<in out Self, Id extends string>
 
 const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
   const use = <A>(f: (engine: Engine.Engine) => Effect.Effect<A, StoreError>): Effect.Effect<A, StoreError, Id> =>
-    Effect.flatMap(key(), ({ engine }) => f(engine))
+    Effect.flatMap(storeIn(key()), ({ engine }) => f(engine))
   return {
     layer: (backend, options) => layerFor(key(), backend, options),
     layerMemory: Layer.suspend(() => layerFor(key(), memory)),
@@ -182,7 +183,7 @@ export class Store extends Context.Service<Store, StoreShape>()("@weft/Store/def
     }
 }
 
-const memory = MemoryBackend.layer()
+const memory = sharedByCopies("memoryLayer", () => MemoryBackend.layer())
 
 const readAll = (readable: unknown): Effect.Effect<unknown, StoreError, any> => {
   if (Effect.isEffect(readable)) return readable as Effect.Effect<unknown, StoreError, any>
@@ -196,7 +197,7 @@ const readAll = (readable: unknown): Effect.Effect<unknown, StoreError, any> => 
   return Effect.isEffect(get) ? (get as Effect.Effect<unknown, StoreError, any>) : values!()
 }
 
-const layersByKey = new WeakMap<object, WeakMap<object, Layer.Layer<any, any, any>>>()
+const layersByKey = sharedByCopies("storeLayers", () => new Map<string, WeakMap<object, Layer.Layer<any, any, any>>>())
 
 /** One Layer per store key and backend Layer. Later calls get the options of the first one. */
 const layerFor = <Id, E, R>(
@@ -204,8 +205,8 @@ const layerFor = <Id, E, R>(
   backend: Layer.Layer<Backend, E, R>,
   options?: StoreOptions
 ): Layer.Layer<Id, E, R> => {
-  let byBackend = layersByKey.get(key)
-  if (byBackend === undefined) layersByKey.set(key, (byBackend = new WeakMap()))
+  let byBackend = layersByKey.get(key.key)
+  if (byBackend === undefined) layersByKey.set(key.key, (byBackend = new WeakMap()))
   let layer = byBackend.get(backend)
   if (layer === undefined) {
     layer = Layer.provide(Layer.effect(key as Context.Service<Id, StoreShape>, makeShape(options)), backend)

@@ -58,8 +58,8 @@ const short: typeof endless = {
 }
 
 const isTyped = (error: unknown): boolean =>
-  (error instanceof StoreError.StoreError && error.reason._tag === "Unavailable") ||
-  (error instanceof Lock.LockError && error.reason._tag === "LockLost")
+  (StoreError.StoreError.is(error) && error.reason._tag === "Unavailable") ||
+  (Lock.LockError.is(error) && error.reason._tag === "LockLost")
 
 /** Waits for all fibers. Each must have failed with a typed error. */
 const checkEnds = (fibers: Readonly<Record<string, Fiber.Fiber<unknown, unknown>>>) =>

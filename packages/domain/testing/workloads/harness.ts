@@ -58,7 +58,7 @@ export const statusOf = <A>(exit: Exit.Exit<A, StoreError | Aborted>): Effect.Ef
   for (const reason of exit.cause.reasons) {
     if (Cause.isDieReason(reason)) return Effect.die(reason.defect)
     if (Cause.isInterruptReason(reason)) status = "unknown"
-    else if (reason.error instanceof StoreError && reason.error.reason._tag === "CommitUnknown") status = "unknown"
+    else if (StoreError.is(reason.error) && reason.error.reason._tag === "CommitUnknown") status = "unknown"
   }
   return Effect.succeed(status)
 }

@@ -183,7 +183,7 @@ export class Disk {
   restore(meta: SnapshotMeta, replica: Replica, done: (error: Error | undefined) => void): void {
     const finish = (result: boolean | Error): void => {
       if (result === false) this.fail("the installed snapshot cannot be read back")
-      else if (result instanceof LogStorageError) this.fail(result)
+      else if (LogStorageError.is(result)) this.fail(result)
       else done(result === true ? undefined : result)
     }
     restoreSnapshot(this, meta, replica, finish, () => this.ended)

@@ -196,7 +196,7 @@ export const fails = async (call: Promise<unknown>, tag: LogStorageReason["_tag"
     () => assert.fail(`expected ${tag}, but the call succeeded`),
     (error: unknown) => error
   )
-  assert.ok(error instanceof LogStorageError, `expected a LogStorageError, got ${String(error)}`)
+  assert.ok(LogStorageError.is(error), `expected a LogStorageError, got ${String(error)}`)
   assert.equal(error.reason._tag, tag, error.message)
   assert.ok(error.message.includes(error.storage))
   assert.equal(isFinal(error), tag !== "Refused" && tag !== "TooLarge" && tag !== "ChunksMismatch")

@@ -52,7 +52,7 @@ export const unexpectedDecodeError = (bytes: Uint8Array, random: SeededRandom): 
   try {
     decodeMessage(corruptBytes(bytes, random))
   } catch (error) {
-    return error instanceof MalformedBytes ? undefined : error
+    return MalformedBytes.is(error) ? undefined : error
   }
   return undefined
 }

@@ -109,7 +109,8 @@ export const permitted = <A, E>(
   call: Effect.Effect<A, E, any>
 ): Effect.Effect<A, E | StoreError, any> => {
   const needs = needsOf(target)
-  if (target.store === Store) return Tx.transactWith(Effect.andThen(check(user, needs), call), { label: target.name })
+  if (target.store?.key === Store.key)
+    return Tx.transactWith(Effect.andThen(check(user, needs), call), { label: target.name })
   const checked = Effect.andThen(outsideTransactions(check(user, needs)), call)
   if (target.store !== undefined || !target.waits) return checked
   const result = interruptedBy(lossOfRight(user, needs), checked)

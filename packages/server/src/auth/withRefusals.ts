@@ -14,7 +14,7 @@ const isDenial = (reply: Reply): reply is Denial => reply._tag === "Refused" && 
 export const reportDenial =
   (refused: Refused) =>
   (error: unknown): Effect.Effect<void> =>
-    error instanceof StoreError && error.reason._tag === "Denied"
+    StoreError.is(error) && error.reason._tag === "Denied"
       ? refused({ what: "call", reason: "Denied", message: error.reason.message })
       : Effect.void
 

@@ -100,12 +100,12 @@ const handleErrors = <A, E, R>(self: Effect.Effect<A, E | ImportError | Platform
   Effect.scoped(self).pipe(
     Effect.catchIf(
       (error): error is (ImportError | PlatformError | StoreError) & E =>
-        error instanceof Archive.ImportError || error instanceof PlatformError || error instanceof StoreError,
+        Archive.ImportError.is(error) || error instanceof PlatformError || StoreError.is(error),
       (error) => refuse(textOf(error).replace("`replace: true`", "--replace"))
     )
   )
 
-const textOf = (error: Error): string => (error instanceof StoreError ? error.reason.message : error.message)
+const textOf = (error: Error): string => (StoreError.is(error) ? error.reason.message : error.message)
 
 /** Writes beside the file, and renames when all is on the disk. So the file is complete, or as it was before. */
 const writeFile = Effect.fnUntraced(function* <E, R>(path: string, bytes: Stream.Stream<Uint8Array, E, R>) {
@@ -187,7 +187,7 @@ export const exported = Command.make(
         if (error instanceof CliError.UserError) return Effect.fail(error)
         return refuse(
           incomplete(
-            error instanceof StoreError ? `: ${textOf(error)}` : `, because it could not be written: ${error.message}`
+            StoreError.is(error) ? `: ${textOf(error)}` : `, because it could not be written: ${error.message}`
           )
         )
       }),

@@ -156,7 +156,7 @@ export const restore = Command.make(
       Effect.flatMap((summary) => printSummary(json, from, summary)),
       (self) => showFileError(self, state),
       Effect.catchIf(
-        (error) => error instanceof StoreError && error.message.includes("`replace: true`"),
+        (error) => StoreError.is(error) && error.message.includes("`replace: true`"),
         () => refuse("The store is not empty. Nothing was changed. To replace all that it has, add --replace.")
       ),
       showStoreError

@@ -33,7 +33,7 @@ export const readable: typeof Catalog.list = Effect.catchIf(
       Effect.scoped,
       Effect.provide(RemoteStore.layerConnection(server)),
       Effect.timeout("15 seconds"),
-      Effect.mapError((error) => (error instanceof StoreError ? error : denied))
+      Effect.mapError((error) => (StoreError.is(error) ? error : denied))
     )
     return (yield* Effect.forEach(names, Catalog.get, { concurrency: 64 })).flatMap(Option.toArray)
   })

@@ -184,7 +184,7 @@ const messageOf = ({ reason }: StoreError): string =>
 export const showStoreError = <A, E, R>(self: Effect.Effect<A, E | StoreError, R>) =>
   Effect.catchIf(
     self,
-    (error): error is StoreError & E => error instanceof StoreError,
+    (error): error is StoreError & E => StoreError.is(error),
     (error) => Effect.fail(new CliError.UserError({ cause: error, userMessage: escaped(messageOf(error)) }))
   )
 

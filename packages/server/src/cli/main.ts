@@ -7,6 +7,7 @@ import * as Logger from "effect/Logger"
 import * as Runtime from "effect/Runtime"
 import * as Command from "effect/cli/Command"
 import { withoutPassword } from "@weft/backends/Backends"
+import { weftVersion } from "@weft/domain/internal/copies"
 import { weft } from "./weft.ts"
 
 /** The parser repeats an argument that it does not expect. That may be an address with a password. */
@@ -19,7 +20,7 @@ const hidePasswords = (part: unknown): unknown =>
       return text.replaceAll(address, hidden).replaceAll(JSON.stringify(address).slice(1, -1), hidden)
     }, part)
 
-const main = Command.run(weft, { version: "0.1.0" }).pipe(
+const main = Command.run(weft, { version: weftVersion }).pipe(
   Effect.provide(NodeServices.layer),
   Effect.provideService(Console.Console, {
     ...console,

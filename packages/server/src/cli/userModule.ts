@@ -29,7 +29,7 @@ export const loadModule = Effect.fnUntraced(function* (file: string) {
       "Export them by their names, or as one record by default. It must use the same copy of Weft as this command"
     )
   }
-  const [foreign] = members.find(([, handle]) => (memberOf(handle)!.store ?? Store) !== Store) ?? []
+  const [foreign] = members.find(([, handle]) => (memberOf(handle)!.store ?? Store).key !== Store.key) ?? []
   if (foreign === undefined) return Object.fromEntries(members)
   return yield* invalid(`"${foreign}" of ${file} is in a named store`, "Serve several stores by StoreServer.layerWith")
 })

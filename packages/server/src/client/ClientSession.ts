@@ -40,7 +40,7 @@ export interface Connection {
   readonly fork: <A, E>(effect: Effect.Effect<A, E>) => Fiber.Fiber<A, E>
 }
 
-const isRetryable = (error: unknown): boolean => error instanceof StoreError && error.isRetryable
+const isRetryable = (error: unknown): boolean => StoreError.is(error) && error.isRetryable
 
 export class ClientSession extends SessionEnd {
   readonly connection: Connection
@@ -98,7 +98,7 @@ export class ClientSession extends SessionEnd {
     return this.connection.fork(
       Effect.tapError(this.run(Effect.retry(self, { schedule, while: isRetryable })), (error) =>
         Effect.sync(() => {
-          if (!(error instanceof SessionLost || isHarmless(error))) this.end(`a release failed: ${String(error)}`)
+          if (!(SessionLost.is(error) || isHarmless(error))) this.end(`a release failed: ${String(error)}`)
         })
       )
     )
@@ -108,7 +108,7 @@ export class ClientSession extends SessionEnd {
   live(lease: Effect.Effect<number | undefined, StoreError>): Effect.Effect<void> {
     const renewals = Effect.andThen(Effect.flatMap(lease, this.#open), Effect.forever(this.#renewOnTime))
     const ended = Effect.catch(Effect.raceFirst(renewals, this.lost), (error) =>
-      Effect.sync(() => this.abandon(error instanceof StoreError ? error : unanswered(error.message)))
+      Effect.sync(() => this.abandon(StoreError.is(error) ? error : unanswered(error.message)))
     )
     const idle = Effect.suspend(() => Effect.timeoutOption(this.idle, this.leaseMillis))
     return Effect.andThen(Effect.andThen(ended, idle), this.close)

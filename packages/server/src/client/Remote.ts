@@ -20,6 +20,7 @@ import { wholeOption } from "@weft/domain/extension"
 import { isInTransaction, NamespaceMismatch } from "@weft/domain/internal"
 import { commitUnknown, unavailable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import { ifSameVersion, weftVersion } from "@weft/domain/internal/copies"
 import { CallIds } from "./CallIds.ts"
 import { type Client, make as makeClient, noHeaders } from "./calls.ts"
 import { type ClientSession, type Connection, makeSessions } from "./ClientSession.ts"
@@ -50,6 +51,8 @@ export interface RemoteOptions {
 
 /** Sends calls to the server. `tag` is the name of the remote operation. */
 export interface RemoteShape {
+  /** The version of the copy of Weft that has made the connection. */
+  readonly weftVersion: string
   /**
    * Calls an operation that has one result. `mode` says whether the call may be retried. Upkeep, such as a release, does
    * not count towards `maxCalls`, and no lock fences it.
@@ -68,6 +71,11 @@ export interface RemoteShape {
 
 /** The connection that remote handles use. */
 export class Remote extends Context.Service<Remote, RemoteShape>()("@weft/Store/remote") {}
+
+/** Returns the connection. Fails if another version of Weft has made it. */
+export const currentRemote: Effect.Effect<RemoteShape, StoreError, Remote> = Effect.flatMap(Remote, (remote) =>
+  ifSameVersion("the connection", remote.weftVersion, remote)
+)
 
 const maxTimeoutMillis = deduplicationMillis / 2
 
@@ -114,6 +122,7 @@ export const make = (
     }
 
     return {
+      weftVersion,
       call,
       session,
       list: (tag, chunksTag, payload) =>
@@ -169,7 +178,7 @@ const writer = ({ ask, connection, retry, timeoutMillis }: WriterOptions) => {
 
 /** Whether the server has read or taken too much for one response. */
 const isTooLong = (error: unknown): boolean =>
-  error instanceof StoreError && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
+  StoreError.is(error) && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxFrameBytes"
 
 /** The defect of a remote call inside a transaction, which it can't join. */
 const misplaced = (tag: string, { context }: Fiber.Fiber<unknown, unknown>): NamespaceMismatch | undefined =>

@@ -106,7 +106,7 @@ export const make = ({
                 )
           return Effect.catchDefect(result, (defect) => {
             // The call is too long, and was not sent.
-            if (defect instanceof StoreError) return Effect.fail(defect)
+            if (StoreError.is(defect)) return Effect.fail(defect)
             const error = unencodable(tag, payload) ?? protocolError(tag, defect)
             const mayHaveWritten = hasCallId(headers) && error.reason._tag === "Denied" && !isUnknownCall(defect)
             return Effect.fail(mayHaveWritten ? lost(misunderstanding(tag, defect)) : error)

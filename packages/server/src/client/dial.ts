@@ -7,6 +7,7 @@ import type * as Layer from "effect/Layer"
 import type { RpcSerialization } from "effect/rpc/RpcSerialization"
 import type * as Scope from "effect/Scope"
 import type * as Socket from "effect/socket/Socket"
+import * as Schema from "effect/Schema"
 import type { Timeouts } from "@weft/domain/core/sessions/Timeouts"
 import { Denied } from "@weft/domain/StoreError"
 import type { Server } from "../protocol/address.ts"
@@ -68,7 +69,7 @@ export const dial = <L extends Link>(
       const best = open.find(({ isLate }) => isLate !== true) ?? (isComplete || isSettling ? open[0] : undefined)
       if (best !== undefined) Deferred.doneUnsafe(result, Effect.succeed(best))
       else if (isComplete)
-        Deferred.doneUnsafe(result, Effect.fail(errors.find((error) => error instanceof Denied) ?? errors[0]!))
+        Deferred.doneUnsafe(result, Effect.fail(errors.find((error) => Schema.is(Denied)(error)) ?? errors[0]!))
     }
     const keepTrying = (server: Server, hasAnswered: Latch.Latch) =>
       connect(server, sockets).pipe(

@@ -20,7 +20,7 @@ export interface ResumeOptions {
 }
 
 const isTransient = (error: unknown): error is StoreError =>
-  error instanceof StoreError && error.isRetryable && !isFault(error)
+  StoreError.is(error) && error.isRetryable && !isFault(error)
 
 export const resuming = <P, A, E>(
   open: (payload: P) => Stream.Stream<A, E>,

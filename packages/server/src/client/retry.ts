@@ -6,6 +6,7 @@ import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
 import { RpcClientError } from "effect/rpc/RpcClientError"
+import * as Schema from "effect/Schema"
 import { type Timeouts, timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import { Denied, make, StoreError } from "@weft/domain/StoreError"
 import { awaitsStore, isFault } from "../protocol/protocolError.ts"
@@ -24,7 +25,7 @@ export const isAnswer = (cause: Cause.Cause<unknown>): cause is Cause.Cause<Stor
 
 /** All other errors are those that an operation declares. */
 const isLoss = (error: unknown): boolean =>
-  error instanceof RpcClientError || (error instanceof StoreError && error.reason._tag === "CommitUnknown")
+  Schema.is(RpcClientError)(error) || (StoreError.is(error) && error.reason._tag === "CommitUnknown")
 
 /** Says why a call got no response. */
 export const whyUnanswered = (cause: Cause.Cause<unknown>): string => {
@@ -36,7 +37,7 @@ export const whyUnanswered = (cause: Cause.Cause<unknown>): string => {
 
 /** Why the connection could not be opened. This may be what the server has said (`handshake.ts`). */
 const notOpened = (error: unknown): unknown =>
-  error instanceof RpcClientError && error.reason._tag === "SocketOpenError" ? error.reason.cause : undefined
+  Schema.is(RpcClientError)(error) && error.reason._tag === "SocketOpenError" ? error.reason.cause : undefined
 
 export const wasNotSent = (cause: Cause.Cause<unknown>): boolean =>
   cause.reasons.some((reason) => reason._tag === "Fail" && notOpened(reason.error) !== undefined)
@@ -45,7 +46,7 @@ export const wasNotSent = (cause: Cause.Cause<unknown>): boolean =>
 export const denialOf = (cause: Cause.Cause<unknown>): StoreError | undefined => {
   const reason = cause.reasons[0]
   const denial = reason?._tag === "Fail" ? notOpened(reason.error) : undefined
-  return denial instanceof Denied ? make(denial) : undefined
+  return Schema.is(Denied)(denial) ? make(denial) : undefined
 }
 
 /**
@@ -115,7 +116,7 @@ const retryAfter = <A>(loss: string, call: Effect.Effect<A, string>, retry: Sche
  */
 export const refusalForNow = (cause: Cause.Cause<StoreError>): StoreError | undefined => {
   for (const failure of cause.reasons) {
-    if (failure._tag !== "Fail" || !(failure.error instanceof StoreError)) continue
+    if (failure._tag !== "Fail" || !StoreError.is(failure.error)) continue
     const { reason } = failure.error
     const isBusy = reason._tag === "Overloaded" || (reason._tag === "LimitExceeded" && reason.limit === "maxCalls")
     if (isBusy || reason._tag === "Unavailable") return failure.error

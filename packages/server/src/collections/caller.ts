@@ -6,7 +6,7 @@ import * as Stream from "effect/Stream"
 import type { OfferOptions } from "@weft/domain/DQueue"
 import { millisOf } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
-import { make as makeRemote, Remote, type RemoteOptions } from "../client/Remote.ts"
+import { make as makeRemote, Remote, type RemoteOptions, currentRemote } from "../client/Remote.ts"
 import { waits } from "../protocol/Mode.ts"
 import { inChunks } from "../protocol/readChunks.ts"
 import type { Caller, Member } from "./Kind.ts"
@@ -30,17 +30,17 @@ const callerOf = (tag: string, { name, store, table }: Member): Caller<any> => (
     const label = `${tag}.${operation}`
     const { isUpkeep, mode } = table[operation]!
     const twin = inChunks(operation)
-    if (twin in table) return Effect.flatMap(Remote, ({ list }) => list(label, `${tag}.${twin}`, payload))
+    if (twin in table) return Effect.flatMap(currentRemote, ({ list }) => list(label, `${tag}.${twin}`, payload))
     return options === undefined
-      ? Effect.flatMap(Remote, ({ call }) => call(label, mode, payload, isUpkeep))
+      ? Effect.flatMap(currentRemote, ({ call }) => call(label, mode, payload, isUpkeep))
       : Effect.flatMap(timesInMillis(options), (millis) =>
-          Effect.flatMap(Remote, ({ call }) => call(label, mode, { ...payload, ...millis }))
+          Effect.flatMap(currentRemote, ({ call }) => call(label, mode, { ...payload, ...millis }))
         )
   },
   listen: (name, payload) => {
     const operation = table[name]!
     const resume = operation.mode === "feed" ? operation.resume : undefined
-    return Stream.unwrap(Effect.map(Remote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
+    return Stream.unwrap(Effect.map(currentRemote, ({ feed }) => feed(`${tag}.${name}`, payload, resume)))
   }
 })
 

@@ -22,7 +22,7 @@ import {
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
-import { Remote } from "../client/Remote.ts"
+import { Remote, currentRemote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/callId.ts"
 import { hasNoSession, Name } from "../protocol/sessionHeaders.ts"
 import { omittable } from "../protocol/Wire.ts"
@@ -137,7 +137,7 @@ const isRefusedResult = (error: StoreError) => !error.isRetryable && error.reaso
 /** Waits for an item. Call it in an uninterruptible region, whose `restore` this is. The caller must end the lease. */
 export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Calling<Lease<A, B>> =>
   Effect.gen(function* () {
-    const remote = yield* Remote
+    const remote = yield* currentRemote
     const worker = yield* Owner
     const provided = <C>(call: Calling<C>) => Effect.provideService(call, Remote, remote)
     for (;;) {
@@ -158,7 +158,7 @@ export const acquire = <A, B>(calls: LeaseCalls<A, B>, restore: Restore): Callin
           const settled = session.settle(
             Effect.tap(provided(sent), () => Effect.sync(() => session.requests.release(id))),
             // A server that refuses both, such as one without this member, holds nothing. The session need not end.
-            (error) => error instanceof StoreError && !error.isRetryable && error.reason._tag === refusal?.reason._tag
+            (error) => StoreError.is(error) && !error.isRetryable && error.reason._tag === refusal?.reason._tag
           )
           return Effect.map(withinGrace(settled), () => {
             const exit = settled.pollUnsafe()

@@ -4,6 +4,7 @@ import * as Rpc from "effect/rpc/Rpc"
 import * as RpcGroup from "effect/rpc/RpcGroup"
 import { JsonCodec } from "@weft/domain/internal"
 import { StoreError } from "@weft/domain/StoreError"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { sessionMembers } from "../locks/sessionTable.ts"
 import { wire } from "../protocol/Wire.ts"
 import type { Declarations, Member, Operation } from "./Kind.ts"
@@ -26,7 +27,7 @@ const rpcOf = (tag: string, { error, mode, payload, success }: Operation) =>
     stream: mode === "feed"
   })
 
-const plans = new WeakMap<object, Plan>()
+const plans = sharedByCopies("plans", () => new WeakMap<object, Plan>())
 
 /** Makes the plan of a record once. Throws `TypeError` if a member is of no kind. */
 export const planOf = (collections: object): Plan => planBy(collections, memberOf)

@@ -24,9 +24,11 @@ import {
 } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
+import { typeId } from "@weft/domain/core/typeId"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
 import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../client/fences.ts"
-import { Remote, type RemoteShape } from "../client/Remote.ts"
+import { Remote, type RemoteShape, currentRemote } from "../client/Remote.ts"
 import type { CallId } from "../protocol/callId.ts"
 import type { FenceName } from "../protocol/sessionHeaders.ts"
 import type { Grant, LockRequest } from "./fields.ts"
@@ -71,7 +73,7 @@ const end = ({ kind, release }: Queue, { id, remote, session }: Requester): Fibe
   )
 
 /** The releases of each connection that have no response yet. */
-const releasing = new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>()
+const releasing = sharedByCopies("releasing", () => new WeakMap<RemoteShape, Set<Fiber.Fiber<unknown, unknown>>>())
 
 /** Sends the release of what a request has got. */
 export const release = (queue: Queue, requester: Requester): Effect.Effect<void> =>
@@ -92,14 +94,12 @@ export const afterReleases = <A, E>(call: Effect.Effect<A, E, Remote>): Effect.E
 /** Returns the stamps of the caller's locks in a queue. */
 export const holdingOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientSession, { label }: Queue) =>
   heldLocksOf(fiber).flatMap((held) =>
-    held instanceof RemoteHold && held.session === session && held.label === label && held.isHeld()
-      ? [held.name.stamp]
-      : []
+    RemoteHold.is(held) && held.session === session && held.label === label && held.isHeld() ? [held.name.stamp] : []
   )
 
 /** Turns the end of the session into that of the lock. */
 export const asLockLost = <A, E, R>(label: string, self: Effect.Effect<A, E | SessionLost, R>) =>
-  Effect.mapError(self, (error) => (error instanceof SessionLost ? lockErrors.lost(label) : error))
+  Effect.mapError(self, (error) => (SessionLost.is(error) ? lockErrors.lost(label) : error))
 
 /**
  * The client keeps the time, because a retry would begin it anew on a server. When it is over, the request looks once
@@ -131,7 +131,7 @@ export const request = <A>(
   Effect.gen(function* () {
     const { ifFree, restore, timeout } = options
     const millis = timeout === undefined || ifFree ? undefined : yield* inMillis("The timeout of a lock", timeout)
-    const remote = yield* Remote
+    const remote = yield* currentRemote
     const session = yield* remote.session(queue.store)
     const requester = { remote, session, id: session.requests.next() }
     const fields: LockRequest = yield* Effect.withFiber((fiber) =>
@@ -158,7 +158,7 @@ export const request = <A>(
       },
       onFailure: (error) =>
         // An arrival at a barrier may have counted already.
-        error instanceof SessionLost && session.isEndedByStore && queue.kind !== "barrier" && sessions < maxSessions
+        SessionLost.is(error) && session.isEndedByStore && queue.kind !== "barrier" && sessions < maxSessions
           ? request(queue, ask, options, sessions + 1)
           : asLockLost(queue.label, Effect.fail(error))
     })
@@ -166,6 +166,7 @@ export const request = <A>(
 
 /** A lock that a client holds. */
 export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements RemoteFence {
+  static readonly is = typeId(this, "RemoteHold")
   readonly queue: Queue
   readonly requester: Requester
   readonly session: ClientSession

@@ -48,7 +48,7 @@ const callsOf =
       try {
         return use(tool)
       } catch (cause) {
-        if (!(cause instanceof KeyError)) throw cause
+        if (!KeyError.is(cause)) throw cause
         return Effect.fail(invalidInput(`The name of a ${kinds[0]} is invalid: ${cause.message}. Nothing was done`))
       }
     })

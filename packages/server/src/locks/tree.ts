@@ -79,8 +79,8 @@ type TreeTable = ReturnType<typeof treeTable>
 
 /** Whether a downgrade has changed nothing. */
 const isRefusal = (error: unknown): boolean =>
-  error instanceof LockError ||
-  (error instanceof StoreError && (error.reason._tag === "InvalidInput" || error.reason._tag === "LimitExceeded"))
+  LockError.is(error) ||
+  (StoreError.is(error) && (error.reason._tag === "InvalidInput" || error.reason._tag === "LimitExceeded"))
 
 /** Upgrades and downgrades a held lock. A change begins only when the store has all earlier ones. */
 class Changes {
@@ -143,9 +143,7 @@ class Changes {
       if (abandoned !== undefined) session.requests.release(abandoned)
     })
     // If an upgrade can't be taken back, only the end of the lock or the session removes it.
-    const fiber = session.settle(reduced, (error) =>
-      abandoned === undefined ? isRefusal(error) : error instanceof LockError
-    )
+    const fiber = session.settle(reduced, (error) => (abandoned === undefined ? isRefusal(error) : LockError.is(error)))
     this.#last = Fiber.await(fiber)
     return fiber
   }
@@ -163,7 +161,7 @@ const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeD
   const keysOf = (claims: Lock.Claims<P>) => mapClaims(name, claims, (given) => chain(encode(given)).at(-1)!)
   const request = (claims: Lock.Claims<P>, options?: Lock.RequestOptions): Lock.Lock<P, Remote> => {
     const keys = keysOf(claims)
-    if (keys instanceof StoreError) return lockErrors.alwaysFailing(keys)
+    if (StoreError.is(keys)) return lockErrors.alwaysFailing(keys)
     return lockOf(
       queue,
       (fields) => send("acquire", { ...keys, ...fields }),
@@ -172,7 +170,7 @@ const treeHandle = <P>({ send }: Caller<TreeTable>, { name, path, store }: TreeD
         const changes = new Changes(held, keys, send)
         const change = (how: "upgrade" | "downgrade") => (next: Lock.Claims<P>) => {
           const nextKeys = keysOf(next)
-          return nextKeys instanceof StoreError ? Effect.fail(nextKeys) : changes[how](nextKeys)
+          return StoreError.is(nextKeys) ? Effect.fail(nextKeys) : changes[how](nextKeys)
         }
         return {
           get token() {

@@ -58,7 +58,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
       bytes += (path.length + 1) * (key.length + bytesPerTicket)
       return path
     })
-    if (claims instanceof StoreError) return Effect.fail(claims)
+    if (StoreError.is(claims)) return Effect.fail(claims)
     return bytes > maxTicketBytes ? Effect.fail(tooDeep(bytes)) : use(claims)
   }
 

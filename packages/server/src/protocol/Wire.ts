@@ -51,7 +51,7 @@ const attempt = <A>(input: unknown, run: () => A): Effect.Effect<A, SchemaIssue.
   Effect.try({
     try: run,
     catch: (error) => {
-      if (!(error instanceof KeyError)) throw error
+      if (!KeyError.is(error)) throw error
       return new SchemaIssue.InvalidValue({ message: error.message }, input)
     }
   })
@@ -60,7 +60,7 @@ const attempt = <A>(input: unknown, run: () => A): Effect.Effect<A, SchemaIssue.
 export const StampWire: Wire<Stamp> = wire(
   Schema.Tuple([Schema.Int, Schema.Int, Schema.optionalKey(Schema.Int)]).pipe(
     Schema.decodeTo(
-      Schema.declare((input): input is Stamp => input instanceof Stamp, { identifier: "Stamp" }),
+      Schema.declare((input): input is Stamp => Stamp.is(input), { identifier: "Stamp" }),
       {
         decode: SchemaGetter.transform(([version, index, tag]: StampTuple) => new Stamp(version, index, tag)),
         encode: SchemaGetter.transform(({ index, tag, version }: Stamp): StampTuple =>

@@ -32,7 +32,7 @@ export const FencesHeader = Schema.fromJsonString(Schema.Array(Fence))
 export const sessionsTag = (store: string): string => `sessions of ${store}`
 
 const keyOf = (error: unknown): string | undefined =>
-  error instanceof StoreError && error.reason._tag === "Denied" ? error.reason.key : undefined
+  StoreError.is(error) && error.reason._tag === "Denied" ? error.reason.key : undefined
 
 /** Whether a call did nothing, because the store does not have its session. */
 export const hasNoSession = (error: unknown): boolean => keyOf(error) === sessionHeader

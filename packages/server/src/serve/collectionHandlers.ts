@@ -11,6 +11,7 @@ import { Description, type InTurn, IsYielding, outsideTransactions } from "@weft
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { ifPermitted, type Permit, permitted, requireRights } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import { User } from "../auth/Rights.ts"
@@ -31,7 +32,7 @@ import type { WorkLimits } from "./Workload.ts"
 export type ServerOptions = WorkLimits
 
 /** All servers of a member in this process share them. */
-const recentCalls = new WeakMap<Member, RecentCalls>()
+const recentCalls = sharedByCopies("recentCallsOfMembers", () => new WeakMap<Member, RecentCalls>())
 
 /** What a call may need of the other members. */
 interface Others {
@@ -77,7 +78,7 @@ class MemberCall implements ServerCall {
     const needs = Array.from(new Set(names), (name) => ({ kind: "collection", name, isWrite: true }) as const)
     if (needs.length === 0) return Effect.void
     // A transaction on another store can't read the rights.
-    return this.#member.store === Store ? requireRights(needs) : outsideTransactions(requireRights(needs))
+    return this.#member.store?.key === Store.key ? requireRights(needs) : outsideTransactions(requireRights(needs))
   }
 
   get offersQueue() {
@@ -146,7 +147,7 @@ const storeOf = ({ store }: Member, { runs }: Operation) =>
 const outcomeOf = (run: Effect.Effect<unknown, unknown, any>) =>
   Effect.matchEffect(run, {
     onSuccess: (value) => Effect.succeed(Result.succeed(value)),
-    onFailure: (error) => (error instanceof StoreError ? Effect.fail(error) : Effect.succeed(Result.fail(error)))
+    onFailure: (error) => (StoreError.is(error) ? Effect.fail(error) : Effect.succeed(Result.fail(error)))
   })
 
 /** Returns what runs around an operation and the check of its right. */
@@ -206,7 +207,7 @@ const handlerOf = (
   const around = wrapperOf(label, store, operation)
   return guard.call(label, target, (payload, { headers }, permit) => {
     const id = writes(mode) ? fromHeaders(headers) : undefined
-    if (id instanceof StoreError) return Effect.fail(id)
+    if (StoreError.is(id)) return Effect.fail(id)
     // The guard passes the errors of the operation on.
     const call = new MemberCall(member, others, id, permit as Permit)
     const run = operation.run(payload, call)

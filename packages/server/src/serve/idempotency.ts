@@ -26,6 +26,7 @@ import { Store } from "@weft/domain/Store"
 import { commitUnknown, limitExceeded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { reserved } from "../auth/needs.ts"
 import { ifPermitted, type Permit } from "../auth/permitted.ts"
 import { User } from "../auth/Rights.ts"
@@ -168,13 +169,13 @@ const canBeRequeued = (bytes: number, max: number): Effect.Effect<void, StoreErr
 }
 
 /** The recent calls of each store in the memory of this process, by its capabilities. */
-const recentCalls = new WeakMap<Capabilities, RecentCalls>()
+const recentCalls = sharedByCopies("recentCallsOfStores", () => new WeakMap<Capabilities, RecentCalls>())
 
 /**
  * Stores that other processes use, too. They may serve the same collections, so
  * calls are deduplicated in the store.
  */
-const shared = new WeakSet<Capabilities>()
+const shared = sharedByCopies("sharedStores", () => new WeakSet<Capabilities>())
 
 /** Tells that other processes can use a store from now on. */
 export const share = ({ capabilities }: { readonly capabilities: Capabilities }): void => void shared.add(capabilities)

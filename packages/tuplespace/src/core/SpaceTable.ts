@@ -259,7 +259,7 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
     try {
       return waiter.template.matchesRest(tuple)
     } catch (error) {
-      if (!(error instanceof PredicateFailed)) throw error
+      if (!PredicateFailed.is(error)) throw error
       this.cancel(waiter)
       waiter.fail(error)
       return false

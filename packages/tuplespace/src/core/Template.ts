@@ -6,6 +6,7 @@
  */
 import * as Equal from "effect/Equal"
 import * as Schema from "effect/Schema"
+import { typeId } from "@weft/domain/core/typeId"
 
 const anyTag: unique symbol = Symbol.for("@weft/tuplespace/any")
 
@@ -16,6 +17,7 @@ export interface Any {
 
 /** Matches the values of a Schema. */
 export class Is<out A> {
+  static readonly is = typeId(this, "Template.Is")
   readonly matches: (value: unknown) => value is A
   readonly schema: Schema.Constraint | undefined
   constructor(matches: (value: unknown) => value is A, schema?: Schema.Constraint) {
@@ -26,6 +28,7 @@ export class Is<out A> {
 
 /** Matches the values for which a named predicate returns true. */
 export class Where<out Name extends string> {
+  static readonly is = typeId(this, "Template.Where")
   readonly predicate: Name
   constructor(predicate: Name) {
     this.predicate = predicate
@@ -33,6 +36,8 @@ export class Where<out Name extends string> {
 }
 
 export const any: Any = Object.freeze({ [anyTag]: true as const })
+/** Whether a field is `any`, which each copy of Weft has its own of. */
+export const isAny = (field: unknown): field is Any => typeof field === "object" && field !== null && anyTag in field
 export const is = <S extends Schema.Constraint>(schema: S): Is<S["Type"]> => new Is(Schema.is(schema), schema)
 export const where = <const Name extends string>(predicate: Name): Where<Name> => new Where(predicate)
 
@@ -88,6 +93,7 @@ export interface Compiled {
 
 /** A predicate threw. Only the take or read that uses it fails. */
 export class PredicateFailed extends Error {
+  static readonly is = typeId(this, "PredicateFailed")
   readonly predicate: string
   constructor(predicate: string, cause: unknown) {
     super(`the predicate "${predicate}" threw: ${cause instanceof Error ? cause.message : String(cause)}`, { cause })
@@ -98,6 +104,7 @@ export class PredicateFailed extends Error {
 
 /** A template has a field that can never match, such as a predicate that the space doesn't define. */
 export class InvalidField extends Error {
+  static readonly is = typeId(this, "InvalidField")
   override readonly name = "InvalidField"
 }
 
@@ -125,9 +132,9 @@ export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates
   const checks: Array<(tuple: ReadonlyArray<unknown>) => boolean> = []
   for (let i = 0; i < template.length; i++) {
     const field = template[i]
-    if (field === any) continue
-    if (field instanceof Is) checks.push((tuple) => field.matches(tuple[i]))
-    else if (field instanceof Where) checks.push(predicateAt(i, field.predicate, predicates))
+    if (isAny(field)) continue
+    if (Is.is(field)) checks.push((tuple) => field.matches(tuple[i]))
+    else if (Where.is(field)) checks.push(predicateAt(i, field.predicate, predicates))
     else if (i < maxIndexedFields && isIndexable(field)) mask |= 1 << i
     else {
       const why = whyBare(field, i)
@@ -201,14 +208,14 @@ const areSameLiterals = (a: unknown, b: unknown): boolean => a === b || Object.i
 
 /** Returns the text of a template's field. */
 export const fieldToText = (field: unknown): unknown =>
-  field === any ? "any" : field instanceof Is ? "is" : field instanceof Where ? `where(${field.predicate})` : field
+  isAny(field) ? "any" : Is.is(field) ? "is" : Where.is(field) ? `where(${field.predicate})` : field
 
 /** Returns whether a tuple matches. A predicate that throws matches nothing. */
 export const matchesSafely = (template: Compiled, tuple: ReadonlyArray<unknown>): boolean => {
   try {
     return doesMatch(template, tuple)
   } catch (error) {
-    if (error instanceof PredicateFailed) return false
+    if (PredicateFailed.is(error)) return false
     throw error
   }
 }

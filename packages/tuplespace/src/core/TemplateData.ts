@@ -4,7 +4,7 @@
  * the process that made it can match it.
  */
 import * as Schema from "effect/Schema"
-import { any, Is, Where } from "./Template.ts"
+import { any, Is, Where, isAny } from "./Template.ts"
 
 /** One field of a template. The names are short because they are stored. */
 type Field =
@@ -54,9 +54,9 @@ export const toData = (template: ReadonlyArray<unknown>): TemplateData | undefin
 export const fromData = (data: TemplateData): ReadonlyArray<unknown> => data.map(fieldFromData)
 
 const fieldToData = (field: unknown): Field | undefined => {
-  if (field === any) return { a: 1 }
-  if (field instanceof Where) return { w: field.predicate }
-  if (field instanceof Is) return schemaToData(field)
+  if (isAny(field)) return { a: 1 }
+  if (Where.is(field)) return { w: field.predicate }
+  if (Is.is(field)) return schemaToData(field)
   const literal = literalToData(field)
   if (literal !== undefined) return { v: literal }
   return isPreservedByJson(field, 0) ? { j: field } : undefined

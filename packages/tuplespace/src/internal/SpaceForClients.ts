@@ -1,13 +1,13 @@
 /** What a server needs to offer a space in a store to its clients. `clientTakes.ts` has the takes. */
 import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
-import { hasProperty } from "effect/Predicate"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type * as Changes from "@weft/domain/Changes"
 import type { StoreKey } from "@weft/domain/extension"
 import type { ClientRequests } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
+import { descriptionsOf } from "@weft/domain/internal/copies"
 import type { Notice, TupleSpace } from "../TupleSpace.ts"
 import type { LeasedTuple, Removed } from "./clientTakes.ts"
 
@@ -37,7 +37,10 @@ export interface SpaceForClients<T extends ReadonlyArray<unknown>> {
   readonly notices: (template: unknown, from: Position) => Stream.Stream<PlacedNotice<T>, StoreError, any>
 }
 
+const descriptions = descriptionsOf<SpaceForClients<any>>("tuple space")
+
+/** Records what a server needs of a space in a store. */
+export const offerToClients = descriptions.set
+
 /** Returns `undefined` for anything but a space in a store. */
-export const forClients = (handle: unknown): SpaceForClients<any> | undefined =>
-  // Only `StoreTupleSpace` has this property.
-  hasProperty(handle, "~spaceForClients") ? (handle["~spaceForClients"] as SpaceForClients<any>) : undefined
+export const forClients = descriptions.get

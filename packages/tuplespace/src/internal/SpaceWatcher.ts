@@ -165,8 +165,9 @@ export class SpaceWatcher<T extends ReadonlyArray<unknown>> {
 
   /** Registers a waiting take. Returns its nonce. The take of a client has its own, and may come in several copies. */
   addTake(template: Compiled, fail: WaitingTake["fail"], ofClient?: string): string {
-    const number = this.takeCount++
-    const nonce = ofClient ?? `${this.store.engine.clientId}:${number}`
+    const { engine } = this.store
+    this.takeCount++
+    const nonce = ofClient ?? `${engine.clientId}:${engine.uniqueNumber()}`
     const earlier = this.waitingTakes.get(nonce)
     this.waitingTakes.set(nonce, { key: earlier?.key, fail, copies: (earlier?.copies ?? 0) + 1 })
     this.templates.add(nonce, template)

@@ -64,7 +64,7 @@ export const matchesTicket = (
   try {
     return doesMatch(template, tuple)
   } catch (error) {
-    if (!(error instanceof PredicateFailed)) throw error
+    if (!PredicateFailed.is(error)) throw error
     templates.recordFailure(nonce, error)
     return false
   }

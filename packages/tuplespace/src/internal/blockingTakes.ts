@@ -364,7 +364,7 @@ const doesTupleMatch = <T extends ReadonlyArray<unknown>>(
     try {
       return Effect.succeed(doesMatch(context.compiled, tuple))
     } catch (error) {
-      if (error instanceof PredicateFailed) return Effect.fail(predicateFailed(context.name, error))
+      if (PredicateFailed.is(error)) return Effect.fail(predicateFailed(context.name, error))
       throw error
     }
   })
@@ -382,7 +382,7 @@ export const catchPredicateErrors = <A>(space: string, look: () => A): A => {
   try {
     return look()
   } catch (error) {
-    throw error instanceof PredicateFailed ? predicateFailed(space, error) : error
+    throw PredicateFailed.is(error) ? predicateFailed(space, error) : error
   }
 }
 

@@ -98,7 +98,7 @@ function* matchesOf<T extends ReadonlyArray<unknown>>(
   try {
     yield* cells.matches(tx, template)
   } catch (error) {
-    if (!(error instanceof PredicateFailed)) throw error
+    if (!PredicateFailed.is(error)) throw error
     templates.recordFailure(record.nonce, error)
   }
 }

@@ -315,7 +315,7 @@ const rejectForgotten = (replies: ReadonlyArray<Reply>, isRetry: boolean, storeL
 }
 
 const failure = (error: unknown, requests: ReadonlyArray<CommitRequest>): StoreError => {
-  if (error instanceof StoreError) return error
+  if (StoreError.is(error)) return error
   const id = requests.find((request) => request.id !== undefined)?.id
   const message = "The commit was sent to Ceph, and its outcome is unknown. It took effect once, or not at all."
   const cause = error instanceof OutcomeUnknown ? error.cause : error

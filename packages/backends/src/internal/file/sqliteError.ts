@@ -45,14 +45,14 @@ export const isSyncFailure = (error: unknown): boolean => codeOf(error) === 1034
 export const severityOf = (error: unknown): Severity => {
   if (isBusy(error)) return "busy"
   // A `StoreError` is thrown before the transaction ends: a row is corrupted, or a new one would be too large.
-  return isFull(error) || error instanceof StoreError.StoreError ? "refused" : "fatal"
+  return isFull(error) || StoreError.StoreError.is(error) ? "refused" : "fatal"
 }
 
 const text = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 /** Explains an error of a call that wrote nothing. `doing` completes the sentence "The store could not ...". */
 export const toStoreError = (path: string, doing: string, error: unknown): StoreError.StoreError => {
-  if (error instanceof StoreError.StoreError) return error
+  if (StoreError.StoreError.is(error)) return error
   const code = codeOf(error)
   const detail = `${text(error)}${code === 0 ? "" : `, SQLite code ${code}`}`
   const what = `The store in ${path} could not ${doing}`

@@ -130,7 +130,7 @@ const isUnknown = ({ reason }: RaftError): boolean => reason._tag === "OutcomeUn
 
 /** Nothing was written. */
 export const fromRaftError = (error: Error): StoreError.StoreError => {
-  const hasStopped = error instanceof RaftError && error.reason._tag === "Stopped"
+  const hasStopped = RaftError.is(error) && error.reason._tag === "Stopped"
   const cause = hasStopped ? new StoreError.Stopped(error.message, { cause: error }) : error
   return unavailable(`${error.message}.`, { cause })
 }

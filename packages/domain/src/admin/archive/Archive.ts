@@ -20,7 +20,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
-import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Exporter } from "./Exporter.ts"
 import { Importer, type ImportError, type ImportOptions, type Progress } from "./Importer.ts"
 import { endLine, firstLine, type PreparedCollection, prepareCollections } from "./exportFormat.ts"
@@ -56,11 +56,11 @@ const contentOf = (prepared: ReadonlyArray<PreparedCollection>): Stream.Stream<s
   const [first, ...others] = exporter.ranges
   if (first === undefined) return Stream.succeed(firstLine([]))
   const { store } = prepared[0]!.base
-  return Stream.unwrap(Effect.map(store, ({ engine }: StoreShape) => scan(engine.backend, [first, ...others]))).pipe(
+  return Stream.unwrap(Effect.map(storeIn(store), ({ engine }) => scan(engine.backend, [first, ...others]))).pipe(
     Stream.mapEffect((page) =>
       Effect.catchDefect(
         Effect.map(Clock.currentTimeMillis, (now) => exporter.linesOf(page, now)),
-        (thrown) => (thrown instanceof StoreError ? Effect.fail(thrown) : Effect.die(thrown))
+        (thrown) => (StoreError.is(thrown) ? Effect.fail(thrown) : Effect.die(thrown))
       )
     ),
     Stream.flattenIterable

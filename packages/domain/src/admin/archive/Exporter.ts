@@ -110,7 +110,7 @@ const orCorrupt = <A>(where: Key, read: () => A): A => {
   try {
     return read()
   } catch (error) {
-    if (error instanceof StoreError) throw error
+    if (StoreError.is(error)) throw error
     const key = format(where)
     throw corrupt(`${key} is corrupt: ${String(error)}. It is unchanged. Restore a backup`, { key })
   }

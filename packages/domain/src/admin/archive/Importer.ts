@@ -19,13 +19,17 @@ import { ExportedSchemas } from "./ExportedSchemas.ts"
 import type { Line } from "./Layout.ts"
 import { type CheckedLine, LineReader, messageOf } from "./LineReader.ts"
 import { FirstLine, type Heading, type PreparedCollection } from "./exportFormat.ts"
+import { typeId } from "../../core/typeId.ts"
 
 /** A line of an import is wrong. The message says which lines are stored, and what to do. */
 export class ImportError extends Schema.TaggedError<ImportError>()("ImportError", {
   message: Schema.String,
   /** The line, counted from 1. */
   line: Schema.Int
-}) {}
+}) {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "ImportError")
+}
 
 /** Options of `import`. */
 export interface ImportOptions {

@@ -23,7 +23,7 @@ export interface CheckedLine {
 }
 
 export const messageOf = (error: unknown): string =>
-  error instanceof StoreError ? error.reason.message : error instanceof Error ? error.message : String(error)
+  StoreError.is(error) ? error.reason.message : error instanceof Error ? error.message : String(error)
 
 const doesNotFit = (error: unknown): string => `does not fit its Schema: ${messageOf(error)}`
 
@@ -94,7 +94,7 @@ export class LineReader {
     try {
       return Effect.succeed(this.#own?.codecAt?.(path)?.codec.decode(new Value(bytes), key))
     } catch (error) {
-      return error instanceof NeedsEffect ? Effect.mapError(error.effect, doesNotFit) : Effect.fail(doesNotFit(error))
+      return NeedsEffect.is(error) ? Effect.mapError(error.effect, doesNotFit) : Effect.fail(doesNotFit(error))
     }
   }
 }

@@ -35,7 +35,7 @@ export const prepareCollections = (
   for (const [i, { base }] of prepared.entries()) {
     const before = prepared[i - 1]?.base
     if (before?.name === base.name) throw new TypeError(`Give collection ${JSON.stringify(base.name)} once`)
-    if (before !== undefined && before.store !== base.store) {
+    if (before !== undefined && before.store.key !== base.store.key) {
       throw new TypeError(`${JSON.stringify(before.name)} and ${JSON.stringify(base.name)} belong to different stores`)
     }
   }

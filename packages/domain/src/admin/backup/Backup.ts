@@ -19,7 +19,7 @@ import type { Limits } from "../../core/commits/Limits.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
-import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { type StoreKey, storeIn } from "../../transaction/engine/StoreKey.ts"
 import { Fences } from "../../transaction/run/LockFences.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { Store } from "../../transaction/Store.ts"
@@ -77,7 +77,7 @@ const withoutTransient = (frame: Frame): Frame =>
  */
 export const stream = <Id = Store>(options: Options<Id> = {}): Stream.Stream<Uint8Array, StoreError, Id> =>
   Stream.unwrap(
-    Effect.map(storeOf(options), ({ engine }) => {
+    Effect.map(storeIn(storeOf(options)), ({ engine }) => {
       let bytes = 0
       return Stream.tap(encode(Stream.map(copyStore(engine.backend), withoutTransient)), ({ length }) => {
         bytes += length
@@ -169,7 +169,7 @@ export const restore = <E, R, Id = Store>(
 ): Effect.Effect<Summary, E | StoreError, R | Id> =>
   Effect.gen(function* () {
     const { onProgress = () => Effect.void, replace = false } = options
-    const { engine } = yield* storeOf(options)
+    const { engine } = yield* storeIn(storeOf(options))
     const steps = new Restore(storeOf(options), engine)
     yield* steps.check(replace)
     const summary = yield* readFrames(backup, (frame) =>
@@ -188,7 +188,7 @@ export const restore = <E, R, Id = Store>(
       if (written.checksum !== summary.checksum) return yield* backupHasChanged()
       yield* steps.finish
     })
-    yield* Effect.mapError(replaceCells, (error) => (error instanceof StoreError ? unfinished(error) : error))
+    yield* Effect.mapError(replaceCells, (error) => (StoreError.is(error) ? unfinished(error) : error))
     return summary
   }).pipe(outsideTransactions, Effect.provideService(Fences, []))
 
@@ -204,7 +204,7 @@ export const restore = <E, R, Id = Store>(
  */
 export const raiseEpoch = <Id = Store>(options: Pick<Options<Id>, "store"> = {}): Effect.Effect<void, StoreError, Id> =>
   Effect.gen(function* () {
-    const { backend } = (yield* storeOf(options)).engine
+    const { backend } = (yield* storeIn(storeOf(options))).engine
     const { version } = yield* backend.read({ keys: [], ranges: [] })
     yield* backend.raiseEpoch?.(version) ?? withoutEpochs()
   })

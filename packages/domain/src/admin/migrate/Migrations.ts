@@ -41,7 +41,7 @@ const invalid = (message: string) => Effect.fail(invalidInput(message))
 const baseOf = (collection: Named): Effect.Effect<Collection<any>, StoreError> => {
   // Data structures of other packages, such as tuple spaces, have no description.
   const base = Description.of(collection)?.base ?? ("base" in collection ? collection.base : undefined)
-  return base instanceof Collection
+  return Collection.is(base)
     ? Effect.succeed(base)
     : invalid(`${JSON.stringify(collection.name)} is no collection in a store. Nothing was done`)
 }

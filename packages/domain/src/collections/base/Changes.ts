@@ -14,7 +14,7 @@ import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { toCounter, type Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import { startOf } from "../../transaction/engine/ChangeFeed.ts"
-import type { StoreShape } from "../../transaction/engine/StoreKey.ts"
+import { storeIn } from "../../transaction/engine/StoreKey.ts"
 import type { KeyOf } from "../../schema/Key.ts"
 import { type Bounds, rangeOf } from "../../schema/KeyRange.ts"
 import { type Page, scan } from "../../transaction/scan.ts"
@@ -200,7 +200,7 @@ export const commits = <C>(
   ) => Effect.Effect<ReadonlyArray<C>, StoreError, any>
 ): Stream.Stream<C | Gap, StoreError, any> => {
   const started = Effect.gen(function* () {
-    const { engine }: StoreShape = yield* base.store
+    const { engine } = yield* storeIn(base.store)
     const given = options?.from
     // Until the stream has come to its commit.
     let position = typeof given === "object" ? given : undefined
@@ -294,7 +294,7 @@ export const pages = <K, V>(
   const within = base.operation("stream", () => rangeOf(base.items, key, bounds))
   return Stream.unwrap(
     Effect.gen(function* () {
-      const { engine }: StoreShape = yield* base.store
+      const { engine } = yield* storeIn(base.store)
       const { end, start } = yield* within
       return Stream.mapEffect(scan(engine.backend, [{ start, end }]), decoded)
     })

@@ -36,6 +36,8 @@ import { Store } from "../../transaction/Store.ts"
 import { unavailable, undecodable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { millisOf } from "../../transaction/run/durations.ts"
+import { typeId } from "../../core/typeId.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** Options of all collections. */
 export interface Options<Id> {
@@ -59,8 +61,8 @@ export interface SetOptions {
 }
 
 /** Thrown if an operation must first index more entries than fit into one transaction. */
-export const outdatedIndex = unavailable(
-  "Other processes have changed more entries than this one has indexed. Nothing was written. Try again"
+export const outdatedIndex = sharedByCopies("outdatedIndex", () =>
+  unavailable("Other processes have changed more entries than this one has indexed. Nothing was written. Try again")
 )
 
 /** The value of index cells. Only their presence matters. */
@@ -86,6 +88,7 @@ export interface CollectionOptions<A> {
 
 /** A collection without the methods of its kind. */
 export class Collection<A> {
+  static readonly is = typeId(this, "Collection")
   readonly name: string
   readonly store: StoreKey<any>
   /** `(name, true)`: items. */
@@ -459,7 +462,7 @@ export const tryRead = <A>(read: () => A): Result.Result<A, StoreError> => {
   try {
     return Result.succeed(read())
   } catch (error) {
-    if (error instanceof StoreError && error.reason._tag === "Undecodable") return Result.fail(error)
+    if (StoreError.is(error) && error.reason._tag === "Undecodable") return Result.fail(error)
     throw error
   }
 }

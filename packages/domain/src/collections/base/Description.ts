@@ -8,6 +8,7 @@ import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { Collection } from "./Collection.ts"
 import type { IndexUpkeep } from "../map/indexUpkeep.ts"
 import type { QueueCells } from "../queue/QueueCells.ts"
+import { descriptionsOf } from "../../backend/copies.ts"
 
 /** Kind, Schemas and store of a collection. */
 export interface Description {
@@ -53,14 +54,13 @@ export type ServicesOf<C> = C extends unknown
 /** Each kind has one of these as an effect. */
 type TypicalOperation = "size" | "get" | "counts" | "subscriptions" | "interests"
 
-const descriptions = new WeakMap<object, Description>()
+const descriptions = descriptionsOf<Description>("collection")
 
 /** Records the description of a handle. Returns the handle. */
-export const withDescription = <A extends object>(handle: A, description: Description): A => {
-  descriptions.set(handle, description)
-  return handle
-}
+export const withDescription = descriptions.set
 
-/** Returns the description of a collection, or `undefined` for anything else. */
-export const of = (handle: unknown): Description | undefined =>
-  typeof handle === "object" && handle !== null ? descriptions.get(handle) : undefined
+/**
+ * Returns the description of a collection, or `undefined` for anything else. Throws `StoreError` for a collection of
+ * another version of Weft.
+ */
+export const of = descriptions.get

@@ -189,7 +189,7 @@ export class QueueClaims {
 }
 
 /** Whether the attempt follows a wait. */
-const isWoken = (tx: TxView): boolean => tx instanceof Attempt && tx.transaction.reason === "retry"
+const isWoken = (tx: TxView): boolean => Attempt.is(tx) && tx.transaction.reason === "retry"
 
 const takeByRead = <R>(tx: TxView, { byRead, found }: TakeRequest<R>, max: number): ReadonlyArray<R> => {
   const taken = byRead(tx, max)

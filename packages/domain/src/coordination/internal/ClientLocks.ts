@@ -29,6 +29,7 @@ import * as Operation from "../../transaction/run/Operation.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
 import * as modeOps from "./modeOps.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 type Failure = Lock.LockError | StoreError
 
@@ -60,7 +61,7 @@ export const grant: Effect.Effect<Grant> = Effect.map(Lock.Holding, (holding) =>
  * The end of the last release of each session. A client sends its next request right behind a release. If it overtook that,
  * it would queue behind its own lock, which costs more commits and counts towards `maxWaiters`.
  */
-const lastReleases = new WeakMap<Sessions.Session, Deferred.Deferred<void>>()
+const lastReleases = sharedByCopies("lastReleases", () => new WeakMap<Sessions.Session, Deferred.Deferred<void>>())
 
 /**
  * Runs `self`, which requests one lock or arrives at one barrier, for a client. What it takes stays until `release`, also

@@ -29,6 +29,7 @@ import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
+import { typeId } from "../../core/typeId.ts"
 
 interface LockRequest extends ModeOptions {
   readonly restore: Restore
@@ -37,6 +38,7 @@ interface LockRequest extends ModeOptions {
 type Failure = Lock.LockError | StoreError
 
 class HeldModeRequest<Id> extends HeldRecord<Id> {
+  static readonly is = typeId(this, "HeldModeRequest")
   readonly queue: modeOps.LockQueue
 
   constructor(queue: modeOps.LockQueue, held: HeldRecordOptions<Id>) {
@@ -241,7 +243,7 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           const holding =
             requester.client?.holding ??
             heldLocksOf(fiber).flatMap((held) =>
-              held instanceof HeldModeRequest && held.engine === requester.engine && held.queue.prefix === queue.prefix
+              HeldModeRequest.is(held) && held.engine === requester.engine && held.queue.prefix === queue.prefix
                 ? [held.stamp]
                 : []
             )

@@ -7,6 +7,7 @@
  * - A collection owns every key that begins with its prefix, because no encoded part is a prefix of another one.
  * - Decoding returns what was encoded. `-0` becomes `0`. `NaN` and lone surrogates are refused.
  */
+import { typeId } from "../typeId.ts"
 
 /** An encoded tuple. It is a plain string (docs/internals/KEYS.md). */
 export type Key = string
@@ -22,6 +23,8 @@ export const maxBigintBytes = 126
 
 /** The position of an appended key: the version of its commit and an index within that commit. */
 export class Stamp {
+  /** Whether a value is of this class. Unlike `instanceof`, it also knows those of a second copy of Weft. */
+  static readonly is = typeId(this, "Stamp")
   /** A packed version (`core/commits/Version.ts`). */
   readonly version: number
   /** 0 to 65,535. Several keys may share it. */
@@ -47,6 +50,7 @@ export type Part = string | number | bigint | boolean | null | Uint8Array | Stam
  * (`InvalidInput`, `LimitExceeded` or `Corrupt`).
  */
 export class KeyError extends Error {
+  static readonly is = typeId(this, "KeyError")
   readonly reason: "BadPart" | "TooLong" | "BadBytes"
   /** For `TooLong`: the limit that was exceeded, and the actual value. */
   readonly limit: { readonly name: string; readonly max: number; readonly actual: number } | undefined

@@ -177,7 +177,7 @@ const encodeObject = (part: object | null | undefined, depth: number): Key => {
     for (let i = 0; i < part.length; i++) out += part[i]! <= 1 ? chr(1, part[i]! + 1) : chr(part[i]!)
     return out + "\0"
   }
-  if (part instanceof Stamp) return stampBytes(part.version, part.index)
+  if (Stamp.is(part)) return stampBytes(part.version, part.index)
   const what =
     part === undefined ? "undefined" : `a value of type ${typeof part} (${Object.prototype.toString.call(part)})`
   throw new KeyError(

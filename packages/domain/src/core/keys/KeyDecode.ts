@@ -183,7 +183,7 @@ export const formatPart = (part: Part): string => {
   if (typeof part === "string") return JSON.stringify(part)
   if (typeof part === "bigint") return `${part}n`
   if (part instanceof Uint8Array) return "0x" + [...part].map((byte) => byte.toString(16).padStart(2, "0")).join("")
-  if (part instanceof Stamp) return `@${part.version}.${part.index}`
+  if (Stamp.is(part)) return `@${part.version}.${part.index}`
   if (Array.isArray(part)) return "(" + part.map(formatPart).join(", ") + ")"
   return String(part)
 }

@@ -4,6 +4,7 @@
  */
 import * as Rules from "./LockRules.ts"
 import type { Mode, NodeMode } from "./LockRules.ts"
+import { typeId } from "../typeId.ts"
 
 /**
  * A request's ticket at one node.
@@ -57,6 +58,7 @@ export type State = "waiting" | "granted" | "upgrading" | "ended"
 
 /** A request, until it is released or cancelled. Callers must not write its fields. */
 export class Request {
+  static readonly is = typeId(this, "LockRequest")
   readonly stamp: number
   /**
    * The fencing token. It is taken at the grant or upgrade, so it is greater than the token of every request that this

@@ -166,11 +166,11 @@ export class JobCells {
     if (job.record.state !== "waiting") return job
     const waitingKey = this.listKey(id, job.record)
     if (tx.get(waitingKey) !== undefined) return job
-    return this.#asActive(tx.range(this.#runsOf(waitingKey))[0]!.key, job)
+    return this.#asActive(tx.range(this.runsOf(waitingKey))[0]!.key, job)
   }
 
   /** Where the entry of a waiting job is after a take. */
-  #runsOf(waitingKey: Key): Range {
+  private runsOf(waitingKey: Key): Range {
     const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
     return { start, end: prefixEnd(start), limit: 1 }
   }
@@ -193,7 +193,7 @@ export class JobCells {
     tx.prefetch([...entries.map(({ key }) => key), ...next], [])
     tx.prefetch(
       [],
-      entries.flatMap(({ cells, key }) => (tx.get(key) === undefined ? [cells.#runsOf(key)] : []))
+      entries.flatMap(({ cells, key }) => (tx.get(key) === undefined ? [cells.runsOf(key)] : []))
     )
   }
 

@@ -13,6 +13,7 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
 import type { Group, JobRecord } from "./JobValue.ts"
 import { traceOf } from "../worker/observeRun.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** What one engine has added so far. */
 interface AddedJobs {
@@ -25,7 +26,7 @@ interface AddedJobs {
   lastMillis: number
 }
 
-const byEngine = new WeakMap<object, AddedJobs>()
+const byEngine = sharedByCopies("addedJobs", () => new WeakMap<object, AddedJobs>())
 
 /** Characters of an engine's name that new ids begin with: 72 random bits. */
 const prefixCharacters = 12

@@ -25,6 +25,7 @@ import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { retry, type TxView } from "../../transaction/run/TxView.ts"
 import { versioned } from "../../transaction/run/withVersion.ts"
+import { typeId } from "../../core/typeId.ts"
 
 /** The tree and store that a request belongs to. */
 export interface LockTarget<Id> {
@@ -35,6 +36,7 @@ export interface LockTarget<Id> {
 }
 
 export class HeldLock<Id> extends HeldRecord<Id> {
+  static readonly is = typeId(this, "HeldLock")
   readonly target: LockTarget<Id>
   nodes: ReadonlyArray<NodeMode>
   /** Nonce of the latest upgrade. */
@@ -197,9 +199,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
 
 /** Returns those of a caller's locks that are tree locks in a store. */
 export const treeLocksOf = (engine: Engine, holding: ReadonlyArray<object>): ReadonlyArray<HeldLock<unknown>> =>
-  holding.filter(
-    (held): held is HeldLock<unknown> => held instanceof HeldLock && held.engine === engine && held.isHeld()
-  )
+  holding.filter((held): held is HeldLock<unknown> => HeldLock.is(held) && held.engine === engine && held.isHeld())
 
 /** Returns the error for a request that conflicts with a lock of its caller, which would wait for itself. */
 export const ownConflict = (

@@ -2,6 +2,7 @@
 import type { Compatible } from "../../core/locks/ModeRules.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import type { PathSchema, RequestOptions } from "../LockTree.ts"
+import { descriptionsOf } from "../../backend/copies.ts"
 
 /** One coordination tool. */
 export type Tool = { readonly name: string } & (
@@ -32,20 +33,10 @@ export interface CoordinationDescription extends InStore {
 
 type LockDescription = TreeDescription | CoordinationDescription
 
-/** A property, not a `WeakMap`: programs make a mutex for each use. */
-const described = Symbol("@weft/domain/LockDescription")
-
-interface Described {
-  [described]?: LockDescription
-}
+const descriptions = descriptionsOf<LockDescription>("lock")
 
 /** Records the description of a handle. Returns the handle. */
-export const withLockDescription = <A extends object>(handle: A & Described, description: LockDescription): A => {
-  handle[described] = description
-  return handle
-}
+export const withLockDescription = descriptions.set
 
 /** Returns the description of a lock tree or a coordination tool, or `undefined` for anything else. */
-export const lockDescriptionOf = (handle: unknown): LockDescription | undefined =>
-  // Any object may lack the property.
-  typeof handle === "object" && handle !== null ? (handle as Described)[described] : undefined
+export const lockDescriptionOf = descriptions.get

@@ -22,6 +22,7 @@ import { tooManyWaitersInStore } from "./lockErrors.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** Unused reservations are returned after this time, in milliseconds. */
 export const unusedMillis = 500
@@ -84,7 +85,7 @@ const counted = <A, E, Id>(
     })
   )
 
-const quotas = new WeakMap<Sessions.Session, Map<Key, WaiterQuota<any>>>()
+const quotas = sharedByCopies("waiterQuotas", () => new WeakMap<Sessions.Session, Map<Key, WaiterQuota<any>>>())
 
 /** How many queues a session has a quota of. */
 export const countQuotas = (session: Sessions.Session): number => quotas.get(session)?.size ?? 0

@@ -16,7 +16,7 @@ export const mapClaims = <P, A>(
   try {
     return { read: read.map(convert), write: write.map(convert) }
   } catch (cause) {
-    if (!(cause instanceof KeyError || Schema.isSchemaError(cause))) throw cause
+    if (!(KeyError.is(cause) || Schema.isSchemaError(cause))) throw cause
     return invalidInput(`A path for the lock tree "${tree}" is invalid: ${cause.message}. Nothing was locked`)
   }
 }

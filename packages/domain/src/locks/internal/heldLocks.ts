@@ -6,6 +6,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Scope from "effect/Scope"
 import { Holding } from "../LockTree.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /**
  * Makes a wait interruptible again, where the caller is. It changes nothing in a finalizer or in `Effect.uninterruptible`.
@@ -20,7 +21,7 @@ export interface Caller {
 }
 
 /** The locks of each scope, with the fiber that took them. Other fibers of the scope may wait for them. */
-const locksByScope = new WeakMap<Scope.Scope, Map<object, number>>()
+const locksByScope = sharedByCopies("locksByScope", () => new WeakMap<Scope.Scope, Map<object, number>>())
 
 export const heldLocksOf = ({ context, id }: Caller): ReadonlyArray<object> => {
   const guarded = Context.get(context, Holding)

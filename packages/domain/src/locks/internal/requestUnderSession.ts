@@ -79,9 +79,6 @@ export const enqueue = <Id, Other extends string | undefined>(
   })
 }
 
-/** Counter for nonces, unique within a session. Digits keep the records short and in ASCII. */
-let nonces = 0
-
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
  * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
@@ -99,7 +96,7 @@ export const requestUnderSession = <A, E, Id>(
       const { engine } = Context.getUnsafe(context, store)
       const client = Context.get(context, ClientRequests.Current)
       // Several servers make requests under a client's session.
-      const nonce = Context.get(context, OfClient) === undefined ? `${nonces++}` : session.nextSlot()
+      const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.nextSlot()
       const requester: Requester = { engine, session, nonce, stamp: undefined, client }
       const undo = (exit: Exit.Exit<unknown, unknown>) =>
         releaseInBackground(
@@ -109,7 +106,7 @@ export const requestUnderSession = <A, E, Id>(
         )
       const attempt = restore(outsideLocks(makeRequest(requester)))
       const isLostInEpoch = (error: E) =>
-        session.isOutdated() && error instanceof LockError && error.reason._tag === "LockLost"
+        session.isOutdated() && LockError.is(error) && error.reason._tag === "LockLost"
       return Effect.flatMap(
         Effect.onExit(attempt, (exit) =>
           exit._tag === "Success" || client !== undefined ? Effect.void : undo(exit)

@@ -23,6 +23,7 @@ import type { SpeculativeReads } from "./SpeculativeReads.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import type { Reader } from "./SyncReader.ts"
 import { openObstacleOf } from "./UnacknowledgedWrites.ts"
+import { typeId } from "../../core/typeId.ts"
 
 /**
  * How many pending commits an attempt may wait for because their writes can't be read yet. One more wait counts as a
@@ -31,6 +32,7 @@ import { openObstacleOf } from "./UnacknowledgedWrites.ts"
 const maxAwaitedCommits = 8
 
 export class AsyncReader implements Reader {
+  static readonly is = typeId(this, "AsyncReader")
   readonly fetcher: Fetcher
   private readonly engine: StoreClient
   private readonly readCache: ReadCache | undefined

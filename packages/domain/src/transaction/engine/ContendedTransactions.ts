@@ -1,6 +1,7 @@
 /** Remembers the latest transactions that had conflicts, so that people can see which ones are slow, and why. */
 import type { Capabilities } from "../../backend/Backend.ts"
 import type { Key } from "../../core/keys/Key.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** A transaction that had conflicts. */
 export interface ContendedTransaction {
@@ -33,7 +34,7 @@ export class ContendedTransactions {
   }
 }
 
-const byStore = new WeakMap<Capabilities, ContendedTransactions>()
+const byStore = sharedByCopies("contended", () => new WeakMap<Capabilities, ContendedTransactions>())
 
 /** The transactions of all engines that this process has opened on a store. */
 export const contendedOn = (store: Capabilities): ContendedTransactions => {

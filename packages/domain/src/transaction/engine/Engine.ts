@@ -24,6 +24,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { KeyQueues } from "./KeyQueues.ts"
 import { Waiters } from "./Waiters.ts"
 import { WaitQueues } from "./WaitQueues.ts"
+import { backendVersions } from "../../backend/copies.ts"
 
 export class Engine extends StoreClient {
   /** Number of transactions so far. */
@@ -143,6 +144,8 @@ export const make = (
   options: Partial<EngineOptions> = {}
 ): Effect.Effect<Engine, never, Scope.Scope> =>
   Effect.gen(function* () {
+    // Throws for a backend of another version. The type of the Layer has no place for an error of its own.
+    backendVersions.get(backend)
     const scope = yield* Effect.scope
     const context = yield* Effect.context<never>()
     const clientId = yield* yield* SessionNames

@@ -7,6 +7,7 @@ import * as Context from "effect/Context"
 import * as Metric from "effect/Metric"
 import type { Key } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** Number of transactions between two reports, if there is neither a batch nor a conflict. */
 const transactionsPerReport = 256
@@ -20,7 +21,7 @@ type Counters = Map<Key, Metric.Counter<number>>
  * The conflict counters of each metric registry, by key. A registry never drops a counter, so all stores that report to
  * one registry share `maxConflictKeys`.
  */
-const countersIn = new WeakMap<object, Counters>()
+const countersIn = sharedByCopies("conflictCounters", () => new WeakMap<object, Counters>())
 
 const attempts = Metric.counter("weft_attempts_total", { description: "Bodies run", incremental: true })
 const commits = Metric.counter("weft_commits_total", { description: "Transactions that wrote", incremental: true })

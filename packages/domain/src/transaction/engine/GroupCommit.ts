@@ -383,8 +383,9 @@ export class GroupCommit {
     this.isAlone = batch.length === 1 && this.queue.length === 0
     for (let i = 0; i < batch.length; i++) {
       const reply = replies[i]!
-      const resolution: Resolution =
-        reply instanceof StoreError ? { _tag: "Failed", error: reply } : this.resolutionOf(batch[i]!, reply)
+      const resolution: Resolution = StoreError.is(reply)
+        ? { _tag: "Failed", error: reply }
+        : this.resolutionOf(batch[i]!, reply)
       this.recordOutcome(batch[i]!, resolution)
     }
     this.notifyBatch(batch)

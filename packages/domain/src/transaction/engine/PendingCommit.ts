@@ -21,6 +21,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import { keyAndVersion, resolveTakes, sizeOf } from "../../core/commits/Writes.ts"
 import { commitUnknown, limitExceeded, unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import { typeId } from "../../core/typeId.ts"
 
 /** Why an attempt can't commit. */
 export interface Stale {
@@ -57,6 +58,7 @@ const bytesOf = (writes: ReadonlyArray<Write>): number => writes.reduce((bytes, 
 
 /** A commit that is queued, sent or resolved. */
 export class PendingCommit {
+  static readonly is = typeId(this, "PendingCommit")
   /** Position in the order of this engine's commits, from 0. */
   readonly position: number
   /** Version of the snapshot that the transaction read. -1 if it read nothing. */

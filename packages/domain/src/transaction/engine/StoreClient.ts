@@ -15,6 +15,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { type ContendedTransactions, contendedOn } from "./ContendedTransactions.ts"
 import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
 import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
+import { weftVersion } from "../../backend/copies.ts"
 
 /** Options of the engine, given to `Store.layer`. */
 export interface EngineOptions {
@@ -63,11 +64,14 @@ export class StoreClient {
   readonly retryPolicy: (typeof ProgramPolicy)["Service"]
   /** The clock with which the store was opened. */
   readonly clock: Clock.Clock
+  /** The version of the copy of Weft that has opened the store. */
+  readonly weftVersion: string = weftVersion
   /** Identifies this engine in commit ids. */
   /** The `client` of the ids of its commits. */
   readonly clientId: string
   /** Sequence of the newest commit id. */
   sequence = 0
+  private nextNumber = 0
   readonly stats: EngineStats = makeStats()
   readonly metrics: EngineMetrics
   readonly contended: ContendedTransactions
@@ -111,6 +115,11 @@ export class StoreClient {
     this.clientId = clientId
     this.metrics = new EngineMetrics(this.stats, context)
     this.contended = contendedOn(backend.capabilities)
+  }
+
+  /** Returns another number at each call. For ids: a counter in a handle or a module would repeat those of another. */
+  uniqueNumber(): number {
+    return this.nextNumber++
   }
 
   /** Runs an effect in the background until the store is closed, so it doesn't end with the caller. */

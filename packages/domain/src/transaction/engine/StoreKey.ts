@@ -3,7 +3,10 @@
  * so that operations can refer to them without an import cycle.
  */
 import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
 import type { Capabilities } from "../../backend/Backend.ts"
+import { ifSameVersion } from "../../backend/copies.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Engine } from "./Engine.ts"
 
 /** An open store: one engine on one backend. */
@@ -16,3 +19,7 @@ export interface StoreShape {
 
 /** Identifies a store: `Store` itself, or a class made by `Store.named`. */
 export type StoreKey<Id> = Context.Key<Id, StoreShape>
+
+/** Returns the open store of a key. Fails if another version of Weft has opened it. */
+export const storeIn = <Id>(key: StoreKey<Id>): Effect.Effect<StoreShape, StoreError, Id> =>
+  Effect.flatMap(key, (shape) => ifSameVersion("the store", shape.engine.weftVersion, shape))

@@ -9,6 +9,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { type AttemptState, isSame } from "./AttemptState.ts"
 import type { StoreClient } from "./StoreClient.ts"
 import type { KeyQueues } from "./KeyQueues.ts"
+import { typeId } from "../../core/typeId.ts"
 
 export interface Reader {
   /** Loads `entry.base` from the attempt's snapshot, or throws `suspend` or `restart`. */
@@ -31,6 +32,7 @@ const maxMovedReads = 16
  * store, and then moves the snapshot or abandons the attempt.
  */
 export class SyncReader implements Reader {
+  static readonly is = typeId(this, "SyncReader")
   private readonly engine: StoreClient
   private readonly keyQueues: KeyQueues
   private readonly sync: SyncLane

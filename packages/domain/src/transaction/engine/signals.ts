@@ -8,9 +8,12 @@
 import * as Cause from "effect/Cause"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import { typeId } from "../../core/typeId.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** A defect that is not a bug of the program. The attempt ends, and the transaction runs again. */
 export class TransactionSignal {
+  static readonly is = typeId(this, "TransactionSignal")
   readonly _tag = "TransactionSignal"
   readonly kind: "restart" | "retry"
   constructor(kind: "restart" | "retry") {
@@ -22,10 +25,10 @@ export class TransactionSignal {
 }
 
 /** Thrown by a read if data is not in memory yet. The operation runs again after the attempt's `suspension`. */
-export const suspend: unique symbol = Symbol("weft/suspend")
+export const suspend: unique symbol = Symbol.for("@weft/domain/suspend")
 
 /** Thrown by a read if something that the attempt read earlier has changed. */
-export const restart: TransactionSignal = new TransactionSignal("restart")
+export const restart: TransactionSignal = sharedByCopies("restart", () => new TransactionSignal("restart"))
 
 /** `restart` as the result of an effect. */
 export const restartExit: Exit.Exit<never> = Exit.die(restart)
@@ -34,7 +37,7 @@ export const restartExit: Exit.Exit<never> = Exit.die(restart)
 export const retryExit: Exit.Exit<never> = Exit.die(new TransactionSignal("retry"))
 
 const isRetryReason = (reason: Cause.Reason<unknown>): boolean =>
-  Cause.isDieReason(reason) && reason.defect instanceof TransactionSignal && reason.defect.kind === "retry"
+  Cause.isDieReason(reason) && TransactionSignal.is(reason.defect) && reason.defect.kind === "retry"
 
 /** Whether a cause contains the signal that the body asked to wait. */
 export const isRetry = (cause: Cause.Cause<unknown>): boolean => cause.reasons.some(isRetryReason)
@@ -47,4 +50,4 @@ export const hasEndedBySignal = (fiber: Fiber.Fiber<unknown, unknown>): boolean 
 
 /** Whether a cause contains the signal that the attempt was given up. */
 export const isSignal = (cause: Cause.Cause<unknown>): boolean =>
-  cause.reasons.some((reason) => Cause.isDieReason(reason) && reason.defect instanceof TransactionSignal)
+  cause.reasons.some((reason) => Cause.isDieReason(reason) && TransactionSignal.is(reason.defect))

@@ -6,6 +6,7 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** A wait notices after this time at most that the machine slept or its clock was changed, in milliseconds. */
 const checkMillis = 1_000
@@ -17,7 +18,16 @@ const timerMaxMillis = 2 ** 31 - 1
 const unref = (timer: unknown): void => (timer as { readonly unref?: () => void }).unref?.()
 
 /** Effect's own clock. Other clocks, for example those of tests, have timers of their own and are used as they are. */
-export const hostClock: Clock.Clock = Context.get(Context.empty(), Clock.Clock)
+const hostClock: Clock.Clock = Context.get(Context.empty(), Clock.Clock)
+
+/** A bundler that evaluates Weft twice does the same with Effect, and each copy of Effect has a clock of its own. */
+const hostClocks = sharedByCopies("hostClocks", () => new WeakSet<Clock.Clock>()).add(hostClock)
+
+/** Whether a clock is Effect's own. */
+export const isHostClock = (clock: Clock.Clock): boolean => hostClocks.has(clock)
+
+/** Whether two clocks have the same time and timers. */
+export const isSameClock = (a: Clock.Clock, b: Clock.Clock): boolean => a === b || (isHostClock(a) && isHostClock(b))
 
 // Until a wall time ---------------------------------------------------------------------------------------------------
 
@@ -42,8 +52,7 @@ const endReachedWaits = (): void => {
  * Whether a clock's time can jump without waking its sleepers, as the host's can. Simulated time can't, so it needs no
  * periodic check. That check runs in real time, and would keep a simulation from being replayed.
  */
-const canJump = (clock: Clock.Clock): boolean =>
-  clock === hostClock || Object.prototype.isPrototypeOf.call(hostClock, clock)
+const canJump = (clock: Clock.Clock): boolean => isHostClock(clock) || isHostClock(Object.getPrototypeOf(clock))
 
 /** Waits until the wall clock has jumped past `untilMillis`. */
 const wallClockReaches = (clock: Clock.Clock, untilMillis: number): Effect.Effect<void> =>
@@ -102,4 +111,4 @@ const backgroundClock: Clock.Clock = Object.assign(Object.create(hostClock) as C
 
 /** Runs `self` in the background: if the process has nothing else to do, it may end while `self` sleeps. */
 export const inBackground = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Clock.clockWith((clock) => (clock === hostClock ? Effect.provideService(self, Clock.Clock, backgroundClock) : self))
+  Clock.clockWith((clock) => (isHostClock(clock) ? Effect.provideService(self, Clock.Clock, backgroundClock) : self))

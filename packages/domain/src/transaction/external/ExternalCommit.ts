@@ -21,6 +21,7 @@ import { checksOf, PendingCommit, type Stale, unknownCommit } from "../engine/Pe
 import { restartExit, retryExit } from "../engine/signals.ts"
 import type { Attempt } from "../run/Attempt.ts"
 import { awaitDependencies } from "../run/commitAsync.ts"
+import { sharedByCopies } from "../../backend/copies.ts"
 
 /** A conflict of which no keys are known. */
 const unknownConflict: Stale = { keys: [], ranges: [], local: false }
@@ -51,7 +52,7 @@ class ExternalIds {
   }
 }
 
-const idsByEngine = new WeakMap<Engine, ExternalIds>()
+const idsByEngine = sharedByCopies("externalIds", () => new WeakMap<Engine, ExternalIds>())
 
 /** Makes an effect as interruptible as the caller of the transaction is. */
 export type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>

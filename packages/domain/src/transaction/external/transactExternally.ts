@@ -74,7 +74,7 @@ export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any
     else if (isKept && branch.stale === undefined) branch.merge()
   } catch (thrown) {
     // Anything else says that `parent` has ended or must run again.
-    if (thrown instanceof StoreError) commit.failure ??= thrown
+    if (StoreError.is(thrown)) commit.failure ??= thrown
   }
   branch.discard()
   if (branch.stale !== undefined) commit.failure ??= concurrentSavepoint()

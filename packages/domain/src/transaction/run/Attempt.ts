@@ -38,6 +38,7 @@ import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, value
 import { hasEndedBySignal, isRetry, restart, restartExit, retryExit, suspend } from "../engine/signals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { type Item, retry, type TxView } from "./TxView.ts"
+import { typeId } from "../../core/typeId.ts"
 
 /** Most keys that an engine remembers as absent. */
 const maxAbsentKeys = 65_536
@@ -61,6 +62,7 @@ interface Savepoint {
 
 /** Members without a comment are described in `TxView`. */
 export class Attempt extends AttemptState implements TxView, TransactionHandle {
+  static readonly is = typeId(this, "Attempt")
   // With `declare`, the constructor sets each field once, not first to `undefined`. This makes transactions in memory 8 %
   // faster.
   declare readonly engine: Engine
@@ -155,7 +157,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
         this.addWaitingFiber(fiber)
         return retryExit
       }
-      return thrown instanceof StoreError ? Exit.fail(thrown) : Exit.die(thrown)
+      return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }
   }
 

@@ -19,6 +19,8 @@ import type { TxView } from "./TxView.ts"
 import { eventually } from "./eventually.ts"
 import { fencesOf } from "./LockFences.ts"
 import type { StoreKey, StoreShape } from "../engine/StoreKey.ts"
+import { weftVersion } from "../../backend/copies.ts"
+import { isSameClock } from "../engine/timers.ts"
 
 /** Number of fibers that one transaction takes for at most. */
 const maxGroupFibers = 1_024
@@ -212,15 +214,16 @@ export class GroupTakes<A> {
 export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, store }: Base): StoreShape | undefined => {
   const shape: StoreShape = Context.getUnsafe(context, store)
   const { engine } = shape
+  if (engine.weftVersion !== weftVersion) return undefined
   if (engine.sync !== undefined || mayNeedEffect || engine.isClosed) return undefined
   if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
   if (engine.backend.external?.refuseWrite(context) !== undefined) return undefined
-  return Context.get(context, Clock.Clock) === engine.clock ? shape : undefined
+  return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? shape : undefined
 }
 
 /** Whether the attempt follows a conflict, and another process has caused one. */
 export const hasLostToOtherProcess = (tx: TxView): boolean =>
-  tx instanceof Attempt && tx.transaction.reason === "conflict" && tx.transaction.conflicts!.foreign > 0
+  Attempt.is(tx) && tx.transaction.reason === "conflict" && tx.transaction.conflicts!.foreign > 0
 
 const oneItem = () => 1
 const ignored = () => {}

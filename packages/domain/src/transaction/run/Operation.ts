@@ -17,11 +17,13 @@ import { outsideTransactions } from "./outsideTransactions.ts"
 import { runAlone, attemptOf, engineOf } from "./runTransaction.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import type { TxView } from "./TxView.ts"
+import { otherVersion, weftVersion } from "../../backend/copies.ts"
 
 const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
   label: "WeftOperation",
   evaluate(fiber) {
     const engine = engineOf(fiber, this.store)
+    if (engine.weftVersion !== weftVersion) return Exit.fail(otherVersion("the store", engine.weftVersion))
     const { opening } = this
     if (opening !== undefined && opening.openedIn !== engine.opened && !engine.opened.has(opening))
       return openThenRun(this, opening, engine)

@@ -65,7 +65,7 @@ export const branch = (
       return exit
     } catch (thrown) {
       if (thrown === restart) return attempt.stale === undefined ? restartExit : begin()
-      if (thrown instanceof StoreError.StoreError) return Exit.fail(thrown)
+      if (StoreError.StoreError.is(thrown)) return Exit.fail(thrown)
       throw thrown
     }
   }

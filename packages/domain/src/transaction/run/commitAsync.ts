@@ -13,6 +13,7 @@ import type { Attempt } from "./Attempt.ts"
 import type { Engine } from "../engine/Engine.ts"
 import { PendingCommit, type Resolution, unknownCommit } from "../engine/PendingCommit.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
+import { isSameClock } from "../engine/timers.ts"
 
 /** Whether a single read can check a result without writes. That is cheaper than sending a commit without writes. */
 export const canCheckByRead = (attempt: Attempt): boolean =>
@@ -21,12 +22,12 @@ export const canCheckByRead = (attempt: Attempt): boolean =>
 /** Checks that what an attempt read from memory is still current. If not, sets `attempt.stale`. */
 export const checkReads = (attempt: Attempt): Effect.Effect<void, StoreError> => {
   const { reader } = attempt.engine
-  return reader instanceof AsyncReader ? reader.fetcher.checkCached(attempt) : Effect.void
+  return AsyncReader.is(reader) ? reader.fetcher.checkCached(attempt) : Effect.void
 }
 
 /** Waits for the outcome of all commits that an attempt has read from. Sets `attempt.stale` if a read is not valid. */
 export const awaitDependencies = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> =>
-  attempt.snapshot.state !== "speculative" || !(engine.reader instanceof AsyncReader)
+  attempt.snapshot.state !== "speculative" || !AsyncReader.is(engine.reader)
     ? Effect.void
     : engine.reader.fetcher.returnToStore(attempt)
 
@@ -71,11 +72,11 @@ export const submit = (
       return undefined
     }
     const clock = transaction.clock()
-    const atMillis = clock === engine.clock ? -1 : clock.currentTimeMillisUnsafe()
+    const atMillis = isSameClock(clock, engine.clock) ? -1 : clock.currentTimeMillisUnsafe()
     const pending = groupCommit.enqueue(attempt, writes, atMillis)
     // The next transaction in these queues can read the pending writes from here on.
     transaction.releaseKeys()
-    if (!(pending instanceof PendingCommit)) {
+    if (!PendingCommit.is(pending)) {
       resume(Effect.succeed({ _tag: "Stale", stale: pending }))
       return undefined
     }

@@ -75,7 +75,7 @@ export const settleUnknown = (engine: Engine, exit: Exit.Exit<unknown, unknown>)
   Effect.forEach(
     Exit.isFailure(exit) ? exit.cause.reasons : [],
     (reason) =>
-      Cause.isFailReason(reason) && reason.error instanceof StoreError && reason.error.reason._tag === "CommitUnknown"
+      Cause.isFailReason(reason) && StoreError.is(reason.error) && reason.error.reason._tag === "CommitUnknown"
         ? engine.outcome(reason.error.reason)
         : Effect.void,
     { discard: true }

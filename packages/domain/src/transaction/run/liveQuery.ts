@@ -108,7 +108,7 @@ export const liveQuery = <A, E, R>(
   const rerun = (last: QueryResult<A>) =>
     Effect.retry(Effect.andThen(untilOutdated(last), runAfter(last.version)), {
       schedule: backoff,
-      while: (error) => error instanceof StoreError && error.isRetryable && !last.attempt.engine.isClosing
+      while: (error) => StoreError.is(error) && error.isRetryable && !last.attempt.engine.isClosing
     })
   const nextAfter = (last: QueryResult<A>): Effect.Effect<QueryResult<A>, E | StoreError, R> =>
     Effect.flatMap(rerun(last), (next) =>

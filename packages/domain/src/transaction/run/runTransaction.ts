@@ -34,6 +34,7 @@ import { retry, type TxView } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
+import { otherVersion, weftVersion } from "../../backend/copies.ts"
 
 type AnyFiber = Fiber.Fiber<any, any>
 type AnyEffect = Effect.Effect<any, any, any>
@@ -114,7 +115,7 @@ const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: Any
     return failure === undefined ? Exit.succeed(value) : Exit.fail(failure)
   } catch (thrown) {
     if (thrown === retry) return undefined
-    if (thrown instanceof StoreError) return Exit.fail(thrown)
+    if (StoreError.is(thrown)) return Exit.fail(thrown)
     throw thrown
   } finally {
     transaction.endAttempt()
@@ -131,8 +132,9 @@ const isAnyPrioritized = (engine: Engine): boolean => {
 /** Runs `self` as a transaction, or as a part of the current one. */
 export const transact = (self: AnyEffect, store: StoreKey<any>, options: TransactOptions): AnyEffect =>
   Effect.withFiber((fiber: AnyFiber): AnyEffect => {
-    const attempt = attemptOf(fiber)
     const engine = engineOf(fiber, store)
+    if (engine.weftVersion !== weftVersion) return Exit.fail(otherVersion("the store", engine.weftVersion))
+    const attempt = attemptOf(fiber)
     if (attempt === undefined) {
       const { label } = options
       if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)

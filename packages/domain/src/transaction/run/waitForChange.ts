@@ -27,7 +27,7 @@ export const waitForChange = (engine: Engine, attempt: Attempt): Effect.Effect<v
 const waitForCommit = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> => {
   if (attempt.snapshot.state === "empty") return Effect.never
   const { reader } = engine
-  return reader instanceof AsyncReader
+  return AsyncReader.is(reader)
     ? waitForReportedCommit(engine, reader, attempt)
     : waitForCommitInMemory(engine, attempt)
 }
@@ -52,7 +52,7 @@ const waitForCommitInMemory = (engine: Engine, attempt: Attempt): Effect.Effect<
   Effect.callback<void, StoreError>((resume) => {
     // The check and the registration are one step, so no change is missed between them. Nobody wakes waiters of a closed
     // store, but the next read fails.
-    if (engine.isClosed || (engine.reader instanceof SyncReader && engine.reader.isChanged(attempt))) {
+    if (engine.isClosed || (SyncReader.is(engine.reader) && engine.reader.isChanged(attempt))) {
       resume(Effect.void)
       return undefined
     }

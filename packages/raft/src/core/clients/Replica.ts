@@ -24,6 +24,7 @@ import {
   type SnapshotHead
 } from "../snapshots/SnapshotFormat.ts"
 import type { Applied, Entry, Index, ChunkRestore, StateMachine } from "../Types.ts"
+import { typeId } from "../typeId.ts"
 
 /** Longest stored error message of a failed command, in characters. */
 const MAX_FAILED_MESSAGE_CHARS = 1000
@@ -33,6 +34,7 @@ const MAX_FAILED_MESSAGE_CHARS = 1000
  * node stops, instead of having another state than they. Its data is intact.
  */
 export class ProgramTooOld extends Error {
+  static readonly is = typeId(this, "ProgramTooOld")
   override readonly name: string = "ProgramTooOld"
 }
 
@@ -233,7 +235,7 @@ export class Replica {
       const data = requireBytes(this.machine.apply(command, context))
       return { failed: false, data, message: "" }
     } catch (cause) {
-      if (cause instanceof ProgramTooOld) throw cause
+      if (ProgramTooOld.is(cause)) throw cause
       return { failed: true, data: noData, message: errorText(cause) }
     }
   }

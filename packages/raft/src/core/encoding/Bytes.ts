@@ -5,9 +5,11 @@
  * Integers up to 2^53 - 1 take as few bytes as they need (LEB128). Text and byte arrays follow their length. The reader
  * checks bounds and throws `MalformedBytes`.
  */
+import { typeId } from "../typeId.ts"
 
 /** The bytes have an unexpected format: another protocol, or corruption that a checksum should have found. */
 export class MalformedBytes extends Error {
+  static readonly is = typeId(this, "MalformedBytes")
   override readonly name = "MalformedBytes"
   constructor(what: string, offset: number) {
     super(
@@ -268,7 +270,7 @@ export class Reader {
     try {
       return decoder.decode(this.blob())
     } catch (cause) {
-      if (cause instanceof MalformedBytes) throw cause
+      if (MalformedBytes.is(cause)) throw cause
       throw new MalformedBytes("text", at)
     }
   }

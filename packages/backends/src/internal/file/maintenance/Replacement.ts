@@ -41,7 +41,7 @@ export class Replacement {
       if (mode !== "delete") throw inUse(file)
       return Number(db.prepare("SELECT version FROM batches ORDER BY seq DESC LIMIT 1").get()?.["version"] ?? 0)
     } catch (error) {
-      if (error instanceof StoreError || SqliteError.isFull(error)) throw error
+      if (StoreError.is(error) || SqliteError.isFull(error)) throw error
       if (error instanceof Error && error.message.includes("locked")) throw inUse(file)
       // The file is too corrupt to tell.
       return undefined

@@ -14,6 +14,7 @@ import type { SqlClient } from "effect/sql/SqlClient"
 import type { Connection } from "effect/sql/SqlConnection"
 import { SqlError, UnknownError } from "effect/sql/SqlError"
 import * as Stream from "effect/Stream"
+import { typeId } from "@weft/domain/core/typeId"
 import type { InTime } from "./inTime.ts"
 import { Savepoints } from "./Savepoints.ts"
 import { transactionControlOf } from "./transactionControl.ts"
@@ -35,6 +36,7 @@ const refusal = (message: string) =>
   new SqlError({ reason: new UnknownError({ message, cause: undefined, operation: "execute" }) })
 
 export class JointConnection implements DriverConnection {
+  static readonly is = typeId(this, "JointConnection")
   /** The user's connection itself. */
   readonly inner: DriverConnection
   /** A deadlock or a serialization failure that a statement has had, whatever the body has made of it. */

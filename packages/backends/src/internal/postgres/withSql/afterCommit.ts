@@ -23,7 +23,7 @@ export const withOwnAfterCommit = (
 ): Context.Context<never> => {
   const outer = Context.getOrUndefined(context, transactionService)
   // The caller has left the SQL transaction, or has outlived its savepoint.
-  if (!(outer?.[0] instanceof JointConnection) || !isOpen(outer)) return context
+  if (!JointConnection.is(outer?.[0]) || !isOpen(outer)) return context
   let transaction = outer
   const [connection] = outer
   const withTransaction = makeWithTransaction({

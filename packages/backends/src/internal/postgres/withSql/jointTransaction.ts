@@ -28,7 +28,7 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
     if (store === undefined) return refuse(`needs a store of PostgresBackend, not "${backend.capabilities.name}"`)
     if (client.driver !== "pg") return refuse(`needs a SqlClient of @effect/sql-pg, not of "${client.driver}"`)
     if (attemptOf(fiber) !== undefined) {
-      if (open?.[0] instanceof JointConnection) return Tx.transactWith(body, options)
+      if (JointConnection.is(open?.[0])) return Tx.transactWith(body, options)
       return refuse("can't run inside Tx.transact", "Use it for the outermost transaction.")
     }
     if (isOpen(open)) return refuse("can't run inside sql.withTransaction", "Use it for the outermost transaction.")
@@ -41,7 +41,7 @@ export const jointTransaction = (body: AnyEffect, options: Tx.Options): AnyEffec
           withOwnAfterCommit(client, withOwnNesting(context), branch),
         contextAfterCommit: outside,
         isAfterCommit: (context: Context.Context<never>) =>
-          !(Context.getOrUndefined(context, client.transactionService)?.[0] instanceof JointConnection)
+          !JointConnection.is(Context.getOrUndefined(context, client.transactionService)?.[0])
       }
       const inside = Effect.updateContext(body, withOwnNesting)
       return transactExternally((commit) => runAttempt(inside, commit, client, store), key, { ...options, external })

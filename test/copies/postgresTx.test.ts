@@ -1,0 +1,26 @@
+/** `PostgresTx.transact` of two copies of Weft, nested in each other. */
+import { assert, it } from "@effect/vitest"
+import { Effect } from "effect"
+import * as PostgresTx from "@weft/backends/PostgresTx"
+import { bothLayers, makeTable, placeAt } from "../../packages/backends/test/postgres/withSql/support.ts"
+import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
+import { loadCopy, second } from "./loadCopy.ts"
+
+const copy = await loadCopy<typeof PostgresTx>(second, "@weft/backends/PostgresTx")
+
+onPostgres("PostgresTx of a second copy", ({ url }) => {
+  it.live("commits both sides or neither", () => {
+    const place = placeAt(url())
+    return Effect.gen(function* () {
+      const { write, written } = yield* makeTable(place)
+      const failing = Effect.andThen(write("a"), Effect.fail("no"))
+      assert.strictEqual(yield* Effect.flip(copy.transact(failing)), "no")
+      yield* copy.transact(Effect.andThen(write("b"), Effect.flip(PostgresTx.transact(failing))))
+      yield* PostgresTx.transact(copy.transact(write("c")))
+      assert.deepStrictEqual(yield* written, [
+        ["b", "c"],
+        ["b", "c"]
+      ])
+    }).pipe(Effect.provide(bothLayers(place)))
+  })
+})

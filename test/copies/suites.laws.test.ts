@@ -1,0 +1,62 @@
+/** Runs the law suites with a store that another copy of Weft has opened. */
+import { Effect, Layer } from "effect"
+import * as FileBackend from "@weft/backends/FileBackend"
+import * as Coordination from "@weft/domain/Coordination"
+import * as Lock from "@weft/domain/Lock"
+import type * as CollectionSuite from "@weft/domain/testing/CollectionSuite"
+import * as CoordinationSuite from "@weft/domain/testing/CoordinationSuite"
+import { provideCoordinationStore, provideStore } from "@weft/domain/testing/internal/provideStore"
+import { StoreCalls } from "@weft/domain/testing/internal/StoreCalls"
+import * as LockSuite from "@weft/domain/testing/LockSuite"
+import * as SessionSuite from "@weft/domain/testing/SessionSuite"
+import * as TupleSpaceSuite from "@weft/tuplespace/testing/TupleSpaceSuite"
+import { newFiles } from "../tuples/files.ts"
+import { suiteOptions } from "../tuples/suiteOptions.ts"
+import { loadCopy, loadWeft, second } from "./loadCopy.ts"
+
+const copy = await loadWeft(second)
+const newFile = newFiles()
+
+// This suite calls `Store.layer` itself. So it is the suite that is copied, with its collections.
+const collectionSuite = (name: string, suitesBorrow: RegExp) =>
+  loadCopy<typeof CollectionSuite>({ name, suitesBorrow }, "@weft/domain/testing/CollectionSuite")
+const withOtherStore = await collectionSuite("otherStore", /\/(Store|Archive|Backup|Catalog|Migrations)\.ts$/)
+const withOtherTx = await collectionSuite("otherTx", /\/(Store|Tx|View)\.ts$/)
+
+withOtherStore.suite("the store of another copy, in memory", { layer: () => copy.MemoryBackend.layer(), steps: 60 })
+withOtherTx.suite("the store and transactions of another copy, on a file", {
+  layer: () => copy.FileBackend.layer({ path: newFile() }),
+  steps: 60
+})
+
+const calls = new StoreCalls()
+const backends = { "in memory": copy.MemoryBackend.layer, "on a file": () => FileBackend.layer({ path: newFile() }) }
+
+for (const [where, backend] of Object.entries(backends)) {
+  const store = () => copy.Store.layer(calls.counted(backend()))
+  LockSuite.suite(`locks in the store of another copy, ${where}`, {
+    settle: calls.settle,
+    tree: (options) => provideStore(Lock.make("tree", options), store())
+  })
+  CoordinationSuite.suite(`coordination in the store of another copy, ${where}`, {
+    settle: calls.settle,
+    coordination: () => provideCoordinationStore(Coordination.make(), store())
+  })
+}
+
+SessionSuite.suite("sessions in the store of another copy", {
+  processes: Effect.suspend(() => {
+    const open = Layer.build(Layer.fresh(copy.Store.layer(FileBackend.layer({ path: newFile() }))))
+    return Effect.all([open, open])
+  })
+})
+
+for (const [where, address] of [
+  ["in memory", () => "memory"],
+  ["on a file", () => `file:${newFile()}`]
+] as const) {
+  TupleSpaceSuite.suite(
+    `tuples in the store of another copy, ${where}`,
+    suiteOptions({ address, storeLayer: copy.Store.layer })
+  )
+}
