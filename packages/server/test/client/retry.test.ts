@@ -7,6 +7,7 @@ import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import * as StoreError from "@weft/domain/StoreError"
+import { ReachesRawStore } from "../../src/auth/rawStore.ts"
 import { withoutDefects } from "../../src/serve/defects.ts"
 import { untilAnswered } from "../../src/client/retry.ts"
 
@@ -45,7 +46,9 @@ it("a server with too many calls of this client says so at once, and keeps its c
 })
 
 it("a fault of the server is its response, because the others have it, too", async () => {
-  const failing = withoutDefects("Store.read", Effect.die(new Error("no such function")))
+  const failing = withoutDefects("Store.read", Effect.die(new Error("no such function"))).pipe(
+    Effect.provideService(ReachesRawStore, true)
+  )
   const sent = Effect.catch(failing, (error) =>
     Effect.fail(Schema.decodeSync(overWire)(Schema.encodeSync(overWire)(error)))
   )
