@@ -20,43 +20,21 @@ import { ClientSessions, Description } from "@weft/domain/internal"
 import type { StoreKey } from "@weft/domain/extension"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Transaction } from "@weft/domain/Tx"
 import * as Tx from "@weft/domain/Tx"
 import { User } from "./auth/Rights.ts"
 import { completeRun, type JobLease, jobLost, type LocalJobs } from "./collections/jobs.ts"
-import type { ServerFunction } from "./collections/serverFunction.ts"
+import type { Options, ServerFunction } from "./collections/serverFunction.ts"
 import { hasNoSession } from "./protocol/sessionHeaders.ts"
 
 export { JobLease } from "./collections/jobs.ts"
-export type { ServerFunction } from "./collections/serverFunction.ts"
-
-export interface Options<
-  F extends Schema.Struct.Fields,
-  S extends Schema.Constraint,
-  ES extends Schema.Constraint,
-  R,
-  Id
-> {
-  /** The fields of the input. */
-  readonly payload: F
-  readonly success: S
-  /** The errors of `run` besides `StoreError`. A call that fails has changed nothing. */
-  readonly error?: ES | undefined
-  /** The store of the transaction. Default: `Store`. */
-  readonly store?: StoreKey<Id> | undefined
-  /**
-   * The body of the transaction. It may run several times, but commits once for each call, even if the client retries
-   * the call at another server. `Rights.User` names the caller. It should not wait by `Tx.retry`: after the client's
-   * `timeout`, the caller gets `CommitUnknown`.
-   */
-  readonly run: (
-    payload: NoInfer<Schema.Struct.Type<F>>
-  ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"]> | StoreError, R>
-}
+export type { Options, ServerFunction } from "./collections/serverFunction.ts"
 
 /**
  * Makes a function. Users need `name` among the `functions` of their rights. Where the store is, you can call the result
  * directly, also within a transaction.
+ *
+ * `run` commits once for each call, even if the client retries the call at another server. It should not wait by
+ * `Tx.retry`: after the client's `timeout`, the caller gets `CommitUnknown`.
  *
  * - Errors: a call fails with the declared `error`, or with `StoreError` as a transaction does. `Denied` without the
  *   right.
@@ -72,7 +50,7 @@ export const make = <
 >(
   name: string,
   { error, payload, run, store: given, success }: Options<F, S, ES, R, Id>
-): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"], Exclude<R, Transaction> | Id> => {
+): ServerFunction<Schema.Struct.Type<F>, S["Type"], ES["Type"], Id | Tx.Needs<R, Id>> => {
   const store: StoreKey<any> = given ?? Store
   const call = (input: Schema.Struct.Type<F>): Effect.Effect<S["Type"], ES["Type"] | StoreError, any> =>
     Tx.transactWith(

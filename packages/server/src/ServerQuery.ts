@@ -22,36 +22,18 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import type { ServerCall } from "./collections/Kind.ts"
 import type { ServerQuery } from "./collections/query.ts"
+import type { Options } from "./collections/serverFunction.ts"
 import { wire } from "./protocol/Wire.ts"
 
 export type { Query, ServerQuery } from "./collections/query.ts"
-
-export interface Options<
-  F extends Schema.Struct.Fields,
-  S extends Schema.Constraint,
-  ES extends Schema.Constraint,
-  R,
-  Id
-> {
-  /** The fields of the input. */
-  readonly payload: F
-  /** Schema of the result. It also decides whether two results are the same. */
-  readonly success: S
-  /** Schema of its errors besides `StoreError`. */
-  readonly error?: ES | undefined
-  /** The store that it reads. Default: `Store`. */
-  readonly store?: StoreKey<Id> | undefined
-  /** The body. `Rights.User` is the user who asks. If it writes, the query fails with `InvalidInput`. */
-  readonly run: (
-    payload: NoInfer<Schema.Struct.Type<F>>
-  ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"]> | StoreError, R>
-}
+export type { Options } from "./collections/serverFunction.ts"
 
 /**
  * Makes a query. A user needs its name among the `functions` of `Rights.rights`, and no right to the collections that it
  * reads. Each run checks the right first, and a stream ends with `Denied` when the user loses it.
  *
  * - Errors: the declared `error`, or `StoreError` as for a transaction. `Denied` without the right.
+ *   `InvalidInput` if `run` writes.
  * - Conflicts: none for others, because it only reads.
  * - Cost: the reads of `run` on the server. `live` repeats them after each change of what it has read.
  */

@@ -3,12 +3,12 @@ import type * as Effect from "effect/Effect"
 import { hasProperty } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
-import type { StoreKey } from "@weft/domain/extension"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { omittable, wire, type Wire } from "../protocol/Wire.ts"
 import { Version } from "./fields.ts"
 import { type Caller, feed, kind, type KindTypes, type Member, rpc, type ServerCall, type Types } from "./Kind.ts"
+import type { Declaration } from "./serverFunction.ts"
 
 /** A read-only transaction with a name. Call it for one result. */
 export interface Query<in P, out A, out E, out R> {
@@ -18,14 +18,6 @@ export interface Query<in P, out A, out E, out R> {
    * connection, on any server, and never gives a result that is older than the one before.
    */
   readonly live: (payload: P) => Stream.Stream<A, E | StoreError, R>
-}
-
-interface Declaration {
-  readonly name: string
-  readonly store: StoreKey<any>
-  readonly payload: Schema.Struct.Fields
-  readonly success: Schema.Constraint
-  readonly error?: Schema.Constraint | undefined
 }
 
 interface Implementation<in P, out A, out E> extends Declaration {

@@ -7,7 +7,30 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { type Call, type Caller, kind, type KindTypes, type Member, type Types } from "./Kind.ts"
 
-interface Declaration {
+/** The options of `ServerFunction.make` and of `ServerQuery.make`. */
+export interface Options<
+  F extends Schema.Struct.Fields,
+  S extends Schema.Constraint,
+  ES extends Schema.Constraint,
+  R,
+  Id
+> {
+  /** The fields of the input. */
+  readonly payload: F
+  /** Schema of the result. For a live query, it also decides whether two results are the same. */
+  readonly success: S
+  /** Schema of the errors of `run` besides `StoreError`. A call that fails has changed nothing. */
+  readonly error?: ES | undefined
+  /** The store of the transaction. Default: `Store`. */
+  readonly store?: StoreKey<Id> | undefined
+  /** The body of the transaction. It may run several times. `Rights.User` names the caller. */
+  readonly run: (
+    payload: NoInfer<Schema.Struct.Type<F>>
+  ) => Effect.Effect<NoInfer<S["Type"]>, NoInfer<ES["Type"]> | StoreError, R>
+}
+
+/** What a client knows of a function or a query. */
+export interface Declaration {
   readonly name: string
   readonly store: StoreKey<any>
   readonly payload: Schema.Struct.Fields

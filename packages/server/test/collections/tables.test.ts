@@ -6,11 +6,13 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type * as Rpc from "effect/rpc/Rpc"
 import { expect, expectTypeOf, it } from "vitest"
-import { DCounter, DMap, DPriorityQueue, DQueue } from "@weft/domain"
-import type { Store } from "@weft/domain/Store"
+import { DCounter, DMap, DPriorityQueue, DQueue, type Tx } from "@weft/domain"
+import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type Caller, feed, rpc } from "../../src/collections/Kind.ts"
 import * as Collections from "../../src/Collections.ts"
+import * as ServerFunction from "../../src/ServerFunction.ts"
+import * as ServerQuery from "../../src/ServerQuery.ts"
 
 class Negative extends Schema.TaggedError<Negative>()("Negative", {}) {}
 
@@ -61,4 +63,18 @@ it("derives the RPCs, the handles and the services of a record", () => {
   void inbox.offer(new Date(0), { priority: 1 })
   // @ts-expect-error A Layer is of no kind.
   expect(() => Collections.rpcs({ layer: Layer.empty })).toThrow('"layer" is no collection')
+})
+
+it("a function or a query that uses a collection of another store can't be served", () => {
+  class Archive extends Store.named<Archive>()("archive") {}
+  const visits = DCounter.make("visits", { store: Archive })
+  const options = { payload: {}, success: Schema.Number, run: () => visits.get }
+  const wrong = { fn: ServerFunction.make("fn", options), query: ServerQuery.make("query", options) }
+  type Needs<F extends (payload: {}) => unknown> = Effect.Services<ReturnType<F>>
+  expectTypeOf<Needs<typeof wrong.fn>>().toEqualTypeOf<Store | Tx.NamespaceMismatch<Archive>>()
+  expectTypeOf<Needs<typeof wrong.query>>().toEqualTypeOf<Needs<typeof wrong.fn>>()
+  // @ts-expect-error The transaction is on `Store`.
+  Collections.rpcs({ fn: wrong.fn })
+  const right = ServerFunction.make("fn", { ...options, store: Archive })
+  expectTypeOf<Collections.Services<{ fn: typeof right }>>().toEqualTypeOf<Archive>()
 })
