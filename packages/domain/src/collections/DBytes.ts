@@ -102,12 +102,10 @@ const maxReadBytes = 1024 ** 3
 class Impl implements DBytes<any> {
   readonly name: string
   readonly #base: Collection<Uint8Array>
-  readonly #sizeKey: Key
 
   constructor(base: Collection<Uint8Array>) {
     this.name = base.name
     this.#base = base
-    this.#sizeKey = base.meta + encodePart("size")
   }
 
   #blockKey(block: number): Key {
@@ -115,14 +113,14 @@ class Impl implements DBytes<any> {
   }
 
   get size() {
-    return this.#base.operation("size", (tx) => tx.counter(this.#sizeKey))
+    return this.#base.operation("size", (tx) => tx.counter(this.#base.sizeKey))
   }
 
   readonly read = ({ from = 0, until }: Part = {}) => {
     return this.#base.operation("read", (tx) => {
       const start = wholeNumber("An offset", from)
       const end = Math.min(
-        tx.counter(this.#sizeKey),
+        tx.counter(this.#base.sizeKey),
         until === undefined ? Number.MAX_SAFE_INTEGER : wholeNumber("An offset", until)
       )
       const bytes = new Uint8Array(wholeNumber("The length of a read", Math.max(0, end - start), 0, maxReadBytes))
@@ -169,17 +167,17 @@ class Impl implements DBytes<any> {
     const given = Uint8Array.from(bytes)
     return this.#base.operation("write", (tx) => {
       const end = wholeNumber("The end of a write", wholeNumber("An offset", offset) + given.length)
-      const size = tx.counter(this.#sizeKey)
+      const size = tx.counter(this.#base.sizeKey)
       this.#write(tx, offset, given)
-      if (given.length > 0 && end > size) tx.set(this.#sizeKey, fromCounter(end))
+      if (given.length > 0 && end > size) tx.set(this.#base.sizeKey, fromCounter(end))
     })
   }
 
   readonly append = (bytes: Uint8Array) => {
     const given = Uint8Array.from(bytes)
     return this.#base.operation("append", (tx) => {
-      this.#write(tx, tx.counter(this.#sizeKey), given)
-      tx.add(this.#sizeKey, given.length)
+      this.#write(tx, tx.counter(this.#base.sizeKey), given)
+      tx.add(this.#base.sizeKey, given.length)
     })
   }
 
@@ -187,8 +185,8 @@ class Impl implements DBytes<any> {
     const atOnce = this.#base.operation("resize", (tx) => {
       const end = wholeNumber("The size", size)
       this.#base.registerSchema(tx)
-      if (end < tx.counter(this.#sizeKey)) this.#truncate(tx, end)
-      tx.set(this.#sizeKey, fromCounter(end))
+      if (end < tx.counter(this.#base.sizeKey)) this.#truncate(tx, end)
+      tx.set(this.#base.sizeKey, fromCounter(end))
     })
     const inSteps = (error: StoreError): Effect.Effect<void, StoreError, any> =>
       Effect.flatMap(this.#cutOff(size), (wasCut) => (wasCut ? this.resize(size) : Effect.fail(error)))
@@ -205,7 +203,7 @@ class Impl implements DBytes<any> {
       const first = tx.range({ start, end, limit: clearItems, reverse: true }).at(-1)
       if (first === undefined) return false
       tx.deleteRange(first.key, end)
-      tx.set(this.#sizeKey, fromCounter(this.#offsetOf(first.key)))
+      tx.set(this.#base.sizeKey, fromCounter(this.#offsetOf(first.key)))
       return true
     })
   }

@@ -30,7 +30,7 @@ import type { Store } from "../transaction/Store.ts"
 import * as Changes from "./base/Changes.ts"
 import { codecOf, Collection } from "./base/Collection.ts"
 import { withDescription } from "./base/Description.ts"
-import { clearItems } from "./base/Items.ts"
+import { clearItems, listEndKey } from "./base/Items.ts"
 import { nextPageLength } from "../transaction/scan.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 
@@ -235,7 +235,7 @@ class Impl<A> implements DList<A, any> {
     this.name = base.name
     this.#base = base
     this.#startKey = base.meta + encodePart("start")
-    this.#endKey = base.meta + encodePart("end")
+    this.#endKey = listEndKey(base)
   }
 
   #itemKey(position: number): Key {

@@ -49,7 +49,7 @@ const record = {
   position: optionalCount,
   children: optionalCount,
   parents: Schema.optionalKey(Schema.Array(Schema.Struct({ ...JobRef.fields, index: Schema.Int })))
-}
+} satisfies Record<Exclude<keyof JobRecord, "finished" | "postponed" | "session" | "state">, Schema.Constraint>
 
 const unfinished = Schema.Literals(["waiting", "delayed", "blocked"])
 const finished = Schema.Literals(["completed", "dead", "cancelled"])

@@ -10,8 +10,9 @@ import { deliveriesOf, failureOf, withDeliveries } from "../../core/values/Value
 import { fromCounter, toCounter, Value } from "../../core/values/Value.ts"
 import { encodeString, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { type Collection, presenceMarker } from "../../collections/base/Collection.ts"
-import { blockBytes } from "../../collections/base/Items.ts"
+import { blockBytes, listEndKey } from "../../collections/base/Items.ts"
 import type { Description } from "../../collections/base/Description.ts"
+import { markerOf } from "../../collections/base/Parts.ts"
 import * as JsonCodec from "../../schema/json/JsonCodec.ts"
 import type { QueueCells } from "../../collections/queue/QueueCells.ts"
 import { KeyOf, StampSchema } from "../../schema/Key.ts"
@@ -105,7 +106,7 @@ const counterLayout = (base: Collection<any>): Layout => {
 }
 
 const listLayout = (base: Collection<any>): Layout => {
-  const end = base.meta + encodePart("end")
+  const end = listEndKey(base)
   const schema = Schema.Struct({ value })
   return {
     ranges: [keysWithin(base.items)],
@@ -120,7 +121,7 @@ const listLayout = (base: Collection<any>): Layout => {
 }
 
 const bytesLayout = (base: Collection<any>): Layout => {
-  const size = base.meta + encodePart("size")
+  const size = base.sizeKey
   const whole = Schema.Struct({ size: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0)) })
   const block = Schema.Struct({
     offset: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0), Schema.isMultipleOf(blockBytes)),
@@ -152,7 +153,7 @@ const bytesLayout = (base: Collection<any>): Layout => {
  * the object (`Parts.ts`). It says that a `DDoc` has no initial value any more, and up to which schema it is migrated.
  */
 const partsLayout = (base: Collection<any>, kind: "DDoc" | "DStruct"): Layout => {
-  const marker = base.meta + encodePart("stored")
+  const marker = markerOf(base)
   const whole = Schema.Struct({ path: Schema.Tuple([]) })
   const part: Schema.Codec<Line, unknown> =
     kind === "DDoc"

@@ -97,7 +97,7 @@ export class Collection<A> {
   readonly index: Key
   /** `(name, null)`: counters. */
   readonly meta: Key
-  /** The counter of the items of a map or set. */
+  /** The counter of the items of a map or set, or of the bytes of a `DBytes`. */
   readonly sizeKey: Key
   /** `undefined` for collections without values. */
   readonly codec: Codec<A> | undefined

@@ -22,15 +22,17 @@ export interface Division {
   readonly split: (tx: TxView, whole: any) => ReadonlyArray<readonly [Key, Value]>
 }
 
+/** The key of the cell that says that an object has been stored. */
+export const markerOf = (base: Collection<any>): Key => base.meta + encodePart("stored")
+
 export class Parts {
-  /** `(name, null, "stored")`. */
   readonly marker: Key
   readonly #base: Collection<any>
   readonly #division: Division
   readonly #joiners = new Map<PreparedMigration, (cells: ReadonlyArray<Item>) => unknown>()
 
   constructor(base: Collection<any>, division: Division) {
-    this.marker = base.meta + encodePart("stored")
+    this.marker = markerOf(base)
     this.#base = base
     this.#division = division
     base.prepareRewrite = (tx, items) => {

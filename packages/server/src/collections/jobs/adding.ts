@@ -5,7 +5,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import type { AddOptions, DJobs, JobOptions } from "@weft/domain/DJobs"
+import type { AddOptions, DJobs, JobOptions, RepeatOptions } from "@weft/domain/DJobs"
 import { inMillis } from "@weft/domain/extension"
 import { cronOf, storedCron, StoredCron } from "@weft/domain/internal"
 import { JobSchemas, spanOf, traceOf } from "@weft/domain/internal/client"
@@ -18,12 +18,15 @@ import { type Caller, rpc, type ServerCall } from "../Kind.ts"
 const maybeNumber = Schema.optional(Schema.Number)
 const maybeString = Schema.optional(Schema.String)
 
+/** Has each option of `O`. So an option that is added to the type, but not here, does not compile. */
+type Each<O> = Record<keyof O, unknown>
+
 const jobOptions = {
   priority: maybeNumber,
   group: Schema.optional(Schema.Struct({ key: Schema.String, concurrency: maybeNumber })),
   timeout: maybeNumber,
   maxAttempts: maybeNumber
-}
+} satisfies Each<JobOptions>
 
 const addOptions = {
   ...jobOptions,
@@ -35,7 +38,14 @@ const addOptions = {
   children: Schema.optional(Schema.Array(JobSchemas.JobRef)),
   onChildFailure: Schema.optional(JobSchemas.OnChildFailure),
   keepResult: maybeNumber
-}
+} satisfies Each<AddOptions>
+
+const repeatOptions = {
+  ...jobOptions,
+  start: maybeNumber,
+  end: maybeNumber,
+  overlap: Schema.optional(JobSchemas.Overlap)
+} satisfies Each<RepeatOptions>
 
 const Times = Schema.Union([StoredCron, Schema.Number])
 const fromTimes = (times: typeof Times.Type) => (typeof times === "number" ? times : cronOf(times))
@@ -65,7 +75,6 @@ export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
     lastJob: Schema.UndefinedOr(Schema.String),
     skipped: Schema.Int
   })
-  const bounds = { start: maybeNumber, end: maybeNumber, overlap: Schema.optional(JobSchemas.Overlap) }
   return {
     add: rpc("write", job, JobSchemas.Added, (p, server) =>
       Effect.andThen(requireChildren(server, [p]), addedBy(p.trace, h.submit(p.value, p)))
@@ -73,7 +82,7 @@ export const addingTable = <A, B>(h: DJobs<A, B, any>, value: Wire<A>) => {
     addMany: rpc("write", { jobs: Schema.Array(Schema.Struct(job)) }, Schema.Array(JobSchemas.Added), (p, server) =>
       Effect.andThen(requireChildren(server, p.jobs), addedBy(p.jobs[0]?.trace, h.addMany(p.jobs)))
     ),
-    repeat: rpc("write", { id: Schema.String, times: Times, value, ...jobOptions, ...bounds }, Schema.Void, (p) =>
+    repeat: rpc("write", { id: Schema.String, times: Times, value, ...repeatOptions }, Schema.Void, (p) =>
       h.repeat(p.id, fromTimes(p.times), p.value, p)
     ),
     schedules: rpc("read", { after: maybeString, limit: Schema.optionalKey(Schema.Int) }, Schema.Array(schedule), (p) =>
@@ -115,7 +124,7 @@ const addPayload = <A>(value: A, options: AddOptions = {}) =>
       onChildFailure,
       trace: traceOf(yield* Effect.fiber),
       keepResult: yield* millis("The time of keepResult", options.keepResult)
-    }
+    } satisfies Each<AddOptions & { value: A; trace: string }>
   })
 
 export const addingHandle = <A, B>(
@@ -140,7 +149,7 @@ export const addingHandle = <A, B>(
           start: yield* dateMillis("A schedule cannot start", options.start),
           end: yield* dateMillis("A schedule cannot end", options.end),
           overlap: options.overlap
-        })
+        } satisfies Each<RepeatOptions & { id: string; times: unknown; value: A }>)
       }),
     schedules: ({ after, limit } = {}) =>
       Effect.map(send("schedules", { after, ...limitPayload(limit) }), (all) =>
