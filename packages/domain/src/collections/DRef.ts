@@ -16,6 +16,7 @@ import type { Value } from "../core/values/Value.ts"
 import type { Version } from "../core/commits/Version.ts"
 import { withDescription } from "./base/Description.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
+import { wholeNumber } from "../transaction/run/numbers.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
 import type { Store } from "../transaction/Store.ts"
@@ -249,6 +250,7 @@ class Impl<A> implements DRef<A, any> {
 
   readonly compareAndSet = (expected: Version | "empty", value: A, options?: SetOptions) => {
     return this.#base.operation("compareAndSet", (tx) => {
+      if (expected !== "empty") wholeNumber("The expected version", expected)
       const { items } = this.#base
       const current = this.#liveValue(tx)
       const isExpected =

@@ -14,6 +14,9 @@ export const limitPayload = (limit: number | undefined) => (limit === undefined 
 
 export const rangePayload = <R>(range: R | undefined): { readonly range?: R } => (range === undefined ? {} : { range })
 
+/** `first` and `takeFirst` ignore the limit of their range, so the wire must not refuse it. */
+export const firstPayload = <R>(range: R | undefined) => rangePayload(range && { ...range, limit: undefined })
+
 /** Converts options from the wire to `SetOptions`. */
 export const optionsOf = (payload: { readonly timeToLiveMillis?: number; readonly delayMillis?: number }) => ({
   ...(payload.timeToLiveMillis === undefined ? {} : { timeToLive: payload.timeToLiveMillis }),

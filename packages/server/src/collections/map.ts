@@ -20,6 +20,7 @@ import {
 import { changesFeed, withoutStart } from "./changes.ts"
 import {
   Expected,
+  firstPayload,
   fromStart,
   limitField,
   limitPayload,
@@ -124,7 +125,11 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
     set: (key, value, options) => send("set", { key, value }, options),
     getAndSet: (key, value, options) => send("getAndSet", { key, value }, options),
     setMany: (given, options) => send("setMany", { entries: Array.from(given) }, options),
-    getOrSet: (key, value, options) => Effect.suspend(() => send("getOrSet", { key, value: value() }, options)),
+    // Reads first, because `value` must not be called for a key that is present.
+    getOrSet: (key, value, options) =>
+      Effect.flatMap(send("get", { key }), (found) =>
+        Option.isSome(found) ? Effect.succeed(found.value) : send("getOrSet", { key, value: value() }, options)
+      ),
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value }, options),
     remove: (key) => send("remove", { key }),
     removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
@@ -159,8 +164,8 @@ const mapHandle = <K, V>({ listen, name, send }: Caller<MapTable<K, V>>): DMap<K
     page: ({ cursor, ...range }) => send("page", { range, cursor }),
     keys: (range) => send("keys", rangePayload(range)),
     values: (range) => Effect.map(entries(range), (all) => all.map(([, value]) => value)),
-    first: (range) => send("first", rangePayload(range)),
-    takeFirst: (range) => send("takeFirst", rangePayload(range)),
+    first: (range) => send("first", firstPayload(range)),
+    takeFirst: (range) => send("takeFirst", firstPayload(range)),
     size: send("size", {}),
     isEmpty: Effect.map(send("first", {}), Option.isNone),
     clear: send("clear", {}),

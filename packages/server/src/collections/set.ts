@@ -7,7 +7,7 @@ import type { DSet } from "@weft/domain/DSet"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, followedOf, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
-import { fromStart, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
+import { firstPayload, fromStart, limitField, limitPayload, optionsOf, rangePayload, requeue } from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
@@ -41,8 +41,8 @@ const setHandle = <A>({ listen, name, send }: Caller<SetTable<A>>): DSet<A, Remo
   remove: (value) => send("remove", { value }),
   removeMany: (values) => send("removeMany", { values: Array.from(values) }),
   values: (range) => send("values", rangePayload(range)),
-  first: (range) => send("first", rangePayload(range)),
-  takeFirst: (range) => send("takeFirst", rangePayload(range)),
+  first: (range) => send("first", firstPayload(range)),
+  takeFirst: (range) => send("takeFirst", firstPayload(range)),
   size: send("size", {}),
   isEmpty: Effect.map(send("first", {}), Option.isNone),
   clear: send("clear", {}),

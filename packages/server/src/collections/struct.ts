@@ -3,6 +3,8 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DStruct } from "@weft/domain/DStruct"
+import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { changeOf, mapValues, wire } from "../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "./changes.ts"
@@ -43,15 +45,36 @@ const structTable = <A extends object>(h: DStruct<A, any>, fields: Schema.Struct
 
 type StructTable<A extends object> = ReturnType<typeof structTable<A>>
 
-const structHandle = <A extends object>({ listen, name, send }: Caller<StructTable<A>>): DStruct<A, Remote> => {
+const structHandle = <A extends object>(
+  { listen, name, send }: Caller<StructTable<A>>,
+  known: ReadonlyArray<string>
+): DStruct<A, Remote> => {
   const get = send("get", {})
-  const getField = <F extends keyof A>(field: F) => Effect.map(get, (whole) => whole[field])
+  // The Schema of a call would drop an unknown field without an error.
+  const ifKnown = <B, E>(
+    fields: ReadonlyArray<string>,
+    call: Effect.Effect<B, E, Remote>
+  ): Effect.Effect<B, E | StoreError, Remote> => {
+    const other = fields.find((field) => !known.includes(field))
+    if (other === undefined) return call
+    return Effect.fail(
+      invalidInput(
+        `${JSON.stringify(name)} has no field ${JSON.stringify(other)}, only ${known.join(", ")}. Nothing was sent`
+      )
+    )
+  }
+  const getField = <F extends keyof A & string>(field: F) =>
+    ifKnown(
+      [field],
+      Effect.map(get, (whole) => whole[field])
+    )
+  const patch = (fields: Partial<A>) => ifKnown(Object.keys(fields), send("patch", { fields }))
   return {
     name,
     get,
     getField,
-    setField: (field, value) => send("patch", { fields: partWith<A>(field, value) }),
-    patch: (fields) => send("patch", { fields }),
+    setField: (field, value) => patch(partWith<A>(field, value)),
+    patch,
     modifyField: (field, f) =>
       retryUntilWritten(
         name,
@@ -78,5 +101,5 @@ export interface StructKind extends KindTypes {
 
 export const structKind = collectionKind<StructKind>(["DStruct"], (handle, { fields }) => ({
   table: structTable(handle, fields!),
-  client: structHandle
+  client: (caller: Caller<StructTable<any>>) => structHandle(caller, Object.keys(fields!))
 }))

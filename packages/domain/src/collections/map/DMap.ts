@@ -26,6 +26,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import type { Value } from "../../core/values/Value.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
+import { wholeNumber } from "../../transaction/run/numbers.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import * as Items from "../base/Items.ts"
 import { KeyedCollection } from "../base/KeyedCollection.ts"
@@ -273,6 +274,7 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
 
   readonly compareAndSet = (key: K, expected: Version | "empty", value: V, options?: SetOptions) => {
     return this.base.operation("compareAndSet", (tx) => {
+      if (expected !== "empty") wholeNumber("The expected version", expected)
       const cellKey = this.cellKey(key)
       const stored = this.#indexes.readToWrite(tx, cellKey)
       const current = this.base.unlessExpired(tx, stored)

@@ -164,13 +164,15 @@ const writes = <V>(): ReadonlyArray<DrawStep<V>> => [
   },
   (map, random, makeValue) => {
     const [key, newValue] = [randomKey(random), makeValue(random.below(100))]
+    let isCalled = false
+    const make = () => ((isCalled = true), newValue)
     return {
-      text: `getOrSet(${show(key)})`,
-      effect: map.getOrSet(key, () => newValue),
+      text: `getOrSet(${show(key)}), and whether it calls its function`,
+      effect: Effect.map(map.getOrSet(key, make), (found) => [found, isCalled]),
       model: (m, now) => {
         const before = liveValue(m, key, now)
         if (before === undefined) m.set(key, { value: newValue, expiry: undefined })
-        return before ?? newValue
+        return [before ?? newValue, before === undefined]
       }
     }
   },

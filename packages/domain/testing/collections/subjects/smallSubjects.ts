@@ -109,7 +109,7 @@ export const structSubject: Subject<DStruct.DStruct<Fields>, StructModel> = {
   model: () => ({ fields: initial }),
   step: (struct, _model, random): Step<StructModel> => {
     const n = random.below(1000)
-    switch (random.below(7)) {
+    switch (random.below(8)) {
       case 0:
         return { text: "get", effect: struct.get, model: (m) => m.fields }
       case 1:
@@ -142,6 +142,11 @@ export const structSubject: Subject<DStruct.DStruct<Fields>, StructModel> = {
             return before
           }
         }
+      case 6: {
+        const form = { a: n, misspelt: true }
+        const reason = Effect.map(Effect.flip(struct.patch(form)), ({ reason }) => reason._tag)
+        return { text: "patch with an unknown field", effect: reason, model: () => "InvalidInput" }
+      }
       default:
         return { text: "reset", effect: struct.reset, model: (m) => void (m.fields = initial) }
     }

@@ -1,0 +1,297 @@
+/**
+ * Remote handles are a second implementation of each collection. This file makes each call below on a local and on a
+ * remote handle, as it is and with each argument spoilt in turn. Both must end alike, call the same callbacks, and leave
+ * the same content.
+ */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Layer from "effect/Layer"
+import * as Option from "effect/Option"
+import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
+import { TestClock } from "effect/testing"
+import { inspect } from "node:util"
+import { expect, it } from "vitest"
+import {
+  DBytes,
+  DCounter,
+  DDoc,
+  DJobs,
+  DList,
+  DMap,
+  DPriorityQueue,
+  DRef,
+  DSet,
+  DStruct,
+  DTopic,
+  Store
+} from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { StoreError } from "@weft/domain/StoreError"
+import * as Collections from "../../src/Collections.ts"
+import { protocol, serve } from "../support/connection.ts"
+
+type Call = readonly [method: string, ...args: ReadonlyArray<unknown>]
+
+interface Kind {
+  readonly make: () => object
+  /** Runs before each call. */
+  readonly prepare: ReadonlyArray<Call>
+  readonly content: Call
+  readonly calls: ReadonlyArray<Call>
+}
+
+const value = Schema.Int
+const life = { timeToLive: 1_000 }
+const range = { from: "a", limit: 2 }
+/** Stays as it is. A client checks a value before it sends it, but a local handle only if it writes the value. */
+const kept = 77
+const next = (n: number) => n + 1
+
+const kinds: Readonly<Record<string, Kind>> = {
+  DMap: {
+    make: () => DMap.make("it", { key: Schema.String, value }),
+    prepare: [["clear"], ["set", "a", 1], ["set", "b", 2]],
+    content: ["entries"],
+    calls: [
+      ["get", "a"],
+      ["getMany", ["a"]],
+      ["set", "a", 3, life],
+      ["getAndSet", "a", 3, life],
+      ["setMany", [["a", 3]], life],
+      ["getOrSet", "a", () => 3, life],
+      ["getOrSet", "c", () => 3, life],
+      ["compareAndSet", "c", "empty", 3],
+      ["compareAndSet", "c", 1, kept],
+      ["modify", "a", next, life],
+      ["modify", "c", next],
+      ["modifyAt", "a", Option.map(next), life],
+      ["modifyAt", "c", Option.map(next)],
+      ["remove", "a"],
+      ["removeMany", ["a"]],
+      ["entries", range],
+      ["keys", { prefix: "a" }],
+      ["first", range],
+      ["takeFirst", range],
+      ["stream", range],
+      ["page", range],
+      ["page", { limit: 1, cursor: "a" }],
+      ["evictExpired", 1]
+    ]
+  },
+  DSet: {
+    make: () => DSet.make("it", { value: Schema.String }),
+    prepare: [["clear"], ["add", "a"]],
+    content: ["values"],
+    calls: [
+      ["has", "a"],
+      ["add", "b", life],
+      ["addMany", ["b"], life],
+      ["remove", "a"],
+      ["values", range],
+      ["takeFirst", range]
+    ]
+  },
+  DRef: {
+    make: () => DRef.make("it", { value, initial: 0 }),
+    prepare: [["reset"]],
+    content: ["get"],
+    calls: [
+      ["set", 2, life],
+      ["getAndSet", 2, life],
+      ["update", next],
+      ["updateAndGet", next],
+      ["getAndUpdate", next],
+      ["modify", (n: number) => ["result", n + 1]],
+      ["compareAndSet", "empty", 2]
+    ]
+  },
+  DStruct: {
+    make: () =>
+      DStruct.make("it", { fields: { a: value, b: Schema.UndefinedOr(Schema.String) }, initial: { a: 0, b: "b" } }),
+    prepare: [["reset"]],
+    content: ["get"],
+    calls: [
+      ["getField", "a"],
+      ["setField", "a", 1],
+      ["patch", { a: 1, b: "c" }],
+      ["modifyField", "a", next]
+    ]
+  },
+  DDoc: {
+    make: () =>
+      DDoc.make("it", { value: Schema.Struct({ a: value, b: Schema.optionalKey(Schema.String) }), initial: { a: 0 } }),
+    prepare: [["set", { a: 1 }]],
+    content: ["get"],
+    calls: [
+      ["set", { a: 2, b: "b" }],
+      ["update", ({ a }: { a: number }) => ({ a: a + 1 })],
+      ["at", "a"]
+    ]
+  },
+  DCounter: {
+    make: () => DCounter.make("it"),
+    prepare: [["set", 1]],
+    content: ["get"],
+    calls: [
+      ["add", 1],
+      ["addAndGet", 1],
+      ["set", 2]
+    ]
+  },
+  DList: {
+    make: () => DList.make("it", { value }),
+    prepare: [["clear"], ["appendAll", [1, 2, 3]]],
+    content: ["values"],
+    calls: [
+      ["get", 1],
+      ["set", 1, 5],
+      ["appendAll", [4]],
+      ["insert", 1, 5],
+      ["remove", 1],
+      ["indexOf", 2],
+      ["count", 2],
+      ["removeValue", 2],
+      ["values", { from: 1, until: 2 }]
+    ]
+  },
+  DBytes: {
+    make: () => DBytes.make("it"),
+    prepare: [
+      ["resize", 0],
+      ["append", Uint8Array.of(1, 2, 3)]
+    ],
+    content: ["read"],
+    calls: [
+      ["read", { from: 1, until: 2 }],
+      ["write", 1, Uint8Array.of(4)],
+      ["resize", 1]
+    ]
+  },
+  DPriorityQueue: {
+    make: () => DPriorityQueue.make("it", { value }),
+    prepare: [["clear"], ["offerAll", [1, 2, 3]]],
+    content: ["values"],
+    calls: [
+      ["offer", 4, { priority: 1, ...life }],
+      ["offerIfRoom", 4, { delay: 1_000 }],
+      ["offerAll", [4], { priority: 1 }],
+      ["takeN", 1],
+      ["takeBetween", 1, 2],
+      ["pollUpTo", 2],
+      ["values", 2],
+      ["deadLetters", { limit: 2 }]
+    ]
+  },
+  DTopic: {
+    make: () => DTopic.make("it", { value }),
+    prepare: [
+      ["trim", { last: 0 }],
+      ["publishAll", [1, 2]]
+    ],
+    content: ["values", 10],
+    calls: [
+      ["publish", 3],
+      ["values", 1],
+      ["trim", { last: 1 }]
+    ]
+  },
+  DJobs: {
+    make: () => DJobs.make("it", { value }),
+    prepare: [["removeAll", "cancelled"]],
+    content: ["counts"],
+    calls: [
+      ["add", 1, { id: "a", priority: 1, maxAttempts: 2, timeout: 1_000, keepResult: 1_000, uniqueFor: 1_000 }],
+      ["add", 1, { id: "b", delay: 1_000, group: { key: "g", concurrency: 1 } }],
+      ["add", 1, { id: "c", at: 1_000, onDuplicate: "replace" }],
+      ["repeat", "r", 60_000, 1, { start: 1_000, end: 100_000 }],
+      ["cancel", "a"],
+      ["list", "dead", { limit: 1 }],
+      ["retryAll", "dead"],
+      ["setLimits", { maxActive: 1, rateLimit: { max: 1, per: 1_000 } }],
+      ["hold", 1_000]
+    ]
+  }
+}
+
+const numbers = [Number.NaN, -1, 0, 1.5, 2 ** 53, Number.POSITIVE_INFINITY]
+
+/** Returns what a caller might give instead of a value, mostly with the same type. */
+const spoilt = (given: any): ReadonlyArray<unknown> => {
+  if (given === kept) return []
+  if (typeof given === "number") return numbers
+  if (typeof given === "string") return ["", "other", "toString", "\ud800"]
+  if (typeof given === "function") {
+    const throws = () => {
+      throw new RangeError("of the callback")
+    }
+    const ofResult = (index: number) => (input: unknown) => {
+      const result = given(input)
+      return Option.isOption(result) ? Option.some(numbers[index]) : (spoilt(result)[index] ?? result)
+    }
+    return [throws, ofResult(1), ofResult(3)]
+  }
+  if (Array.isArray(given)) return given.flatMap((item, i) => spoilt(item).map((other) => given.with(i, other)))
+  if (given instanceof Uint8Array) return [new Uint8Array()]
+  const changed = Object.entries(given).flatMap(([name, field]) =>
+    // A job without an id gets a random one.
+    [...spoilt(field), ...(name === "id" ? [] : [undefined])].map((other) => ({ ...given, [name]: other }))
+  )
+  return [...changed, { ...given, misspelt: 1 }]
+}
+
+const effectOf = (handle: any, [method, ...args]: Call): Effect.Effect<unknown, unknown> =>
+  Effect.suspend(() => {
+    const made = typeof handle[method] === "function" ? handle[method](...args) : handle[method]
+    if (Stream.isStream(made)) return Stream.runCollect(made)
+    // `at` of a document returns a handle.
+    return Effect.isEffect(made) ? made : made.get
+  })
+
+const endOf = (exit: Exit.Exit<unknown, unknown>) => {
+  if (Exit.isSuccess(exit)) return exit.value
+  const error = Cause.squash(exit.cause)
+  return `${Cause.hasDies(exit.cause) ? "dies" : "fails"} with ${error instanceof StoreError ? error.reason._tag : String(error)}`
+}
+
+const observe = Effect.fnUntraced(function* (handle: object, { content, prepare }: Kind, [method, ...args]: Call) {
+  for (const call of prepare) yield* effectOf(handle, call)
+  const called: Array<unknown> = []
+  const recorded = args.map((arg) =>
+    typeof arg === "function" ? (input: unknown) => (called.push(input), arg(input)) : arg
+  )
+  const end = endOf(yield* Effect.exit(effectOf(handle, [method, ...recorded])))
+  return inspect(
+    { end, called, content: endOf(yield* Effect.exit(effectOf(handle, content))) },
+    { depth: 5, breakLength: Infinity, compact: true, sorted: true }
+  )
+})
+
+it.each(Object.entries(kinds))("%s", (_, kind) =>
+  Effect.gen(function* () {
+    // The types of one kind stand for all.
+    const record = { it: kind.make() as DRef.DRef<number> }
+    const ofServer = yield* Layer.build(Layer.fresh(Store.layer(MemoryBackend.layer())))
+    const port = yield* Effect.provideContext(
+      serve(Collections.rpcs(record), Collections.layerHandlers(record)),
+      ofServer
+    )
+    const connection = yield* TestClock.withLive(
+      Layer.build(Collections.layerRemote(record).pipe(Layer.provide(protocol(port))))
+    )
+    const differences: Array<string> = []
+    for (const [method, ...valid] of kind.calls) {
+      for (const args of [valid, ...(spoilt(valid) as ReadonlyArray<typeof valid>)]) {
+        const call: Call = [method, ...args]
+        const local = yield* observe(record.it, kind, call)
+        const remote = yield* Effect.provideContext(observe(Collections.remote(record).it, kind, call), connection)
+        if (local !== remote)
+          differences.push(
+            `${inspect(call, { depth: 4, breakLength: Infinity, compact: true })}\n  local:  ${local}\n  remote: ${remote}`
+          )
+      }
+    }
+    expect(differences.join("\n")).toBe("")
+  }).pipe(Effect.provide([Store.layerMemory, TestClock.layer()]), Effect.scoped, Effect.runPromise)
+)
