@@ -28,8 +28,9 @@ const remote = Collections.remote(shop)
 const portOf = ({ address }: Pick<SocketServer["Service"], "address">) => ("port" in address ? address.port : 0)
 
 const serveShop = (options: StoreServer.Options, backend = MemoryBackend.layer()) =>
-  Effect.map(Layer.build(Layer.provide(StoreServer.layerWith(shop, { port: 0, ...options }), backend)), (context) =>
-    portOf(Context.get(context, SocketServer))
+  Effect.map(
+    Layer.build(Layer.provide(StoreServer.layerWith(shop, { port: 0, rawStore: true, ...options }), backend)),
+    (context) => portOf(Context.get(context, SocketServer))
   )
 
 const serveHttp = (options: Monitoring.Options) =>
