@@ -163,7 +163,8 @@ class Impl implements DBytes<any> {
   }
 
   readonly write = (offset: number, bytes: Uint8Array) => {
-    // The caller may change its bytes before the transaction runs again.
+    // The transaction may run later or more than once, and the caller may change its array meanwhile. So this copies
+    // the bytes.
     const given = Uint8Array.from(bytes)
     return this.#base.operation("write", (tx) => {
       const end = wholeNumber("The end of a write", wholeNumber("An offset", offset) + given.length)
@@ -195,7 +196,10 @@ class Impl implements DBytes<any> {
     )
   }
 
-  /** Removes the last blocks behind `size`, as many as one transaction should. Returns whether there were any. */
+  /**
+   * One step of a large cut: removes the last blocks beyond `size`, at most `clearItems`. Returns whether there were
+   * any.
+   */
   #cutOff(size: number): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("resize", (tx) => {
       const start = this.#blockKey(Math.ceil(size / blockBytes))
@@ -208,7 +212,7 @@ class Impl implements DBytes<any> {
     })
   }
 
-  /** Removes everything from `end` on, so that a longer sequence has zeros there. */
+  /** Removes all bytes from the offset `end` on. If the sequence grows again later, it must have zeros there. */
   #truncate(tx: TxView, end: number): void {
     const block = Math.floor(end / blockBytes)
     const key = this.#blockKey(block)

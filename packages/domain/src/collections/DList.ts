@@ -213,15 +213,16 @@ export const make = <S extends Schema.Constraint, Id = Store>(
   return withDescription(new Impl<S["Type"]>(base, Schema.toType(value)), { kind: "DList", base, store, value })
 }
 
-/** Most items that `insert` and `remove` move. They must fit into one request. */
+/** Most items that `insert` and `remove` may move. All moves must fit into one commit. */
 const maxMovedItems = 10_000
 
-/** Items that a search reads at first. */
+/** How many items a search by value reads in its first page. */
 const firstPageItems = 16
 
 /**
- * The items have consecutive positions. A counter has the position of the first item, another one the position after
- * the last.
+ * Each item is stored under its *position*, a whole number. The positions are consecutive, and become negative if items
+ * are prepended. One counter has the position of the first item, and another the position after the last item. So the
+ * two ends change independently, and an index is a position minus the start.
  */
 class Impl<A> implements DList<A, any> {
   readonly name: string
@@ -243,17 +244,20 @@ class Impl<A> implements DList<A, any> {
   }
 
   #positionOfKey(key: Key): number {
-    // `#itemKey` has made it.
+    // The cast is right, because `#itemKey` has made the key from a number.
     return decodePart(key, this.#base.items.length).part as number
   }
 
-  /** The position of an index. Reads only the counter of the end that it counts from. */
+  /**
+   * Returns the position of an index. Reads only the counter of the end that the index counts from, so changes at the
+   * other end don't conflict.
+   */
   #positionOf(tx: TxView, index: number): number {
     wholeNumber("An index", index, Number.MIN_SAFE_INTEGER)
     return index < 0 ? tx.counter(this.#endKey) + index : tx.counter(this.#startKey) + index
   }
 
-  /** The first position and the one after the last. */
+  /** Returns the position of the first item, and the position after the last item. */
   #bounds(tx: TxView): readonly [start: number, end: number] {
     tx.prefetch([this.#startKey, this.#endKey], [])
     return [tx.counter(this.#startKey), tx.counter(this.#endKey)]
@@ -312,7 +316,10 @@ class Impl<A> implements DList<A, any> {
     })
   }
 
-  /** Moves the items of a range of positions by one position, up or down. */
+  /**
+   * Moves the items at the positions [from, until) up or down by one position. The caller overwrites or deletes the
+   * position that becomes free.
+   */
   #move(tx: TxView, from: number, until: number, by: 1 | -1): void {
     if (until - from > maxMovedItems) {
       throw invalidInput(
@@ -358,7 +365,10 @@ class Impl<A> implements DList<A, any> {
     return removed
   }
 
-  /** Yields the positions of the items that equal a value. Reads pages that grow, so an early one costs little. */
+  /**
+   * Yields the positions of the items that equal a value. Reads the list in growing pages, so finding an item near the
+   * start costs little.
+   */
   *#positionsOf(tx: TxView, value: A): Generator<number, undefined> {
     const base = this.#base
     if (!Schema.is(this.#schema)(value)) {

@@ -189,7 +189,10 @@ class Impl<A> implements DRef<A, any> {
     return value === undefined ? this.#base.copyInitial(this.#initial, items) : this.#base.decode(tx, value, items)
   }
 
-  /** `before` is the value that an update replaces. A plain `set` has none. */
+  /**
+   * Writes the value. An update passes the value that it replaces as `before`, so that the expiry time stays. A plain
+   * `set` passes none.
+   */
   #write(tx: TxView, value: A, options?: SetOptions, before?: Value): void {
     const { items } = this.#base
     const encoded = this.#base.encode(tx, value, items)

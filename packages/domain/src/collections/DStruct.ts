@@ -111,7 +111,10 @@ export interface MakeOptions<F extends Fields, Id> {
   readonly migrations?: ReadonlyArray<Migration<any, Partial<TypeOf<NoInfer<F>>>>> | undefined
 }
 
-/** Only describes the record's shape, and whether values need effects. The cells have their own codecs. */
+/**
+ * Returns the Schema of the whole record. It serves only to register the record's shape, and to find out whether values
+ * need effects. Each field is encoded by a codec of its own.
+ */
 const schemaOf = (fields: Fields) =>
   Schema.Struct(
     Object.fromEntries(
@@ -174,7 +177,10 @@ const joinerOf = (base: Collection<any>, from: Schema.Constraint) => {
     )
 }
 
-/** The fields that a migration removes, by their keys, and those that it adds. It may make the one from the other. */
+/**
+ * The fields that a migration removes, by their keys, and the fields that it adds. The migration may compute the added
+ * fields from the removed ones. So if an old process sets a removed field later, the added fields may be outdated.
+ */
 interface Replacement {
   readonly removed: ReadonlyArray<Key>
   readonly added: ReadonlyArray<string>
@@ -230,7 +236,8 @@ class Impl<A extends object> implements DStruct<A, any> {
     const replaced = this.#replacements.filter(({ added }) => cells.some(({ name }) => added.includes(name)))
     tx.prefetch([...keys, this.#parts.marker, ...replaced.flatMap(({ removed }) => removed)], [])
     const values = keys.map((key) => tx.get(key))
-    // An absent field may have been moved by the migration of a newer version of the application.
+    // Even a process without migrations checks the marker if a field is absent. A newer release may have migrated the
+    // field away, and returning its initial value would be silently wrong.
     const migrated = this.#parts.hasMigrations || values.includes(undefined) ? this.#parts.migrated(tx) : undefined
     for (const { added, removed } of migrated === undefined ? replaced : []) {
       for (const key of removed) if (this.#isOld(tx, key)) throw replacedFieldWasSet(key, added)
@@ -269,7 +276,7 @@ class Impl<A extends object> implements DStruct<A, any> {
   get get() {
     return this.#base.operation("get", (tx) => {
       const values = this.#read(tx, this.#cells)
-      // `fromEntries` also makes an own property of the name "__proto__".
+      // `fromEntries` is safe for a field named "__proto__". An assignment would set the object's prototype instead.
       return deepFreeze(Object.fromEntries(this.#cells.map(({ name }, i) => [name, values[i]]))) as A
     })
   }

@@ -25,7 +25,10 @@ import type { TxView } from "../../transaction/run/TxView.ts"
 export interface Position {
   readonly version: Version
   readonly index: number
-  /** With it, the stream notices a store that has given the same version to another commit, and emits a `Gap`. */
+  /**
+   * The id of the change's commit. Another store, or a restored copy, may have given the same version to another
+   * commit. With `origin`, the stream notices that and emits a `Gap`.
+   */
   readonly origin?: CommitId | undefined
 }
 
@@ -128,7 +131,10 @@ interface Source<K, V> {
   readonly valueOf: (tx: TxView, value: Value, key: Key) => V
 }
 
-/** The source for values that were read at `version`. A slow reader decodes them long after that. */
+/**
+ * Returns a source that decodes values which were read at `version`. A slow consumer may decode them much later, when
+ * their schema number means something else. So each value's schema is checked first.
+ */
 const sourceAt = <K, V>(base: Collection<any>, source: Source<K, V>, version: Version): Source<K, V> => ({
   ...source,
   valueOf: (tx, value, key) => {
@@ -186,8 +192,9 @@ const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...reco
   (origin === undefined || (origin.client === id.client && origin.sequence === id.sequence))
 
 /**
- * Streams what `changesOf` makes of each commit within `ranges`: at most one element for each changed key. It numbers them
- * from 0, and leaves out those up to `handledIndex`.
+ * Streams the commits that change keys within `ranges`. `changesOf` turns each commit into elements, at most one for
+ * each changed key, and numbers them from 0. When a stream resumes in the middle of a commit, `changesOf` must leave
+ * out the elements up to `handledIndex`.
  */
 export const commits = <C>(
   base: Collection<any>,
@@ -202,11 +209,12 @@ export const commits = <C>(
   const started = Effect.gen(function* () {
     const { engine } = yield* storeIn(base.store)
     const given = options?.from
-    // Until the stream has come to its commit.
+    // The saved position to resume from. It is cleared when the stream reaches the position's commit.
     let position = typeof given === "object" ? given : undefined
-    // The rest of its commit follows.
+    // A position may be in the middle of a commit. So the stream starts before that commit, and skips what was handled.
     const from = yield* startOf(engine, position === undefined ? (given as Version | undefined) : position.version - 1)
-    // From now on this process also removes expired items, in case no other process does.
+    // The consumer expects `Evicted` for expired items, but the process that wrote them may have ended. So from now on
+    // this process evicts them, too.
     const { expiring } = base
     const clock = yield* Clock.Clock
     if (expiring !== undefined)
@@ -217,7 +225,7 @@ export const commits = <C>(
       const saved = position
       if (change._tag === "Gap" || change.version > from) position = undefined
       if (change._tag === "Gap") return Effect.succeed([change])
-      // A negative index is before the commit, so there need not be one.
+      // A position with a negative index lies before its version. It names no commit, so there is nothing to verify.
       if (saved === undefined || saved.index < 0 || change.version <= from) {
         return change._tag === "Commit" ? after(change, -1) : Effect.succeed([])
       }
@@ -290,7 +298,7 @@ export const pages = <K, V>(
       }
       return { version, entries: readable, unreadable }
     })
-  // An operation, because a bound can be invalid.
+  // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
   const within = base.operation("stream", () => rangeOf(base.items, key, bounds))
   return Stream.unwrap(
     Effect.gen(function* () {
@@ -301,7 +309,10 @@ export const pages = <K, V>(
   )
 }
 
-/** Streams the items of a map or set within bounds, then their changes. Begins again if the store has forgotten some. */
+/**
+ * Streams a snapshot of the items of a map or set within bounds, and then their changes. After a gap in the changes,
+ * begins again with a new snapshot.
+ */
 export const follow = <K, V>(
   base: Collection<V>,
   key: KeyOf<K>,
@@ -316,7 +327,7 @@ export const follow = <K, V>(
       entries: read.flatMap(({ entries }) => entries),
       unreadable: read.flatMap(({ unreadable }) => unreadable)
     }
-    // `pages` has checked the bounds.
+    // `rangeOf` can't throw here, because `pages` has checked the same bounds.
     const { end, start } = rangeOf(base.items, key, bounds)
     const changes = stream(base, { ...entriesOf(base, key), start, end }, { from: snapshot.version })
     return Stream.concat(Stream.succeed(snapshot), Stream.takeWhile(changes, isKnown))

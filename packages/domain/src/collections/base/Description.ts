@@ -51,7 +51,7 @@ export type ServicesOf<C> = C extends unknown
   ? Effect.Services<Extract<C[keyof C & TypicalOperation], Effect.Effect<any, any, any>>>
   : never
 
-/** Each kind has one of these as an effect. */
+/** Every kind of collection has an effect under one of these names. `ServicesOf` reads the services from its type. */
 type TypicalOperation = "size" | "get" | "counts" | "subscriptions" | "interests"
 
 const descriptions = descriptionsOf<Description>("collection")

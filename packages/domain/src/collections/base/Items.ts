@@ -26,7 +26,10 @@ export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boole
   return !isExpiredNow(tx, stored)
 }
 
-/** `Collection.prepareRewrite` of a map. Removes expired entries, because others may have their unique keys by now. */
+/**
+ * Prepares `migrate`'s rewrite of some entries of a map, and returns the function that writes them. Expired entries are
+ * removed instead of rewritten, because other entries may have taken their unique keys by now.
+ */
 export const prepareRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
   const upgraded = base.convertAll(items, ({ key, value }) =>
     isExpiredNow(tx, value) ? undefined : base.upgrade(tx, value, key)
@@ -35,7 +38,8 @@ export const prepareRewrite = (base: Collection<any>, tx: TxView, items: Readonl
     items.forEach(({ key, value }, i) => {
       const next = upgraded[i]
       if (next === undefined) return base.remove(tx, key, value)
-      // A compatible value only gets another schema number, so its index keys stay.
+      // A value that needs no migration only gets another schema number. Its index keys stay the same, so the indexes
+      // are not told.
       if (base.readingOf(tx, schemaNumberOf(value.bytes)) !== undefined)
         base.beforeChange?.(tx, key, value, next, "migrate")
       tx.set(key, next)
@@ -91,7 +95,10 @@ const nextExpiry = (base: Collection<any>, tx: TxView, from: Key): number | unde
 
 const expiredEnd = (base: Collection<any>, tx: TxView): Key => base.index + encodePart(tx.nowMillis()) + "\xff"
 
-/** The index cells whose time has passed. `stored` is the item, unless it was set again (`Collection.overwrite`). */
+/**
+ * Returns the cells of the expiry index whose time has passed. `stored` is the expired value of each. It is `undefined`
+ * if the item was set again without a read, which leaves the old cell in the index (`Collection.overwrite`).
+ */
 const expiredItems = (base: Collection<any>, tx: TxView, limit: number | undefined) => {
   const keys = tx.range({ start: base.index, end: expiredEnd(base, tx), limit }).map(({ key }) => key)
   const cellKeys = keys.map((key) => base.items + key.slice(base.index.length + 9))

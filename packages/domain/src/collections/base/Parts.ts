@@ -2,8 +2,11 @@
  * Migrates an object whose parts have cells of their own: a `DDoc` or a `DStruct`.
  *
  * A migration converts the whole object, and may move data between parts. So reads convert all cells in memory, and the
- * first write replaces them in its transaction. A marker cell then has the number of the new schema. An older version
- * reads the marker and fails. Otherwise it would take a part that has moved for one that is absent.
+ * first write replaces all cells in its transaction.
+ *
+ * An older release would take a part that has moved for an absent part, and return its initial value. To prevent that,
+ * a *marker* cell has the number of the schema that the object is stored in. The older release reads the marker, and
+ * fails.
  */
 import type * as Schema from "effect/Schema"
 import { fromBytes, type Key, prefixEnd } from "../../core/keys/Key.ts"
@@ -53,7 +56,10 @@ export class Parts {
     return new Value(encodeString("", this.#base.registerSchema(tx)))
   }
 
-  /** Records that no cell needs a migration of this process. Then later operations need not read all cells. */
+  /**
+   * Sets the marker to this process's schema, which says that no cell needs a migration. Later operations then need not
+   * read all cells.
+   */
   mark(tx: TxView): void {
     const marker = tx.get(this.marker)
     const next = this.#markerValue(tx)
@@ -77,7 +83,8 @@ export class Parts {
       const found = each === 0 ? undefined : base.readingOf(tx, each)
       return found?.how === "migrate" ? found.migrations : []
     })
-    // If old and new cells are mixed, the old ones fail one by one.
+    // One migration must match all cells. If an old process has written a part after the conversion, no migration does.
+    // The cells are then read as they are, and only the old cells fail.
     const migration = first!.find((each) => others.every((matching) => matching.includes(each)))
     if (migration === undefined) return undefined
     const content = cells.map(({ key, value }) => [key, fromBytes(value.bytes)])
@@ -86,7 +93,10 @@ export class Parts {
     return base.remember(JSON.stringify(content), () => base.convert(migration, join(cells), base.items))
   }
 
-  /** Replaces the cells of an object that needs a migration. Call it before a part is written. */
+  /**
+   * If the stored object needs a migration, replaces all its cells by the converted ones. Must be called before a part
+   * is written.
+   */
   convert(tx: TxView): void {
     const write = this.#prepareConversion(tx)
     if (write !== undefined) return write()

@@ -1,7 +1,10 @@
 /**
- * Counts the items of a queue or another collection, and limits their number over all writers of a store. This is the
- * escrow method. The free capacity is split over up to 16 counters, the shards, so two writers conflict only one time in
- * 16. One more counter, the total, has the number of items plus what the shards have.
+ * Counts the items of a queue or another collection, and limits their number over all writers of a store.
+ *
+ * With a single counter, each writer would read it to check the limit, and all writers would conflict. So the free
+ * capacity is split over up to 16 counters, the *shards* (the escrow method). A writer takes its capacity from one
+ * shard, so two writers conflict only one time in 16. One more counter, the *total*, has the number of items plus the
+ * capacity in all shards.
  *
  * The limit is not stored. Each process applies its own, so it can be added, changed or removed while others run:
  * - Without a limit, a process only adds to the total. It reads nothing.
@@ -67,7 +70,8 @@ export class ShardedCapacity {
       if (i === 1) tx.prefetch(this.#keys, [])
       const key = this.#keys[(first + i) % maxShards]!
       const free = tx.counter(key)
-      // The engine has undone a take, but others had already used its capacity.
+      // A shard is negative if the engine has requeued an interrupted take, after other writers had used the capacity
+      // that this take freed. The other shards then promise too much, so the capacity is split anew.
       if (free < 0) return wanted - missing + this.#reserveAndSplit(tx, missing)
       if (free > 0) tx.add(key, -Math.min(free, missing))
       missing -= Math.min(free, missing)
@@ -75,7 +79,10 @@ export class ShardedCapacity {
     return wanted - missing
   }
 
-  /** Like `reserve`, but reads all counters. Then splits what is free among the shards, if anything is. */
+  /**
+   * Like `reserve`, but reads all counters to find the free capacity. Splits what is left of it evenly among the
+   * shards, and sets the total to this process's limit.
+   */
   #reserveAndSplit(tx: TxView, wanted: number): number {
     const free = this.max - this.count(tx)
     if (free <= 0) return 0
@@ -100,7 +107,10 @@ export class ShardedCapacity {
     if (count > 0) tx.add(this.isBounded ? this.#nextToRelease() : this.#total, this.isBounded ? count : -count)
   }
 
-  /** Stays at a shard for several items. So a take of some items conflicts with few offers. */
+  /**
+   * Returns the shard that gets the capacity of a removed item. A write to a shard conflicts with the offers that read
+   * it. So several items in a row go to the same shard, and a take of several items disturbs few offers.
+   */
   #nextToRelease(): Key {
     const run = Math.ceil(this.max / maxShards ** 2)
     return this.#keys[Math.floor(this.#releases++ / run) % this.#shards]!

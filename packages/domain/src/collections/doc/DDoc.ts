@@ -128,15 +128,18 @@ interface PartLocation {
   readonly prefix: Key
   readonly node: DocNode
   readonly path: ReadonlyArray<string>
-  /** The nearest object around it that may be absent. If that exists, so do all others around it. */
+  /**
+   * The nearest optional object around this part. If that object exists, all objects further out exist, too. So a write
+   * has to check only this one.
+   */
   readonly optional: { readonly prefix: Key; readonly node: DocNode } | undefined
 }
 
-/** The whole object. */
+/** What the handles of all parts share: the Schema and the initial value of the whole object. */
 interface Root {
   readonly node: DocNode
   readonly initial: unknown
-  /** Their marker is there once the initial object is stored. */
+  /** Migrates the object. Its `marker` cell exists once the object is stored. Until then, reads return `initial`. */
   readonly parts: Parts
 }
 
@@ -220,7 +223,8 @@ class Impl<A> implements DDoc<A, any> {
     const items = this.#readItems(tx)
     if (items.length === 0 && node.isOptional) return undefined
     if (items.length === 0 && optional !== undefined && !hasCell(tx, optional.prefix)) return undefined
-    // If this transaction then sets the part, that is an update.
+    // A newer release has stored leaves that this process doesn't know. If this transaction goes on to `set` the part,
+    // it would delete them unseen. So the read is noted, and `set` then keeps these leaves, as `update` does.
     if (items.some(({ key }) => this.#leafAt(key) === undefined)) newerReads.noteKey(tx, prefix)
     return this.#join(items, (codec, value, key) => this.#base.decode(tx, value, key, codec))
   }
@@ -239,7 +243,10 @@ class Impl<A> implements DDoc<A, any> {
     )
   }
 
-  /** The leaf of a stored key. `undefined` if only a newer version of the application knows it. */
+  /**
+   * Returns the node of a stored key. `undefined` if the key is not in this process's Schema, because a newer release
+   * has written it.
+   */
   #leafAt(key: Key): DocNode | undefined {
     let { node }: { node: DocNode | undefined } = this.#location
     let offset = this.#location.prefix.length
@@ -268,7 +275,7 @@ class Impl<A> implements DDoc<A, any> {
       else part.push(leaf)
     }
     for (const [key, field] of node.fields) if (!field.isOptional && !parts.has(key)) parts.set(key, [])
-    // `fromEntries` also makes an own property of the name "__proto__".
+    // `fromEntries` is safe for a key named "__proto__". An assignment would set the object's prototype instead.
     return Object.fromEntries(
       [...parts].flatMap(([key, part]) => {
         const child = node.child(key)
@@ -283,7 +290,7 @@ class Impl<A> implements DDoc<A, any> {
 
   // Writes -----------------------------------------------------------------------------------------------------------
 
-  /** The leaves of a value. */
+  /** Encodes a value as the cells of its leaves, each with its key. `at` is the key of `node`. */
   #leaves(tx: TxView, node: DocNode, at: Key, value: any): ReadonlyArray<readonly [Key, Value]> {
     if (node.codec !== undefined)
       return node.isLeftOut(value) ? [] : [[at, this.#base.encode(tx, value, at, node.codec)]]
@@ -311,8 +318,11 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   /**
-   * Checks that the objects around this part exist, and keeps them so. `isEmptied`: the part will have no leaves. Stores
-   * the initial object before the first change.
+   * Prepares a write of this part. `isEmptied` says that the part will have no leaves afterwards.
+   * - Fails if the object around the part is absent.
+   * - Stores the initial object, if this is the first write. Migrates the stored object, if it needs that.
+   * - Keeps the optional object around the part in existence. That object gets its `{}` cell when it loses its last
+   *   leaf, and loses that cell when it gets a leaf.
    */
   #prepare(tx: TxView, isEmptied: boolean): void {
     const { optional, prefix } = this.#location
@@ -329,7 +339,8 @@ class Impl<A> implements DDoc<A, any> {
     }
     if (optional === undefined) return
     const { node: around, prefix: at } = optional
-    // The cell of an empty object has its first key.
+    // The `{}` cell has the object's own key, which sorts before all its leaves. So the first cell shows whether the
+    // object is empty.
     const first = firstCell(tx, at)!
     if (!isEmptied) {
       if (first.key === at) tx.delete(at)
@@ -343,7 +354,8 @@ class Impl<A> implements DDoc<A, any> {
       const { prefix, node } = this.#location
       if (this.#isReadInPart(tx)) return this.#update(tx, value)
       const next = this.#encode(tx, value)
-      // The whole object can be replaced even if this process cannot read it.
+      // Replacing the whole object needs nothing of the stored one. So it works even if this process can't read or
+      // migrate that.
       if (this.path.length === 0) this.#root.parts.mark(tx)
       else this.#prepare(tx, next.length === 0)
       if (node.codec === undefined) tx.deleteRange(prefix, prefixEnd(prefix))
@@ -357,8 +369,7 @@ class Impl<A> implements DDoc<A, any> {
   }
 
   /**
-   * Whether the transaction has read this part, or one around it, without the leaves of a newer version of the
-   * application.
+   * Whether this transaction has read this part, or a part around it, and has skipped leaves of a newer release there.
    */
   #isReadInPart(tx: TxView): boolean {
     if (!newerReads.isAny) return false
@@ -377,7 +388,10 @@ class Impl<A> implements DDoc<A, any> {
     for (const [key, leaf] of next) tx.set(key, leaf)
   }
 
-  /** A leaf that only a newer version of the application knows stays, unless `value` removes the object around it. */
+  /**
+   * Whether an update to `value` keeps the stored leaf at `key`, although `value` lacks that leaf. That is so if only a
+   * newer release knows the leaf, unless `value` removes the object around it.
+   */
   #isKept(key: Key, value: unknown): boolean {
     let { node } = this.#location
     let around = value

@@ -3,7 +3,8 @@
  * Everything else is a leaf, which has a cell of its own in the store: an array, a union, a class, or an object with
  * checks.
  *
- * An object that may be absent exists as long as it has a cell. So while it has no leaves, it is a leaf itself: `{}`.
+ * An optional object exists as long as a cell has its prefix. An empty object has no leaves, and would read as absent.
+ * So it gets a cell of its own, with the value `{}`.
  */
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
@@ -18,14 +19,17 @@ const Empty = Schema.Struct({})
 export class DocNode {
   readonly isOptional: boolean
   readonly schema: Schema.Constraint
-  /** Only leaves have one. */
+  /** The codec of a leaf. `undefined` for a branch. */
   readonly codec: Codec<any> | undefined
   readonly fields = new Map<string, DocNode>()
-  /** The entries of a record. */
+  /** For a record, the node of all its entries. */
   readonly entry: DocNode | undefined
-  /** Reads the cell with this part's own key: a leaf, or an empty object. */
+  /** The Schema and codec of the cell at this part's own key. That cell holds a leaf, or `{}` for an empty object. */
   readonly cell: { readonly schema: Schema.Constraint; readonly codec: Codec<any> }
-  /** Set if the value has this field, but its stored form may lack it: a default, or an `Option` for an optional key. */
+  /**
+   * Set for a required field whose encoded form is optional, such as a field with a default, or an `Option` for an
+   * optional key. It is a struct with only this field, which shows what the Schema makes of a missing field.
+   */
   readonly #inStruct: Schema.Codec<{ readonly field: unknown }, object> | undefined
 
   constructor(given: SchemaAST.AST, isEntry = false) {
@@ -52,7 +56,10 @@ export class DocNode {
     return [...fields, ...(this.entry?.cells(cellPath(path)) ?? [])].toSorted()
   }
 
-  /** The value of a required leaf that has no cell, if its Schema has one. */
+  /**
+   * Returns the value that the Schema gives a required leaf without a cell, such as its default. `None` if there is
+   * none.
+   */
   withoutCell(): Option.Option<unknown> {
     const read = this.#inStruct && Schema.decodeUnknownExit(this.#inStruct)({})
     return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()

@@ -2,8 +2,10 @@
  * `DMap`: a map in a store, ordered by key.
  *
  * Conflicts: an operation on a key conflicts only with writers of that key. A read of a range conflicts with writers in
- * that range, up to the last key that it returned. `size` conflicts with added and removed keys, but not with updates.
- * Only a `set` of the same process may count as an added key. Writers never conflict because of the size.
+ * that range, up to the last key that it returned. Writers never conflict with each other because of the size.
+ *
+ * `size` conflicts with added and removed keys, but not with updates. There is one exception. A `set` does not read its
+ * key, so until its commit is acknowledged, a `size` in the same process must assume that the key is new.
  *
  * Cost: an operation on a key reads and writes one cell of the store. Adding or removing a key also updates the size.
  * `set` and `setMany` read nothing, unless the map has an index or the entry a time to live.
@@ -114,7 +116,7 @@ export const indexed = <
 } => {
   const { indexes, map } = build<KS["Type"], VS["Type"]>(name, options, options.indexes)
   const by = Object.fromEntries(Object.keys(options.indexes).map((name) => [name, indexHandle(indexes, name)]))
-  // The handles have the names and types of the options.
+  // The cast is right: `by` has a handle for each index of the options, under the same name.
   return Object.assign(map, { by: by as Record<keyof IS, MapIndex<any, any, any, any>> })
 }
 
@@ -158,7 +160,8 @@ const build = <K, V>(
   declared: Readonly<Record<string, IndexOptions<any, K, V>>> | undefined
 ) => {
   const key = new KeyOf<K>(options.key, `map ${JSON.stringify(name)}`)
-  // A write updates the indexes from the old and the new value at once, so their codec can't wait.
+  // A write computes the index keys of the old and the new value in the middle of an operation, where it can't wait for
+  // an effect. So the codec of an indexed map must be synchronous.
   const codec = codecOf(options.value, declared !== undefined)
   const base = new Collection<V>({ ...options, name, kind: "DMap", key, value: codec })
   base.expiring = Items.expiringOf(base)
@@ -236,7 +239,10 @@ class Impl<K, V> extends KeyedCollection<K, V> implements DMap<K, V, any> {
     })
   }
 
-  /** Reads the old values only if cells of an index follow from them. */
+  /**
+   * Sets entries. Their old values are read only if other cells depend on them: those of an index, or of the expiry
+   * time. Otherwise the writes read nothing, and can't conflict.
+   */
   #setAll(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>, options: SetOptions | undefined): void {
     const { base } = this
     const expiry = base.expiry(tx, options?.timeToLive)

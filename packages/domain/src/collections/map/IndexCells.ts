@@ -1,8 +1,10 @@
 /**
- * The cells of one generation of an index. They are in the order of the index keys, and each names an entry.
+ * The cells of one generation of an index. The key of each cell has an index key, and then the key of an entry. So the
+ * cells are in the order of the index keys.
  *
- * The invariant: an entry has all its index cells, or it is noted as changed. Writers that don't use this generation
- * only add the note. So there may be stale cells too, and readers compare each cell with its entry.
+ * The invariant: each entry has all its index cells, or a *note* that it has changed. A writer that doesn't use this
+ * generation only adds the note, and leaves the cells of the old value. Such cells are *stale*, so readers compare each
+ * cell with its entry.
  */
 import * as Result from "effect/Result"
 import { notUnique, schemaMismatch, undecodable } from "../../backend/errors.ts"
@@ -20,10 +22,12 @@ import { type Collection, isExpiredNow, presenceMarker, tryRead } from "../base/
 import { KeyOf } from "../../schema/Key.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
-/** Stale cells that one read removes. */
+/** Most stale cells that one read removes. */
 const maxRemovedCells = 500
 
-/** Cells of one unique key that are read at once. */
+/**
+ * How many cells of one unique key are read at first. Usually there is at most one, but stale cells may lie before it.
+ */
 const holdersPerRead = 4
 
 /** Index cells of one entry that are compared with what `of` returns. */
@@ -51,15 +55,23 @@ export class IndexCells<K, V> {
   readonly label: string
   readonly key: KeyOf<any>
   readonly base: Collection<V>
-  /** Then follow the index key and the key of the entry. */
+  /** Prefix of the index cells. The index key and the entry's suffix follow it. */
   readonly cells: Key
-  /** Then follows the key of an entry that another process changed, or that could not be indexed. */
+  /**
+   * Prefix of the notes. The suffix of an entry follows it, which another process has changed or which could not be
+   * indexed.
+   */
   readonly changedEntries: Key
-  /** Then follows the key of an entry that shared a unique key when it was indexed. */
+  /**
+   * Prefix of the records of flaws. The suffix of an entry follows it, which shared a unique key when it was indexed.
+   */
   readonly flawedEntries: Key
-  /** Up to which key a new generation is complete. */
+  /** Key of the cell that says up to which entry a new generation is built. */
   readonly buildProgress: Key
-  /** Defined if this process's `of` is not the one that built these cells. Then it neither reads nor updates them. */
+  /**
+   * The error for reads, if this process's `of` gives other keys than the `of` that built these cells. This process
+   * then neither reads nor updates the cells.
+   */
   mismatch: StoreError | undefined = undefined
   readonly #entryKey: KeyOf<K>
   readonly #options: IndexOptions<any, K, V>
@@ -91,9 +103,11 @@ export class IndexCells<K, V> {
     const read = this.base.tryDecode(tx, value, cellKey)
     if (Result.isFailure(read)) return Result.fail(read.failure)
     const key = tryRead(() => this.#entryKey.decode(cellKey, items.length))
-    // A key that only a newer version of the application knows does not matter to an `of` without a parameter for it.
+    // A newer release may have written a key that this process can't decode. If `of` takes only the value, the entry
+    // can be indexed all the same.
     if (Result.isFailure(key) && of.length !== 1) return Result.fail(key.failure)
-    // The key of an index cell also contains that of its entry. `TxView.set` refuses a new one that is too long.
+    // The key of an index cell also contains the entry's key, and both together may exceed `keyBytes`. For a stored
+    // entry that is a flaw. A new entry needs no check here, because `TxView.set` refuses its cell.
     const maxLength = isNew ? Infinity : limitsOf(tx).keyBytes - cellKey.length + items.length
     try {
       const found = of(read.success, Result.getOrUndefined(key) as K).map((each) => this.key.encode(this.cells, each))
@@ -105,7 +119,10 @@ export class IndexCells<K, V> {
     }
   }
 
-  /** Whether a value may have fields that this process does not see. Its writer's `of` may have seen them. */
+  /**
+   * Whether a newer release has written a value, so that it may have fields that this process does not see. The
+   * writer's `of` may have used these fields.
+   */
   #isNewer(tx: TxView, value: Value): boolean {
     return value.codec !== this.base.codec && this.base.readingOf(tx, schemaNumberOf(value.bytes))?.how === "newer"
   }
@@ -125,7 +142,8 @@ export class IndexCells<K, V> {
   ): void {
     const entrySuffix = this.suffixOf(cellKey)
     const known = this.cellsOf(tx, cellKey, old)
-    // With its value, as below. Such an entry has a note instead of index cells.
+    // This process can't index the old value, so the entry has a note instead of index cells. The note is deleted with
+    // its value, so that an interrupted take can write it back.
     if (Result.isFailure(known)) tx.delete(this.changedEntries + entrySuffix, presenceMarker)
     const before = Result.getOrElse(known, () => noCells)
     const after = Result.getOrThrow(this.cellsOf(tx, cellKey, next, true))
@@ -138,13 +156,16 @@ export class IndexCells<K, V> {
         if (other !== undefined) throw this.#notUnique(entrySuffix, other)
       }
     }
-    // With its value, so that an interrupted take can requeue the entry.
+    // The cells are deleted with a value, so that an interrupted take can write them back (`TakenItems.ts`).
     const held = this.isUnique ? uniqueMarker : presenceMarker
     for (const cell of before) if (!after.has(cell)) tx.delete(cell + entrySuffix, held)
     for (const cell of added) tx.set(cell + entrySuffix, presenceMarker)
   }
 
-  /** Returns another entry that has this index cell, if there is one. */
+  /**
+   * Returns the suffix of another entry that has the index key of `cell`, if there is any. Stale cells and expired
+   * entries don't count.
+   */
   otherHolder(tx: TxView, cell: Key, entrySuffix: Key): Key | undefined {
     for (let range = holdersOf(cell); ;) {
       const found = tx.range(range)
@@ -168,8 +189,12 @@ export class IndexCells<K, V> {
   // Reads ------------------------------------------------------------------------------------------------------------
 
   /**
-   * Whether an index cell fits its entry. A value that this process cannot read was indexed by one that can. A `hidden`
-   * cell does not fit, but is not this process's to remove.
+   * Compares an index cell with its entry:
+   * - `current`: the entry has this index key. If this process can't compute the entry's keys, it trusts the process
+   *   that wrote the cell.
+   * - `hidden`: reads skip the cell, but must not remove it. The entry has expired, or a newer release may see other
+   *   keys in it.
+   * - `stale`: the entry is gone or has other keys now. The cell can be removed.
    */
   #statusOf(tx: TxView, cell: Key, entrySuffix: Key): "current" | "hidden" | "stale" {
     const cellKey = this.base.items + entrySuffix
@@ -182,8 +207,8 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * Returns `SchemaMismatch` if one of these entries lacks an index cell, although it is not noted as changed. Then
-   * another `of` has indexed it.
+   * Checks that this process's `of` agrees with the stored index. Returns `SchemaMismatch` if one of these entries
+   * lacks an index cell and has no note. By the invariant, a different `of` must have indexed that entry.
    */
   compare(tx: TxView, entrySuffixes: ReadonlyArray<Key>): StoreError | undefined {
     const expected = entrySuffixes.flatMap((entrySuffix) => {
@@ -207,8 +232,9 @@ export class IndexCells<K, V> {
   }
 
   /**
-   * The cells of a range that fit their entries, up to its limit. Removes some stale ones, so that they don't become
-   * ever more. Leaves out the entries whose keys are `skipped`. Throws `StoreError` (`SchemaMismatch`).
+   * Returns the index cells of a range that are `current`, with their entries, up to the range's limit. Leaves out the
+   * entries whose keys are in `skipped`. Removes some of the stale cells that it passes, so that they don't pile up.
+   * Throws `StoreError` (`SchemaMismatch`) if the cells only look stale because `of` has changed.
    */
   matches(tx: TxView, range: CellRange, skipped?: ReadonlyMap<Key, unknown>): ReadonlyArray<Match> {
     const { limit = Infinity, reverse } = range
@@ -254,5 +280,5 @@ const cannotIndex = (cellKey: Key, why: string): StoreError =>
     { key: format(cellKey) }
   )
 
-/** The first cells with one index key. */
+/** Returns the range of the first index cells with the index key of `cell`. */
 export const holdersOf = (cell: Key): CellRange => ({ start: cell, end: prefixEnd(cell), limit: holdersPerRead })

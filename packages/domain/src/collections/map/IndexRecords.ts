@@ -38,7 +38,10 @@ export const jsonOf = (value: Value): unknown => JSON.parse(decodeString(value.b
 const includesAll = (all: ReadonlyArray<Shape.Shape>, some: ReadonlyArray<Shape.Shape>): boolean =>
   some.every((shape) => all.some((each) => Lineage.isSame(each, shape)))
 
-/** Whether both give each stored entry the same index keys. A compatible change of the value's Schema does no harm. */
+/**
+ * Whether a stored definition gives each entry the same index keys as this process's definition. The Schemas of the
+ * values may differ by a compatible change.
+ */
 const fits = (stored: Definition, own: Definition): boolean =>
   stored.version === own.version &&
   stored.isUnique === own.isUnique &&
@@ -47,14 +50,17 @@ const fits = (stored: Definition, own: Definition): boolean =>
   includesAll(own.migrations, stored.migrations) &&
   (Lineage.fits(stored.value, own.value) || Lineage.fits(own.value, stored.value))
 
-/** What a process declares of a definition. The store knows the rest. */
+/** The part of a definition that the options of an index give. The rest comes from the map's Schema and migrations. */
 export type DeclaredDefinition = Omit<Definition, "value" | "migrations">
 
 const none: ReadonlyArray<Generation> = []
 
 /** The generations of all indexes of one map. */
 export class IndexRecords {
-  /** Every writer reads this cell, so the definitions have cells of their own. */
+  /**
+   * Key of the list of generations. Every writer reads this cell, so it is kept small, and the definitions have cells
+   * of their own.
+   */
   readonly listKey: Key
   readonly #base: Collection<any>
   #cached: { readonly of: Value; readonly list: ReadonlyArray<Generation> } | undefined
@@ -69,7 +75,7 @@ export class IndexRecords {
     return this.#decode(tx.get(this.listKey))
   }
 
-  /** The same for a writer that declares no index. Most maps have none, and then this costs no round trip. */
+  /** Like `list`, for a writer that declares no index. Most maps have no index, and then this costs no round trip. */
   listToWrite(tx: TxView): ReadonlyArray<Generation> {
     return this.#decode(tx.getUsuallyAbsent(this.listKey))
   }
@@ -98,7 +104,10 @@ export class IndexRecords {
     return { ...declared, value: codec!.shape, migrations: registration.migratedFrom(tx) }
   }
 
-  /** Whether a generation was built for values that this process migrates, by a process without that migration. */
+  /**
+   * Whether a generation belongs to an older release: it was built for a Schema that this process migrates from, and
+   * without that migration.
+   */
   isBeforeMigration(tx: TxView, id: number): boolean {
     const stored = this.definitionOf(tx, id)
     return this.#base.registration.migrations.some(
@@ -121,11 +130,12 @@ export class IndexRecords {
     })
   }
 
-  /** Adds a generation. From then on, all writers update it or note what they change. */
+  /** Adds a generation. From this commit on, each writer updates the generation or leaves notes in it. */
   add(tx: TxView, declared: DeclaredDefinition): Generation {
     const own = this.#complete(tx, declared)
     const list = this.list(tx)
-    // Not a counter: after a drop, running processes and cursors must not take another definition for theirs.
+    // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
+    // definition. Running processes and cursors that still have the id would then use the wrong index.
     let id = Hash.string(JSON.stringify([this.#base.name, own])) >>> 0
     while (this.stateOf(tx, id) !== undefined) id++
     const added: Generation = { id, name: own.name, version: own.version, isUnique: own.isUnique, state: "building" }

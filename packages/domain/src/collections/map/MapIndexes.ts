@@ -1,8 +1,9 @@
 /**
  * Keeps the indexes of a `DMap` up to date. Each change of an entry changes its index cells in the same transaction.
  *
- * Every writer reads the list of generations (`IndexRecords.ts`). It updates those that it uses. For all others it only
- * notes which entry it changed, and their next reader catches up.
+ * Processes of different releases may declare different indexes. So every writer reads the list of generations
+ * (`IndexRecords.ts`), and updates the generations that it uses. For all others it can't compute the index keys. It
+ * only leaves a *note* that the entry has changed, and the next reader of that generation indexes the entry.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -26,7 +27,10 @@ import * as Entries from "./indexEntries.ts"
 import { type DeclaredDefinition, IndexRecords } from "./IndexRecords.ts"
 import type { IndexOptions } from "./MapTypes.ts"
 
-/** Entries at each end of the map by which a process checks that its `of` has built the index. */
+/**
+ * The store can't compare code. So a process checks so many entries at each end of the map, to see whether its own `of`
+ * gives the stored index keys.
+ */
 const sampleItems = 16
 
 /** A build logs its progress after each so many entries. */
@@ -46,7 +50,7 @@ export interface Declared<K, V> {
 /** What this process uses in one store. */
 interface InStore<K, V> {
   readonly indexes: Map<string, IndexCells<K, V>>
-  /** One fiber builds, because several would only conflict. */
+  /** Lets one fiber build at a time. Several fibers would index the same entries, and conflict. */
   readonly builder: Semaphore.Semaphore
 }
 
@@ -98,13 +102,17 @@ export class MapIndexes<K, V> {
   /** Returns a complete index. Throws `outdatedIndex` if it must be built first, or `StoreError` (`SchemaMismatch`). */
   ready(tx: TxView, name: string): IndexCells<K, V> {
     const index = this.usedIn(tx, name)
-    // The transaction may also have begun before the index was complete, or the index was dropped.
+    // The index may still be building, or may have been dropped. The attempt's snapshot may also be from before the end
+    // of the build.
     if (index === undefined || this.records.stateOf(tx, index.id) !== "ready") throw outdatedIndex
     if (index.mismatch !== undefined) throw index.mismatch
     return index
   }
 
-  /** Makes an operation that does not open the indexes. */
+  /**
+   * Makes an operation that checks the map's Schema first, but does not open its indexes. Opening the indexes consists
+   * of such operations.
+   */
   operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
     return Operation.make(this.base.store, "index", run, this.base.registration)
   }
@@ -112,8 +120,11 @@ export class MapIndexes<K, V> {
   // Writes -----------------------------------------------------------------------------------------------------------
 
   /**
-   * Updates all indexes for the change of one entry. An import leaves that to the next reader, because the entries of an
-   * export need not be unique. `migrate` changes no index key of this process, so it needs no valid ones.
+   * Updates all indexes for the change of one entry. `by` is set if the change is not an operation of the user:
+   * - An import only leaves notes for the next reader. An export may contain duplicates in a unique index, which an
+   *   update would refuse.
+   * - `migrate` doesn't change a value as this process reads it, so the indexes that this process uses stay as they
+   *   are. It only leaves notes for the others.
    */
   #update(tx: TxView, cellKey: Key, before: Value | undefined, after: Value | undefined, by?: ChangedBy): void {
     const generations = this.declared.length === 0 ? this.records.listToWrite(tx) : this.records.list(tx)
@@ -122,7 +133,8 @@ export class MapIndexes<K, V> {
     }
     if (generations.length === 0) return
     if (before !== undefined && after !== undefined && isExpiredNow(tx, before)) {
-      // Another entry may have its unique keys by now.
+      // The old value has expired, so another entry may have taken its unique keys since. The change counts as a
+      // removal and an insertion, so that all keys of the new value are checked.
       this.#update(tx, cellKey, before, undefined)
       return this.#update(tx, cellKey, undefined, after, by)
     }
@@ -139,18 +151,24 @@ export class MapIndexes<K, V> {
     }
   }
 
-  /** Whether the map has no index, also none that only other processes declare. */
+  /** Whether the map has no index at all, neither in this process nor in the store. */
   areNone(tx: TxView): boolean {
     return this.declared.length === 0 && this.records.listToWrite(tx).length === 0
   }
 
-  /** Reads an entry that is about to change. What its indexes read comes in the same round trip. */
+  /**
+   * Reads an entry that is about to change. Fetches the list of generations in the same round trip, because the write
+   * will need it.
+   */
   readToWrite(tx: TxView, cellKey: Key): Value | undefined {
     if (this.declared.length > 0) tx.prefetch([cellKey, this.records.listKey], [])
     return tx.get(cellKey)
   }
 
-  /** Fetches in one round trip all that writes of these new values read. */
+  /**
+   * Fetches in one round trip all that writing these values will read: the old values, the list of generations, and the
+   * holders of their unique keys.
+   */
   prefetch(tx: TxView, writes: ReadonlyArray<readonly [Key, Value]>): void {
     const ranges = this.declared.flatMap(({ definition: { isUnique, name } }) => {
       const index = isUnique ? this.usedIn(tx, name) : undefined
@@ -163,7 +181,11 @@ export class MapIndexes<K, V> {
     tx.prefetch(this.declared.length === 0 ? keys : [...keys, this.records.listKey], ranges)
   }
 
-  /** Indexes what others have changed. Throws if an entry that this process cannot read may have a unique key. */
+  /**
+   * Indexes the entries that other processes have changed, so that a check of unique keys sees them. Throws if this
+   * process can't index one of them, because that entry might have the same unique key. The entry `replaced` is exempt,
+   * since it is being overwritten.
+   */
   #catchUpExcept(tx: TxView, index: IndexCells<K, V>, replaced: Key): void {
     Entries.catchUp(index, tx, Entries.maxIndexWrites, (entry) => {
       if (entry.entrySuffix !== index.suffixOf(replaced)) throw Entries.mayBelongTo(index, entry)
@@ -172,7 +194,8 @@ export class MapIndexes<K, V> {
 
   #noteChange(tx: TxView, generation: Generation, cellKey: Key, isRemoved: boolean): void {
     const note = cellPrefix(this.base.meta, "todo", generation) + cellKey.slice(this.base.items.length)
-    // Readers of an index skip removed entries. If no process uses it any more, nobody else removes this cell.
+    // A removed entry needs no note, because readers of an index skip cells whose entry is gone. An earlier note is
+    // deleted here. If no process uses the generation any more, that note would otherwise stay for ever.
     if (isRemoved) return tx.delete(note, presenceMarker)
     tx.set(note, presenceMarker)
     const { isUnique, name } = generation
@@ -198,7 +221,10 @@ export class MapIndexes<K, V> {
 
   // Builds -----------------------------------------------------------------------------------------------------------
 
-  /** Returns the generation that fits a declared index, and compares a sample. Only reads. */
+  /**
+   * Returns the stored generation that fits a declared index, if there is one. Compares a sample of its cells with this
+   * process's `of`, and sets `mismatch` if they differ. Only reads.
+   */
   find({ definition, options }: Declared<K, V>): Effect.Effect<IndexCells<K, V> | undefined, StoreError, any> {
     const find = (limit: () => number) =>
       this.operation((tx) => {
@@ -237,7 +263,10 @@ export class MapIndexes<K, V> {
     }
   })
 
-  /** Makes a step of a build. It returns how many entries are indexed, or `undefined` if the build has ended. */
+  /**
+   * Makes the effect for one step of a build. The step returns how many entries are indexed so far, or `undefined` if
+   * the build has ended.
+   */
   #buildStep(index: IndexCells<K, V>): Effect.Effect<number | undefined, StoreError, any> {
     return inSmallSteps(Entries.maxBuildItems, (limit) =>
       this.operation((tx) => {
@@ -251,8 +280,9 @@ export class MapIndexes<K, V> {
   }
 
   /**
-   * Indexes all entries, then those that other processes changed, in short transactions. Several processes may do so at
-   * once, and go on after one has died.
+   * Indexes all entries, and then those that other processes have changed meanwhile, in short transactions. The
+   * progress is in the store. So several processes may build at once, and another process can finish the build of one
+   * that has died.
    */
   #build(index: IndexCells<K, V>): Effect.Effect<void, StoreError, any> {
     return Effect.gen({ self: this }, function* () {

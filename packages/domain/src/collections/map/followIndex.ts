@@ -16,13 +16,13 @@ import type { Difference, Snapshot } from "../base/Changes.ts"
 
 /** An entry as it is stored, and as this process reads it. */
 export interface Row<K, V> {
-  /** `undefined` if its index keys are unknown. */
+  /** The stored value. `undefined` if this process can't compute the entry's index keys. */
   readonly stored: Value | undefined
   readonly key: K
   readonly value: Result.Result<V, StoreError>
 }
 
-/** By the key of the entry's cell, in the order of the index. */
+/** The rows in the order of the index, each under the key of its cell in the map. */
 export type Rows<K, V> = ReadonlyMap<Key, Row<K, V>>
 
 const snapshotOf = <K, V>(rows: Rows<K, V>, version: Version): Snapshot<K, V> => {

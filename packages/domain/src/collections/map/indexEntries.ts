@@ -1,7 +1,12 @@
 /**
- * Indexes entries that are stored already: those that were there before the index, and those that other processes
- * changed. It can't refuse them. So it reports their *flaws*. It records entries that share a unique key. Those whose
- * index keys it cannot tell stay noted as changed, so reads fail instead of missing them.
+ * Indexes entries that are stored already: those that were there before the index, and those that processes without the
+ * index have changed. Such a process leaves a *note*, a `todo` cell, for each entry that it changes.
+ *
+ * A new entry that violates the index is refused, but a stored entry can't be. So its violation is reported as a
+ * *flaw*:
+ * - An entry that shares a unique key is indexed anyway, and gets a `flaw` cell.
+ * - An entry whose index keys this process can't compute keeps its note. Reads then fail instead of silently missing
+ *   that entry.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -25,10 +30,16 @@ export const maxBuildItems = 500
 /** Writes with which one transaction indexes stored entries, unless a single entry needs more. */
 export const maxIndexWrites = 5_000
 
-/** Changed entries that an operation reads first. They may be large, so only then does it read more at once. */
+/**
+ * How many changed entries an operation fetches at first. Their size is not known yet, and too many large entries would
+ * not fit into one response. Later fetches double.
+ */
 const firstChangedItems = 16
 
-/** An entry that this process cannot read, or for which `of` fails. It may have any index keys. */
+/**
+ * An entry that this process can't decode, or for which `of` fails. Its index keys are unknown, so it may belong to any
+ * result.
+ */
 export interface UnreadableEntry {
   readonly entrySuffix: Key
   readonly error: StoreError
@@ -78,9 +89,12 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): ReadEntry => {
 }
 
 /**
- * Reads entries until their index cells would need more than `maxWrites`, but at least one. An operation of the user
- * passes `onUnreadable`. It can't run again with fewer entries, so it also ends after a quarter of the bytes that a
- * request may have.
+ * Reads entries and computes their index cells. Stops before the cells would need more than `maxWrites`, but reads at
+ * least one entry.
+ *
+ * A step of a build runs again with fewer entries if it is too large. An operation of the user can't do that, and
+ * passes `onUnreadable`. For such an operation the size of the entries counts as writes, too. So it stops after a
+ * quarter of the bytes that a request may have.
  */
 const readEntries = (
   index: Index,
@@ -98,13 +112,15 @@ const readEntries = (
   let next = isStep ? itemKeys.length : firstChangedItems
   for (const [i, entrySuffix] of entrySuffixes.entries()) {
     if (i === fetched) {
-      // Not all at once, because an import may have changed the whole map.
+      // Fetches in growing parts. An import may have left a note for each entry of the map, far more than this call
+      // will read.
       tx.prefetch(itemKeys.slice(i, (fetched += next)), [])
       next = Math.min(2 * next, maxBuildItems)
     }
     const entry = readEntry(index, tx, entrySuffix)
     if (entry.isLive && Result.isFailure(entry.found)) onUnreadable?.({ entrySuffix, error: entry.found.failure })
-    // Another transaction can't index what this one has changed. The caller also writes that the entry is indexed.
+    // Each entry costs a write for each index cell, and one more to remove its note. An entry that this transaction has
+    // noted itself does not count against the limit, because no other transaction could index it.
     if (Result.isSuccess(entry.found) && !(tx as Attempt).determines(index.changedEntries + entrySuffix)) {
       writes += entry.found.success.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
     }
@@ -114,7 +130,10 @@ const readEntries = (
   return entries
 }
 
-/** Describes the flaws of entries, by their suffixes. Reads the index as it was before these entries were added. */
+/**
+ * Returns a description of each flawed entry, by the entry's suffix. Must be called before the index cells of these
+ * entries are written.
+ */
 const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): ReadonlyMap<Key, string> => {
   const live = entries.flatMap(({ entrySuffix, found, isLive }) =>
     isLive && Result.isSuccess(found) ? [{ entrySuffix, cells: found.success }] : []
@@ -161,7 +180,10 @@ const addEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>)
   }
 }
 
-/** Indexes entries that are noted as changed, and removes their notes. Those that it cannot read stay noted. */
+/**
+ * Indexes entries that are noted as changed, and removes their notes. An entry that this process can't index keeps its
+ * note.
+ */
 const addChangedEntries = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): void => {
   addEntries(index, tx, entries)
   for (const { entrySuffix, found } of entries) {
@@ -174,7 +196,10 @@ const suffixesIn = (tx: TxView, prefix: Key, after: Key | undefined, limit: numb
     .range({ start: after === undefined ? prefix : successor(prefix + after), end: prefixEnd(prefix), limit })
     .map(({ key }) => key.slice(prefix.length))
 
-/** Indexes up to `limit` more entries of a new generation. Returns how many it has by now, and whether these are all. */
+/**
+ * Indexes up to `limit` more entries for a new generation. Returns how many entries are indexed by now, and whether
+ * these are all.
+ */
 export const buildStep = (index: Index, tx: TxView, limit: number): { count: number; isComplete: boolean } => {
   const progress = tx.get(index.buildProgress)
   const [after, before] = progress === undefined ? [undefined, 0] : (jsonOf(progress) as readonly [Key, number])
@@ -201,15 +226,18 @@ export const catchUpStep = (index: Index, tx: TxView, after: Key | undefined, li
     : undefined
 }
 
-/** The notes that `catchUp` reads first. An import may have left one for each entry of the map. */
+/**
+ * The range of the notes that `catchUp` reads first. It has a limit, because an import may have left a note for each
+ * entry of the map.
+ */
 export const firstNotes = (index: Index): CellRange => ({
   ...rangeWithin(index.changedEntries),
   limit: maxIndexWrites + 1
 })
 
 /**
- * Indexes all changed entries. Calls `onUnreadable` as soon as it meets one that this process cannot read. Throws
- * `outdatedIndex` if it needs more than `maxWrites`.
+ * Indexes all entries that are noted as changed. Calls `onUnreadable` for each entry that this process can't index.
+ * Throws `outdatedIndex` if the work needs more than `maxWrites`.
  */
 export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadable: OnUnreadable): void => {
   const read = (limit: number | undefined): ReadonlyArray<ReadEntry> => {
@@ -223,8 +251,8 @@ export const catchUp = (index: Index, tx: TxView, maxWrites: number, onUnreadabl
 }
 
 /**
- * Looks again at up to `limit` recorded flaws after a suffix. Returns those that still exist, the keys of the records
- * of mended ones, and where to go on if there may be more.
+ * Checks up to `limit` recorded flaws again, beginning after the suffix `after`. Returns the flaws that still exist,
+ * the keys of the `flaw` cells that are no longer needed, and where to go on if there may be more.
  */
 export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, limit: number) => {
   const entrySuffixes = suffixesIn(tx, index.flawedEntries, after, limit)
@@ -238,7 +266,10 @@ export const checkFlaws = (index: Index, tx: TxView, after: Key | undefined, lim
   }
 }
 
-/** Describes the flaws of the first `limit` changed entries. Those that can't be indexed are left when others are. */
+/**
+ * Describes those of the first `limit` changed entries that this process can't index. After a catch-up, only such
+ * entries still have notes, so looking at the first notes is enough.
+ */
 export const flawsOfChanged = (index: Index, tx: TxView, limit: number): ReadonlyArray<string> => {
   const entries = readEntries(index, tx, suffixesIn(tx, index.changedEntries, undefined, limit), Infinity)
   const failed = entries.filter(({ found }) => Result.isFailure(found))

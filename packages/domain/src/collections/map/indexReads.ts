@@ -16,7 +16,10 @@ import { isDenied, type MapIndexes } from "./MapIndexes.ts"
 import type { MapIndex } from "./MapTypes.ts"
 import { readPage } from "./pages.ts"
 
-/** Writes that a read in a transaction makes and undoes to catch up. Beyond that, it first catches up permanently. */
+/**
+ * A read inside a transaction indexes changed entries only in memory, and undoes these writes afterwards. If that needs
+ * more than so many writes, the entries are first indexed permanently, in other transactions.
+ */
 const maxUndoneWrites = 500
 
 /** What a read works with. */
@@ -24,13 +27,19 @@ interface Reading<K, V> {
   readonly tx: TxView
   readonly index: IndexCells<K, V>
   readonly cells: CellRange
-  /** Changed entries that this process could not index. Only `results` and `follow` get any. */
+  /**
+   * Changed entries that this process could not index. Only `results` and `follow` accept such entries. All other reads
+   * fail at the first.
+   */
   readonly unreadable: ReadonlyArray<UnreadableEntry>
 }
 
 /**
- * Makes a read. It first indexes what other processes have changed. Only a transaction of its own commits that, and
- * only if the user may write. Otherwise it undoes these writes when it has its result.
+ * Makes a read of an index. Processes without this index may have changed entries, so the read first indexes those. If
+ * the read is a transaction of its own, it commits these writes.
+ *
+ * A read inside the caller's transaction must not add writes to it, and a user who may only read can't commit any. In
+ * these cases the read undoes its writes once it has its result.
  */
 const read = <K, V, A>(
   indexes: MapIndexes<K, V>,
@@ -43,7 +52,8 @@ const read = <K, V, A>(
     indexes.base.operation(`${name}.${label}`, (tx) => {
       const used = indexes.usedIn(tx, name)
       const cells = used && cellsOf(used)
-      // A page reads another range.
+      // Fetches the range together with the notes of changed entries. Not for a page, whose range depends on its
+      // cursor.
       const ranges = used === undefined ? [] : [firstNotes(used), ...(label === "page" ? [] : [cells!])]
       tx.prefetch([indexes.records.listKey], ranges)
       const index = indexes.ready(tx, name)
@@ -70,12 +80,16 @@ export const indexHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapI
   const entriesOf = (tx: TxView, matches: ReadonlyArray<Match>) =>
     matches.map(({ item }) => [keyOf(item.key), base.decode(tx, item.value, item.key)] as const)
   const entries = ({ cells, index, tx }: Reading<K, V>) => entriesOf(tx, index.matches(tx, cells))
-  /** By the keys of their cells. An entry with several index keys occurs several times. */
+  /**
+   * Returns the entries as rows, each with the key of its cell in the map. An entry with several index keys in the
+   * range occurs several times.
+   */
   const rows = ({ cells, index, tx, unreadable }: Reading<K, V>): ReadonlyArray<readonly [string, Row<K, V>]> => {
     const unplaced = new Map(unreadable.map((each) => [base.items + each.entrySuffix, each.error]))
     const row = (cellKey: string, stored: Row<K, V>["stored"], value: Row<K, V>["value"]) =>
       [cellKey, { stored, key: keyOf(cellKey), value }] as const
-    // The cells of such an entry are those of an earlier value.
+    // An entry that could not be indexed may still have index cells, but these belong to an earlier value. So `matches`
+    // skips such entries, and they are added at the end.
     const placed = index.matches(tx, cells, unplaced).map(({ item }) =>
       row(
         item.key,

@@ -10,7 +10,7 @@ import { outsideTransactions } from "../../transaction/run/outsideTransactions.t
 import type { MapIndexes } from "./MapIndexes.ts"
 import type { StoredIndex } from "./MapTypes.ts"
 
-/** Cells that one transaction removes of an index. */
+/** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
 
 /** Flaws of one index that a check lists. */
@@ -28,7 +28,10 @@ export interface IndexProblem {
   readonly message: string
 }
 
-/** None of these effects joins a transaction. */
+/**
+ * The upkeep of one map's indexes. Its effects run in transactions of their own, even if the caller is in a
+ * transaction.
+ */
 export class IndexUpkeep {
   readonly #indexes: MapIndexes<any, any>
 
@@ -47,12 +50,18 @@ export class IndexUpkeep {
     return outsideTransactions(this.#indexes.operation((tx) => this.#list(tx)))
   }
 
-  /** Drops the indexes that this process does not use, or one of them. Returns them. */
+  /**
+   * Drops the stored indexes that this process does not use, or only the index with this `id`. Returns the dropped
+   * indexes.
+   */
   dropUnused(id: number | undefined): Effect.Effect<ReadonlyArray<StoredIndex>, StoreError, any> {
     return this.#drop((_, each) => id === undefined || each === id)
   }
 
-  /** Drops the indexes of processes from before this process's migrations. They can read no value after `migrate`. */
+  /**
+   * Drops the indexes that were built by processes without this process's migrations. After `migrate`, such processes
+   * can't read any value, so their indexes are of no use.
+   */
   get dropMigrated(): Effect.Effect<unknown, StoreError, any> {
     return this.#drop((tx, id) => this.#indexes.records.isBeforeMigration(tx, id))
   }
@@ -75,7 +84,10 @@ export class IndexUpkeep {
     }).pipe(outsideTransactions)
   }
 
-  /** Lists the first flaws of an index. With `prune`, it also removes the records of all that were mended. */
+  /**
+   * Lists the first flaws of an index. With `prune`, goes through all recorded flaws, and removes the records of those
+   * that are mended.
+   */
   #flaws(index: IndexCells<any, any>, prune = false): Effect.Effect<ReadonlyArray<string>, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       const ofChanged = (limit: () => number) => this.#indexes.operation((tx) => flawsOfChanged(index, tx, limit()))

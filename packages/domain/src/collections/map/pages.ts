@@ -9,12 +9,15 @@ import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { fromBytes, type Key, maxKeyBytes, successor, toBytes } from "../../core/keys/Key.ts"
 import type { Page } from "./MapTypes.ts"
 
-/** What is paged. */
+/** A map or an index, as paging reads it. */
 export interface PageSource<A> {
   readonly label: string
-  /** All its keys begin with this. So does each cursor, which therefore fits no other source. */
+  /**
+   * All keys of the source begin with this prefix. So does the key in each cursor, so a cursor of another source is
+   * recognized and refused.
+   */
   readonly prefix: Key
-  /** Returns up to `limit` cells that count. */
+  /** Returns the cells of a range, up to its limit. Leaves out expired entries and stale index cells. */
   readonly read: (range: CellRange) => ReadonlyArray<A>
 }
 
@@ -50,7 +53,7 @@ export const readPage = <A extends { readonly key: Key }>(
   const isDown = from?.isDown ?? reverse
   const start = from !== undefined && !isDown && from.key > range.start ? from.key : range.start
   const end = from !== undefined && isDown && from.key < range.end ? from.key : range.end
-  // One more tells whether the page is the last one.
+  // Reads one entry more than the page has, to learn whether a next page exists.
   const found = source.read({ start, end, limit: limit + 1, reverse: isDown })
   const entries = found.slice(0, limit)
   const last = found.length > limit ? entries.at(-1)!.key : undefined

@@ -5,9 +5,11 @@
  * conflicts only with other takes. A bounded queue reserves capacity before each offer. The keys are the same with and
  * without a capacity.
  *
- * A queue has four sections: items that are available, delayed, in flight (taken, but not acknowledged), or dead
- * letters. In a priority queue, the keys of available items begin with the priority. All keys also end with it, so that
- * the other sections have it, too.
+ * A queue has four sections, each with its own prefix: items that are available, delayed, in flight (taken, but not
+ * acknowledged), and dead letters.
+ *
+ * In a priority queue, the key of an available item has the priority before the stamp, so that these items sort by
+ * priority. The keys in all sections also end with the priority, so an item keeps it when it moves between sections.
  */
 import type { Collection } from "../base/Collection.ts"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -33,7 +35,10 @@ import { ShardedCapacity } from "../base/ShardedCapacity.ts"
 /** Bytes of a number in a key. */
 const numberLength = 9
 
-/** Due items of a priority queue that a take looks at. If there are more, it finds the best of those due first. */
+/**
+ * Delayed items are sorted by time, not by priority. So a take from a priority queue reads up to this many due items,
+ * and sorts them. If more are due, it chooses among those that were due first.
+ */
 const maxDueItems = 256
 
 /** Most items at the front of each section that an eviction looks at. */
@@ -42,7 +47,9 @@ export const maxEvictedItems = 256
 /** Least time between two searches for expired items because the queue is full, in milliseconds. */
 const fullSearchMillis = 60_000
 
-/** What `findExpired` returns. */
+/**
+ * What `findExpired` returns: the keys of expired items, the next expiry time, and the ranges that are left to search.
+ */
 interface ExpiredItems {
   readonly keys: ReadonlyArray<Key>
   readonly next: number
@@ -58,7 +65,7 @@ export class QueueCells {
   readonly delayed: Key
   /** Prefix of the keys of items that were taken, but not acknowledged. */
   readonly inFlight: Key
-  /** The part of `inFlight` with the items of takes that are between their two commits (`QueueClaims.ts`). */
+  /** Prefix of the items that are between the two commits of a claim (`QueueClaims.ts`). It lies within `inFlight`. */
   readonly claimed: Key
   /** Prefix of the keys of dead letters. */
   readonly dead: Key
@@ -67,7 +74,10 @@ export class QueueCells {
   /** Counts the items of all sections. */
   readonly capacity: ShardedCapacity
   readonly maxDeliveries: number
-  /** Looks once for other processes that have died while they processed items. */
+  /**
+   * Makes this process watch for dead processes that hold items of this queue. It is no eviction, but uses the evictor
+   * to run once in the background when a take waits.
+   */
   observing: ExpiringCollection | undefined = undefined
   readonly #base: Collection<any>
   /** Backoff in milliseconds after the given number of deliveries. */
@@ -76,7 +86,7 @@ export class QueueCells {
   /** When the queue was last full and a search for expired items began, for each engine. */
   readonly #searchedMillis = new WeakMap<object, number>()
 
-  /** `first`: the priority that a priority queue takes first. */
+  /** `first` says which priority a priority queue takes first, and is `undefined` for a plain queue. */
   constructor(
     base: Collection<any>,
     capacity: number | undefined,
@@ -111,8 +121,9 @@ export class QueueCells {
   }
 
   /**
-   * Removes expired items soon. If their process has died, no other one may know of them. An offer that waits wakes
-   * when the next search may begin.
+   * Called when an offer finds the queue full. Expired items may take up the capacity, and if the process that offered
+   * them has died, no running process knows of them. So this schedules a search for expired items, at most once in
+   * `fullSearchMillis`. If the offer waits, it wakes when the next search is allowed.
    */
   #evictFromFullQueue(tx: TxView): void {
     const now = tx.nowMillis()
@@ -126,8 +137,8 @@ export class QueueCells {
   }
 
   /**
-   * Drops the oldest items and reserves their capacity for `count` new ones. Returns for how many, which can be fewer,
-   * because items being processed are never dropped.
+   * For the strategy `sliding`: drops the oldest items, and reserves their capacity for `count` new items. Returns for
+   * how many. That can be fewer than `count`, because items in flight are never dropped.
    */
   reserveByDropping(tx: TxView, count: number): number {
     const drop = (max: number) => {
@@ -137,7 +148,9 @@ export class QueueCells {
     }
     const dropped = drop(count)
     const reserved = this.reserve(tx, count)
-    // If the capacity was lowered, too many items are left to free any. Then two go for each that comes.
+    // After the capacity was lowered, the queue may be over its limit, so that dropping items frees nothing. The new
+    // items are accepted anyway, and two old items are dropped for each of them. So the queue shrinks to its new
+    // capacity.
     const extra = Math.max(0, dropped - reserved)
     if (extra > 0) drop(extra)
     this.capacity.reserveBeyondLimit(tx, extra)
@@ -152,7 +165,7 @@ export class QueueCells {
     tx.append(prefix, tx.nextIndex(), order, value)
   }
 
-  /** The position of a priority: items with a lower one are taken first. */
+  /** Returns the number by which a priority sorts in keys. Items with a lower number are taken first. */
   orderOf(priority: number): number {
     return this.#first === "highest" ? -priority : priority
   }
@@ -162,8 +175,9 @@ export class QueueCells {
   }
 
   /**
-   * Writes an item at a stamp, even if the queue is full. `dueOrDead`: when it is due, or that it is a dead letter.
-   * `order`: as `orderOf` returns it.
+   * Writes an imported item at a given stamp, even if the queue is full. `dueOrDead` is the time at which a delayed
+   * item is due, `"dead"` for a dead letter, or `undefined` for an available item. `order` is what `orderOf` returns
+   * for its priority.
    */
   restore(tx: TxView, stamp: Stamp, value: Value, dueOrDead: number | "dead" | undefined, order: number): void {
     this.capacity.reserveBeyondLimit(tx)
@@ -175,12 +189,14 @@ export class QueueCells {
     tx.set(dueOrDead === undefined ? this.availableKey(suffix) : this.delayed + encodePart(dueOrDead) + suffix, value)
   }
 
-  /** The `orderOf` an item, whichever section its key is in. 0 if the queue has no priorities. */
+  /**
+   * Returns what `orderOf` gave for an item's priority, from its key in any section. 0 if the queue has no priorities.
+   */
   storedOrderOf(key: Key): number {
     return this.#first === undefined ? 0 : (decodePart(key, key.length - numberLength).part as number)
   }
 
-  /** The key of an available item. */
+  /** Returns the key that an item has while it is available. `suffix` is its `keySuffix`. */
   availableKey(suffix: Key): Key {
     return this.items + (this.#first === undefined ? "" : suffix.slice(-numberLength)) + suffix
   }
@@ -196,8 +212,9 @@ export class QueueCells {
   }
 
   /**
-   * Returns up to `max` available items in the order in which they are taken. Removes the expired items that it finds.
-   * If the caller then waits, it undoes that. So this process also removes them soon after.
+   * Returns up to `max` available items, in the order in which they are taken. Removes the expired items that it
+   * passes. If the caller then waits, these removals are undone with the attempt. So an eviction is scheduled for them,
+   * too.
    */
   nextAvailable(tx: TxView, max: number): ReadonlyArray<Item> {
     for (let count = max; ;) {
@@ -213,12 +230,13 @@ export class QueueCells {
   }
 
   /**
-   * Returns the keys of expired items at the front of the queue and among the delayed ones, and the next expiry time
-   * there, or `Infinity`. It is past if there may be more expired items behind these.
+   * Searches the first `limit` available items and the first `limit` delayed items for expired ones. Returns their
+   * keys, and as `next` the earliest expiry time of the others, or `Infinity`. If there may be more expired items
+   * behind those found, `next` is in the past.
    *
-   * Expired items take up capacity in a bounded queue, wherever they are. So for such a queue this also returns the
-   * ranges that it has not looked at. If you pass them as `unseen`, it looks at the next part of them, too. `limit`:
-   * how many items it looks at in each place.
+   * In a bounded queue, expired items take up capacity wherever they are. So for such a queue the result also has the
+   * ranges that were not searched, as `unseen`. If the caller passes these to the next call, that call searches `limit`
+   * items of them, too.
    */
   findExpired(tx: TxView, limit: number, unseen?: ReadonlyArray<Range>): ExpiredItems {
     const keys: Array<Key> = []
@@ -277,8 +295,9 @@ export class QueueCells {
   }
 
   /**
-   * Waits for an offer, for the next delayed item to become due, or for an item of a process that has died. `waitsFor`: for
-   * all who wait for one item.
+   * Makes the transaction wait until an item is offered or requeued, or the next delayed item is due. Also starts to
+   * watch for dead processes, whose items may be the only ones left. A caller that needs just one item passes
+   * `waitsFor`. It then shares a wait queue with the other callers that pass the same object.
    */
   wait(tx: TxView, waitsFor?: object): never {
     this.wakeWhenDue(tx)
@@ -331,8 +350,8 @@ export class QueueCells {
   }
 
   /**
-   * The cleanup action of an item's session: what to do with the item if the session ends during its `deliveries`th
-   * delivery.
+   * Returns the cleanup action for a delivery. It says where the item goes if the session ends before the item is
+   * acknowledged. `deliveries` counts this delivery, too.
    */
   cleanupFor(key: Key, deliveries: number, backoffMillis = this.#backoffMillis(deliveries)): RequeueItem {
     const tail = this.keySuffix(key)
@@ -343,7 +362,7 @@ export class QueueCells {
       dead: this.dead + tail,
       maxDeliveries: this.maxDeliveries,
       taken: this.taken,
-      // JSON has no infinity.
+      // The action is stored as JSON, which has no infinity. So an infinite backoff becomes the largest number.
       ...(backoffMillis > 0
         ? { backoff: { delayed: this.delayed, tail, millis: Math.min(backoffMillis, Number.MAX_VALUE) } }
         : {})
@@ -351,8 +370,8 @@ export class QueueCells {
   }
 
   /**
-   * Counts a failed delivery of an item that this process cannot read. The item waits for at least a second, so that
-   * another process can take it. This one would only fail again.
+   * Counts a failed delivery of an item that this process can't decode. This process would only fail again. So the item
+   * is delayed for at least a second, whatever the backoff, to give another process the chance to take it.
    */
   delayUnreadable(tx: TxView, { key, value }: Item, failure: string): void {
     const deliveries = deliveriesOf(value) + 1
@@ -366,8 +385,9 @@ export class QueueCells {
 const unreadableMillis = 1_000
 
 /**
- * Requeues an item that is being processed. Does nothing if it no longer is. After a `failure` the item waits for its
- * next delivery, or becomes a dead letter. Without one it returns to its position at once.
+ * Requeues an item in flight. Does nothing if the item is no longer in flight. After a `failure`, the item waits for
+ * its backoff. Without a failure, it returns to its position at once. In both cases it becomes a dead letter if this
+ * was its last delivery.
  */
 export const requeue = (tx: TxView, cleanup: RequeueItem, failure?: string): void => {
   const value = tx.get(cleanup.inFlight)
@@ -377,7 +397,7 @@ export const requeue = (tx: TxView, cleanup: RequeueItem, failure?: string): voi
   else requeueOrMakeDead(tx, cleanup, withFailure(tx, value, failure))
 }
 
-/** Returns the items that are left of a claim to their positions. */
+/** Moves the items that are still under the prefix of a claim back to their positions in the queue. */
 export const moveBack = (tx: TxView, { from, to }: MoveBack): void => {
   for (const { key, value } of tx.range({ start: from, end: prefixEnd(from) })) {
     tx.delete(key)
@@ -385,7 +405,10 @@ export const moveBack = (tx: TxView, { from, to }: MoveBack): void => {
   }
 }
 
-/** Adds the error of a delivery to its item, unless that would be too large then. It could never be requeued. */
+/**
+ * Adds the error of a failed delivery to an item. If that would exceed `valueBytes`, the commit would be refused and
+ * the item could never be requeued. The error is left out then.
+ */
 const withFailure = (tx: TxView, value: Value, failure: string): Value => {
   const next = withDeliveries(value, deliveriesOf(value), failure)
   return next.size <= limitsOf(tx).valueBytes ? next : value

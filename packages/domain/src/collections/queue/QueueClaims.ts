@@ -1,12 +1,23 @@
 /**
  * Lets consumers in several processes take from one queue without conflicts.
  *
- * A take normally reads the first items and deletes them, in one commit. Once another process has beaten it to them, it
- * makes a *claim* instead: the store moves the first items to a prefix that only this take uses. A second commit removes
- * them from there. Until then they are in the store, so a lost reply or a dead process loses none.
+ * A take normally reads the first items and deletes them, in one commit. Consumers in several processes would all read
+ * the same items, and all but one would conflict. So after a take has lost to another process, it makes a *claim*
+ * instead, in two commits:
+ * 1. The store moves the first items, whichever they are by then, to a prefix that only this take uses. That needs no
+ *    read, so it can't conflict.
+ * 2. The take reads the items under its prefix, and removes them.
  *
- * A new item wakes all processes that wait. One that has lost such a race *stands back* at its next wake-ups: it looks only
- * when the winner has had time to take the item. So offers needn't choose whom to wake, and a dead process delays no item.
+ * Between the two commits the items are still in the store, and the session has a cleanup action that moves them back.
+ * So a lost reply or a dead process loses no item.
+ *
+ * Measured in simulated time, with a store that is 1 ms away: takers in 8 processes need 354 ms with claims, and 882 ms
+ * without.
+ *
+ * A new item wakes a taker in every process that waits. All of them would try to commit, and only one can win. So a
+ * process that has lost such a race *stands back* at its next wake-ups: it waits until the usual winner has had time to
+ * take the item, and only then looks. Offers thus needn't choose which process to wake, and if the winner has died, the
+ * item waits only for that short time.
  */
 import type * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
@@ -27,7 +38,10 @@ import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
 
-/** Claims after one conflict. Then a take reads again, because that is cheaper if the other consumers have gone. */
+/**
+ * After a conflict, so many takes make claims. Then a take reads again, to find out whether the other consumers are
+ * still there. A read needs only one commit.
+ */
 const claimsPerConflict = 64
 
 /** Longest time that a woken take stands back, in milliseconds. */
@@ -38,15 +52,18 @@ type Taking<R> = Effect.Effect<ReadonlyArray<R>, StoreError, any>
 /** One take of a queue. `R` is what it returns for an item. */
 export interface TakeRequest<R> {
   readonly label: string
-  /** The most items to take. Each attempt asks again. */
+  /** Returns the most items to take. Each attempt calls it again, because more fibers may be waiting by then. */
   readonly wanted: () => number
-  /** Gets the number of items that the commit in flight takes at most. */
+  /** Is told how many items the commit in flight takes at most, and after a claim how many it really took. */
   readonly found?: (count: number) => void
-  /** Reads up to `max` items and takes them. It may wait for them. */
+  /** Takes without a claim: reads up to `max` items and removes them. It may wait for items. */
   readonly byRead: (tx: TxView, max: number) => ReadonlyArray<R>
-  /** Takes claimed items. Those whose cells it leaves go back to the queue. */
+  /** Takes the items of a claim, by removing their cells. Items whose cells it leaves alone go back to the queue. */
   readonly collect: (tx: TxView, claimed: ReadonlyArray<Item>) => ReadonlyArray<R>
-  /** Wraps the transaction of `collect`, which goes on after an interruption of the caller. */
+  /**
+   * Wraps the transaction of `collect`. That transaction runs in the background, where the caller's own error handling
+   * does not reach it.
+   */
   readonly guard?: (collect: Taking<R>) => Taking<R>
   /** Requeues items that were taken for a fiber that is gone. */
   readonly requeue: (taken: ReadonlyArray<R>) => Effect.Effect<unknown, StoreError, any>
@@ -55,9 +72,12 @@ export interface TakeRequest<R> {
 export class QueueClaims {
   readonly #base: Collection<any>
   readonly #cells: QueueCells
-  /** How many more takes make a claim, for each engine. */
+  /** For each engine, how many more takes make a claim before a take reads again. */
   readonly #claimsLeft = new WeakMap<Engine, number>()
-  /** How long a woken take stands back, for each engine that has lost a race and taken nothing since. */
+  /**
+   * For each engine that has lost a race for a new item and has taken nothing since: how long its woken takes stand
+   * back.
+   */
   readonly #standBackMillis = new WeakMap<Engine, number>()
 
   constructor(base: Collection<any>, cells: QueueCells) {
@@ -65,11 +85,15 @@ export class QueueClaims {
     this.#cells = cells
   }
 
-  /** Takes items, by a claim if other processes take, too. Inside a transaction it always reads. */
+  /**
+   * Takes items. On a store across a network, it makes a claim if another process has recently won a conflict. Inside a
+   * transaction or under a lock, it always reads.
+   */
   take<R>(request: TakeRequest<R>): Taking<R> {
     return Effect.withFiber((fiber) => {
       const engine = shapeOf(fiber, this.#base)?.engine
-      // Processes that share a file take turns to write, and a second commit would cost a second sync.
+      // Claims pay only across a network. Processes that share a file take turns to write and rarely conflict, and the
+      // second commit would cost a second sync.
       if (engine?.backend.capabilities.reach !== "network")
         return this.#base.operation(request.label, (tx) => takeByRead(tx, request, request.wanted()))
       return (this.#claimsLeft.get(engine) ?? 0) > 0
@@ -86,11 +110,13 @@ export class QueueClaims {
         if (this.#standBackMillis.has(engine)) return "standBack"
         wokenMillis = tx.nowMillis()
       } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
-        // The winner has needed at most as long as this attempt.
+        // This take was woken, and has lost the item to another process. The winner was faster, so it needs less time
+        // than this attempt took. Twice that time is enough to stand back.
         this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
         wokenMillis = undefined
       }
-      // A take that finds fewer also conflicts with offers. A claim would not help it.
+      // A claim is only for a queue that has all `max` items. A take that finds fewer has read to the end of the queue.
+      // Its conflict may then have been with an offer, not with another consumer.
       const isContended =
         mayClaim &&
         max > 0 &&
@@ -120,13 +146,18 @@ export class QueueClaims {
         this.#standBackMillis.delete(engine)
         return Effect.succeed(taken)
       }
-      // Only a read can wait, take delayed items, and pass over those that this process can't decode.
+      // The claim got nothing, so the take falls back to a read. Only a read can wait for an item, take delayed items
+      // that are due, and pass over items that this process can't decode.
       this.#claimsLeft.set(engine, 0)
       return this.#byRead(engine, request, false)
     })
   }
 
-  /** A claim runs to its end in a fiber of the store. If its caller is interrupted, the items are requeued. */
+  /**
+   * Runs a claim in a fiber of the engine. An interruption between its two commits would leave the items under the
+   * claim's prefix until the session ends. So the claim always runs to its end. If the caller was interrupted
+   * meanwhile, the items are then requeued.
+   */
   #claimInBackground<R>(engine: Engine, request: TakeRequest<R>, max: number): Taking<R> {
     return Effect.withFiber(({ context }) => {
       let result: Deferred.Deferred<ReadonlyArray<R>, StoreError> | undefined
@@ -135,7 +166,7 @@ export class QueueClaims {
         const claim = Effect.onExit(this.#claim(request, max), (exit) =>
           Deferred.done(ended, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
         )
-        // The caller's context has the store.
+        // The cast is right: the caller's context has the store and all else that the claim needs.
         engine.fork(Effect.provideContext(Effect.ignore(claim), context) as Effect.Effect<void>, true)
         return Deferred.await(ended)
       })
@@ -157,7 +188,10 @@ export class QueueClaims {
     return Effect.flatMap(Sessions.current(base.store), (session) => {
       const slot = session.nextSlot()
       const claim: MoveBack = { kind: "moveBack", from: cells.claimed + encodePart(session.id) + slot, to: cells.items }
-      // It needn't check the session. If that has ended, observers find the cleanup action as an orphan.
+      // The first commit. It claims nothing while a delayed item is due, because that item must come first.
+      //
+      // It does not check that the session still exists. If the session has ended, other processes find the cleanup
+      // action without a session, and run it.
       const move = base.operation(`${label}.claim`, (tx) => {
         if (cells.isAnyDue(tx)) return false
         Sessions.addCleanup(tx, session, slot, claim)
@@ -188,7 +222,7 @@ export class QueueClaims {
   }
 }
 
-/** Whether the attempt follows a wait. */
+/** Whether this attempt runs because a change has ended the transaction's wait. */
 const isWoken = (tx: TxView): boolean => Attempt.is(tx) && tx.transaction.reason === "retry"
 
 const takeByRead = <R>(tx: TxView, { byRead, found }: TakeRequest<R>, max: number): ReadonlyArray<R> => {

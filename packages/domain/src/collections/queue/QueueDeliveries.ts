@@ -22,7 +22,7 @@ import { messageOf } from "./leases/describeCause.ts"
 /** An item in flight: taken, but not acknowledged. */
 export interface InFlight<A> extends LeasedItem {
   readonly delivery: Delivery<A>
-  /** Its cleanup action, and the key of that. */
+  /** The cleanup action that requeues the item if the session ends. `cleanupKey` is its slot in the session. */
   readonly cleanup: RequeueItem
   readonly cleanupKey: Key
 }
@@ -51,7 +51,10 @@ export const itemProviderOf = <A>(queue: Queue<A>, claims: QueueClaims): ItemPro
   cancel
 })
 
-/** Moves an item in flight. If this process cannot read the item, delays it for another process. */
+/**
+ * Starts a delivery: moves an item to the section "in flight", and adds its cleanup action to the session. If this
+ * process can't decode the item, delays the item instead, so that another process can take it.
+ */
 const startDelivery = <A>(
   { base, cells }: Queue<A>,
   tx: TxView,
@@ -100,8 +103,8 @@ export const inFlightAt = <A>(
 }
 
 /**
- * Undoes a take that was interrupted or whose response was lost. It may have been committed, so the item goes back.
- * This does not count as a delivery.
+ * Undoes a take that was interrupted, or whose response was lost. If the take has committed, the item returns to its
+ * position. No handler has seen the item, so this does not count as a delivery.
  */
 const cancel = (tx: TxView, { cleanupKey, session }: InFlight<unknown>): void => {
   const cleanup = Sessions.cleanupAt(tx, session, cleanupKey)

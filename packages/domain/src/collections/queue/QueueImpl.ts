@@ -38,7 +38,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 /** Most items that one take, poll or change of dead letters moves. It must fit into one request. */
 const maxBulkItems = 10_000
 
-/** Default length of a list. */
+/** How many items a list of delayed items or dead letters has by default. */
 const defaultPageItems = 256
 
 const checkCount = (what: string, count: number, least: number): number => wholeNumber(what, count, least, maxBulkItems)
@@ -113,7 +113,8 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     if (reserved < encoded.length && strategy === "sliding") {
       const missing = Math.min(encoded.length, cells.capacity.max) - reserved
       if (missing > 0) reserved += cells.reserveByDropping(tx, missing)
-      // The newest stay. Perhaps none fits, because items being processed are not dropped.
+      // With `sliding`, if only some of the new items fit, the last of them are appended. If none fits, because items
+      // in flight are never dropped, the whole offer is refused.
       if (reserved > 0) first = encoded.length - reserved
     }
     for (let i = 0; i < reserved; i++) cells.append(tx, encoded[first + i]!, due, priority)
@@ -148,8 +149,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
   }
 
   /**
-   * Returns up to `max` of the items that `find` returns. Skips those that this process cannot read. They stay in the
-   * queue for a process that can.
+   * Returns up to `max` decoded items. `find` returns the first `count` items of the queue.
+   *
+   * An item that this process can't decode must not block the queue. So such items are skipped, and stay for a process
+   * that can read them. `find` is called with a doubled count until enough readable items are found.
    */
   #readable(
     tx: TxView,
@@ -175,7 +178,10 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return valuesOf(this.#takeItems(tx, min, max))
   }
 
-  /** Takes up to `wanted()` items, and waits for the first if `min` is 1. */
+  /**
+   * Takes up to `wanted()` items, by a claim if other processes compete. `min` is 0 or 1. With 1, waits for the first
+   * item.
+   */
   #takeSome(label: string, min: number, wanted: () => number): Effect.Effect<ReadonlyArray<A>, StoreError, any> {
     return Effect.map(this.#claims.take({ ...this.#takeRequest(label, min), wanted }), valuesOf)
   }
@@ -197,7 +203,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     }
   }
 
-  /** Returns the items for a take. Waits until there are `min`. */
+  /** Returns the next `min` to `max` readable items, without removing them. Waits until there are `min`. */
   #findItems(tx: TxView, min: number, max: number): ReadonlyArray<TakenItem<A>> {
     const found = this.#readable(tx, max, (count) => this.cells.nextAvailable(tx, count))
     if (found.length < min) this.cells.wait(tx, min === 1 ? this.take : undefined)
@@ -205,12 +211,15 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return found.slice(0, this.#countReturnable(tx, found, min))
   }
 
-  /** Returns how many of some items fit into one commit. If their taker is interrupted, they go back in one. */
+  /**
+   * Returns how many of the items a take may remove. If the taker is interrupted, one commit must write them all back,
+   * so together they must fit into `requestBytes`. Throws `StoreError` (`LimitExceeded`) if fewer than `min` fit.
+   */
   #countReturnable(tx: TxView, items: ReadonlyArray<TakenItem<A>>, min: number): number {
     const max = limitsOf(tx).requestBytes
     let bytes = 0
     const end = items.findIndex(({ item }, i) => {
-      // The commit has each key several times, and the keys of counters.
+      // A key counts 8 times as an estimate: that commit has it in reads and writes, and also has the keys of counters.
       bytes += item.value.size + 8 * item.key.length
       return i > 0 && bytes > max
     })
@@ -405,7 +414,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
       const start = this.#deadKey(stamp)
       return tx.range({ start, end: prefixEnd(start) })
     })
-    // A stamp may occur twice.
+    // The caller may have passed a stamp twice. Its dead letter must count only once.
     return [...new Map(found.map((item) => [item.key, item])).values()]
   }
 

@@ -12,10 +12,13 @@ import { maxEvictedItems, QueueCells } from "./QueueCells.ts"
 import { QueueImpl } from "./QueueImpl.ts"
 import type { MakeOptions } from "./QueueTypes.ts"
 
-/** From one second to one hour. */
+/** The default backoff after a failed delivery: one second, doubled with each delivery, up to one hour. */
 const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000, 1_000 * 2 ** (deliveries - 1))
 
-/** Pause after a part of a bounded queue in which nothing has expired, in milliseconds. */
+/**
+ * An eviction searches a bounded queue page by page. After a page without an expired item, it pauses for this long, in
+ * milliseconds.
+ */
 const searchIntervalMillis = 20
 
 /** Removes expired items. Returns the next expiry time that it has seen. */
@@ -23,7 +26,8 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
   Effect.gen(function* () {
     let next = Number.POSITIVE_INFINITY
     let unseen: ReadonlyArray<Range> | undefined
-    // This transaction only reads. So an eviction conflicts with takers of expired items, but not with others.
+    // The search is a transaction of its own that only reads. The transaction that deletes then reads only the expired
+    // items. So it conflicts with takers of these items, but not with takers of all others that the search has passed.
     const find = inSmallSteps(maxEvictedItems, (limit) =>
       base.operation("evict", (tx) => cells.findExpired(tx, limit(), unseen))
     )
@@ -38,8 +42,9 @@ const evictExpired = (base: Collection<any>, cells: QueueCells) =>
   })
 
 /**
- * The items of a process that has died come back when another one has noticed. All processes with a session look for
- * that. One that only calls `take` has none, so it looks while items are being processed.
+ * If a process dies while it handles items, another process must notice that and requeue them. Every process with a
+ * session watches for dead sessions. But a process that only calls `take` has no session, and could wait for ever for
+ * such items. So if any item is in flight, this makes the process watch, too.
  */
 const observeHandlers = (base: Collection<any>, cells: QueueCells) =>
   Effect.flatMap(
@@ -47,7 +52,7 @@ const observeHandlers = (base: Collection<any>, cells: QueueCells) =>
     (isAny) => (isAny ? Effect.as(Sessions.observe(base.store), undefined) : Effect.undefined)
   )
 
-/** `first`: the priority that a priority queue takes first. */
+/** Makes a queue. `first` says which priority a priority queue takes first, and is `undefined` for a plain queue. */
 export const makeQueue = <S extends Schema.Constraint>(
   name: string,
   kind: "DQueue" | "DPriorityQueue",
@@ -60,7 +65,8 @@ export const makeQueue = <S extends Schema.Constraint>(
   const base = new Collection<S["Type"]>({
     ...options,
     name,
-    // The order is part of the keys, so it can't change.
+    // The order of priorities is encoded in the keys, so it can't change later. As a part of the kind, a change fails
+    // with `SchemaMismatch`.
     kind: first === "highest" ? `${kind} (highest first)` : kind,
     value: codecOf(options.value)
   })

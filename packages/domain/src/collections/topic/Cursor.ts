@@ -1,7 +1,10 @@
 /**
- * The position of a reader in a topic: the encoded stamp and tag of the last message that it has read. A stamp is the
- * version of a commit and an index within it. Another store, or another copy of this one, gives out the same stamps. The
- * tag tells their messages apart: it has the time of publishing and some random bits. Imported messages have none. `""` is before all messages.
+ * The position of a reader in a topic: the encoded stamp and tag of the last message that it has read. `""` is before
+ * all messages.
+ *
+ * Another store, or another copy of this store, gives out the same stamps. So a stamp alone could name the wrong
+ * message. The *tag* tells such messages apart: it has the time of publishing and 10 random bits. Imported messages
+ * have no tag.
  */
 import { fromBytes, type Key, Stamp, toBytes } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"

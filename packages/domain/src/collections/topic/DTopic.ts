@@ -42,8 +42,10 @@ export interface Message<out A> {
   /** Its position. Pass it as `from` to continue after this message. Its Schema is `Key.StampSchema`. */
   readonly position: Stamp
   /**
-   * Whether this reader may have missed messages before this one. They expired before it came to them, or the store began
-   * a new epoch. Then the store may have lost messages, also some that were read, and a subscription may repeat some.
+   * Whether this reader may have missed messages before this one. There are two causes:
+   * - Messages expired or were trimmed before the reader came to them.
+   * - The store has begun a new epoch, and may have lost messages. These may include messages that the reader has got
+   *   already. A subscription may also repeat messages then.
    */
   readonly hasMissed: boolean
 }
@@ -203,9 +205,12 @@ class Impl<A> implements DTopic<A, any> {
   readonly name: string
   readonly #base: Collection<A>
   readonly #names: KeyOf<string>
-  /** `(name, false, "subscription", name)`: the cursor. */
+  /** Prefix of the cells with the cursors of subscriptions: `(name, false, "subscription", subscription)`. */
   readonly #subscriptionPrefix: Key
-  /** The end of the committed messages. Those published in the running transaction come after it. */
+  /**
+   * The key after all committed messages. Messages that the running transaction has published have placeholder keys
+   * beyond it, so readers don't get a message whose position is not known yet.
+   */
   readonly #committedEnd: Key
   readonly #retention: Retention
 
@@ -216,7 +221,8 @@ class Impl<A> implements DTopic<A, any> {
     this.#subscriptionPrefix = subscriptionPrefixOf(base.index)
     this.#committedEnd = base.items + placeholderStamp(0)
     this.#retention = new Retention(base)
-    // Handles with different times to live sweep past different messages.
+    // The evictor watches each `key` once. Which messages are long-lived depends on the handle's time to live
+    // (`Retention.ts`), so handles with different times to live need different keys.
     base.expiring = {
       key: base.items + encodePart(base.timeToLiveMillis),
       store: base.store,
@@ -228,10 +234,11 @@ class Impl<A> implements DTopic<A, any> {
     return key.slice(this.#base.items.length)
   }
 
-  /** The cursor before the newest `count` messages. */
+  /** Returns the cursor from which a reader gets exactly the newest `count` messages, or all if there are fewer. */
   #beforeLast(tx: TxView, count: number): Cursor {
     let end = this.#committedEnd
-    // Begins with few, because they may be too large for one response of the store.
+    // The first page is small, because the size of the messages is not known yet. Too many large messages would not fit
+    // into one response of the store.
     for (let left = count + 1, limit = 16; ;) {
       const found = tx.range({ start: this.#base.items, end, limit: Math.min(left, limit), reverse: true })
       if (found.length < Math.min(left, limit)) return this.#retention.removedUpTo(tx)
@@ -263,8 +270,10 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   /**
-   * Returns up to `max` committed messages after a cursor. Waits for the first one. Ends before a message that this
-   * process cannot read. If that is the first one, fails.
+   * Returns up to `max` committed messages after a cursor, and waits if there is none.
+   *
+   * A message that this process can't decode must not be skipped. So the result ends before such a message. If that
+   * message is the first, the read fails.
    */
   #readAfter(tx: TxView, cursor: Cursor, max: number): ReadonlyArray<Message<A>> {
     const { items } = this.#base
@@ -303,7 +312,10 @@ class Impl<A> implements DTopic<A, any> {
     return position.tag === undefined ? stamp : stamp + encodePart(wholeNumber("The tag", position.tag))
   }
 
-  /** A position without a tag stands for any message with its stamp. */
+  /**
+   * Returns the cursor of a position. A position may lack its tag, for example if the application has stored it as a
+   * key. It then stands for whichever message has its stamp, so this takes the tag from that message.
+   */
   #withTag(tx: TxView, position: Stamp): Cursor {
     const stamp = this.#cursorAt(position)
     if (position.tag !== undefined) return stamp
@@ -313,7 +325,10 @@ class Impl<A> implements DTopic<A, any> {
     return cursor.startsWith(stamp) ? cursor : stamp
   }
 
-  /** Converts the start position. `undefined`: after all messages of now. */
+  /**
+   * Returns the cursor from which a reader starts. If `from` is `undefined`, that is after all messages that are there
+   * now.
+   */
   #startCursor(tx: TxView, from: From | undefined): Cursor {
     if (from === undefined) return this.#beforeLast(tx, 0)
     if (from === "start") return this.#afterExpired(tx, this.#retention.removedUpTo(tx))
@@ -325,23 +340,35 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   /**
-   * Returns whether the message of a cursor was lost with an earlier epoch. Throws `StoreError` (`InvalidInput`) for another
-   * cursor that the topic never had.
+   * Checks that a reader's cursor belongs to this topic. Returns `false` if the topic has the cursor's message, or has
+   * removed it.
+   *
+   * Otherwise the topic does not know the message. If the cursor is of an earlier epoch, the store has lost that
+   * message, and this returns `true`. Any other cursor is of another store, and reading on could silently skip
+   * messages. So this throws `StoreError` (`InvalidInput`).
    */
   #isLost(tx: TxView, cursor: Cursor): boolean {
     const { items } = this.#base
     if (cursor <= this.#retention.removedUpTo(tx)) return false
     const [next] = tx.range({ start: items + cursor, end: this.#committedEnd, limit: 1 })
-    // A sweep removes expired messages, but leaves the last of them.
+    // A sweep may have removed the cursor's message from the middle of the topic. A sweep leaves the last of the
+    // expired messages, so the next message is then an expired one.
     if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value))) return false
     if (epochOfCursor(cursor) < epochIn(tx)) return true
     throw unknownPosition(this.name)
   }
 
   /**
-   * Returns where to go on after a lost cursor. A store that has lost its epoch, too, stamps new messages in an earlier one,
-   * until a process that knows better calls it. They come before the cursor, and only their tags show that they are newer.
-   * Tags say nothing within the cursor's epoch: they have the times of their publishers, not those of the commits.
+   * Returns the cursor from which to read on after the store has lost the message of the cursor `lost`.
+   *
+   * Usually that is the place of the lost message. But a store can also forget which epoch it was in, as when Redis
+   * restarts empty. The store then commits in an earlier epoch, until a process that has seen the later epoch makes it
+   * begin a new one. Messages from that time are new, but their stamps sort before the cursor, so the reader would skip
+   * them.
+   *
+   * Their tags give them away, because a tag has the time of publishing. So this goes back over the messages of earlier
+   * epochs whose tags are newer than the cursor's, at most `maxLastMessages`. Within the cursor's own epoch it ignores
+   * tags: publishers' clocks differ, and the stamps have the true order there.
    */
   #beforeNewer(tx: TxView, lost: Cursor): Cursor {
     const { items } = this.#base
@@ -363,7 +390,10 @@ class Impl<A> implements DTopic<A, any> {
     return this.#cursorOf(end)
   }
 
-  /** Skips expired messages that are not removed yet. A reader that begins behind them has not missed them. */
+  /**
+   * Moves a starting cursor past the expired messages that are not removed yet. Otherwise a new reader would get
+   * `hasMissed` for messages that had expired before it began.
+   */
   #afterExpired(tx: TxView, cursor: Cursor): Cursor {
     const { items } = this.#base
     const start = cursor === "" ? items : successor(items + cursor)
@@ -376,7 +406,10 @@ class Impl<A> implements DTopic<A, any> {
   readonly messages = ({ from }: { readonly from?: From | undefined } = {}) =>
     Stream.unwrap(Effect.map(this.messagesFrom(from), ({ messages }) => messages))
 
-  /** Also returns where the messages begin. For RPC, where a stream goes on from there after a lost connection. */
+  /**
+   * Like `messages`, and also returns the position at which the stream begins. A client of a server needs that to
+   * resume if its connection breaks before the first message.
+   */
   readonly messagesFrom = (from: From | undefined) => {
     const begin = this.#base.operation("messages", (tx) => {
       if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: epochIn(tx) }
@@ -424,15 +457,19 @@ class Impl<A> implements DTopic<A, any> {
   }
 
   /**
-   * `(name, null, "epoch", subscription)`: the epoch in which it has read last, or that of the position that it was
-   * given. An imported one has none at first.
+   * Returns the key `(name, null, "epoch", subscription)`. Its cell has the epoch in which the subscription was last
+   * read, or the epoch of the position that it was set to. If the store's epoch is higher, the next message has
+   * `hasMissed`. An imported subscription has no such cell until its first read.
    */
   #epochKey(subscription: string): Key {
     const name = this.#subscriptionKey(subscription).slice(this.#subscriptionPrefix.length)
     return this.#base.meta + encodePart("epoch") + name
   }
 
-  /** A subscription that exists already. For RPC, where only its name is known. */
+  /**
+   * Returns the handle of a subscription without creating the subscription. A server uses this, because a client's call
+   * has only the name.
+   */
   readonly subscription = (name: string): Subscription<A, any> => {
     const cursorIn = (tx: TxView): Cursor => {
       tx.prefetch([this.#subscriptionKey(name), this.#epochKey(name)], [])
@@ -449,7 +486,10 @@ class Impl<A> implements DTopic<A, any> {
       const value = tx.get(this.#epochKey(name))
       return value && toCounter(value)
     }
-    /** `epoch`: that in which the message was read. */
+    /**
+     * Moves the subscription past a message. `epoch` is the epoch in which the message was read, which may be over when
+     * a handler ends.
+     */
     const moveAfter = (tx: TxView, { position }: Message<A>, epoch = epochIn(tx)) => {
       if (lastEpoch(tx) !== epoch) tx.set(this.#epochKey(name), fromCounter(epoch))
       tx.set(this.#subscriptionKey(name), cursorValue(this.#cursorAt(position)))
@@ -471,7 +511,8 @@ class Impl<A> implements DTopic<A, any> {
             Effect.tap(
               Effect.suspend(() => handler(message)),
               this.#base.operation("process.acknowledge", (tx) => {
-                // Somebody may have moved the subscription or removed it in the meantime.
+                // While the handler ran, another reader may have moved or removed the subscription. Its position is
+                // then left alone.
                 const now = tx.get(this.#subscriptionKey(name))
                 if (now !== undefined && cursorOf(now) === cursor) moveAfter(tx, message, epoch)
               })
@@ -516,7 +557,8 @@ class Impl<A> implements DTopic<A, any> {
           this.#base.operation("trim", (tx) => {
             const found = tx.range({ start: items, end, limit: limit() })
             this.#retention.removeFirst(tx, found)
-            // Expired messages behind them can go now.
+            // This was the last step. The trimmed messages may have been long-lived, with expired messages behind them.
+            // These are at the front now, so an eviction can remove them.
             if (found.length < limit()) tx.scheduleEviction(expiring!, tx.nowMillis(), "ownWrite")
             return found.length < limit()
           })

@@ -1,9 +1,13 @@
 /**
  * Removes the expired messages of a topic.
  *
- * Messages usually expire in the order in which they were published, so they are removed from the front. After a change
- * of the time to live, the front may outlive later messages. Then a sweep passes the long-lived messages and removes
- * the expired ones behind them. It leaves the last of each run of expired messages, so that readers know what they missed.
+ * Messages usually expire in the order in which they were published, so they are removed from the front. After the time
+ * to live was shortened, the messages at the front are *long-lived*: they expire after later messages. Those later
+ * messages would then stay in the store. So a *sweep* passes the long-lived messages, and removes the expired messages
+ * behind them.
+ *
+ * A reader learns that it has missed messages when it finds an expired message. So a sweep leaves the last message of
+ * each run of expired messages.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -18,14 +22,17 @@ import { type Cursor, cursorOf, cursorValue } from "./Cursor.ts"
 /** Messages that one transaction reads or removes at most. */
 export const maxPageMessages = 256
 
-/** How long a sweep waits before it starts over, for each message that it has passed, in milliseconds. */
+/**
+ * A sweep starts over when a message that it has passed expires. That costs a read of all passed messages, so the sweep
+ * first waits at least this long for each of them, in milliseconds.
+ */
 const restartMillisPerMessage = 1
 
 /** How far a sweep has come. */
 interface Sweep {
   readonly from: Key
   readonly startedMillis: number
-  /** The number of long-lived messages that it has passed, and when the first of them expires. */
+  /** The number of long-lived messages that the sweep has passed, and when the first of them expires. */
   readonly passed: number
   readonly passedExpiryMillis: number
 }
@@ -79,7 +86,7 @@ export class Retention {
     return tx.range({ start, end: prefixEnd(this.#base.items), limit })
   }
 
-  /** Whether a message outlives one that this process would publish now. */
+  /** Whether a message expires later than a message that this process would publish now. */
   #isLongLived(tx: TxView, message: Item): boolean {
     return expiresAt(message) === never || expiresAt(message) > tx.nowMillis() + this.#base.timeToLiveMillis
   }

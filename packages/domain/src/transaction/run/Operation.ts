@@ -35,11 +35,15 @@ const operationPrototype = Effectable.Prototype<OperationEffect<unknown>>({
   }
 })
 
-/** Opens a collection outside of any transaction, so that this holds even if the current transaction fails. */
+/**
+ * Opens the operation's collection, and then runs the operation. The opening is outside the current transaction, so
+ * that a failure of that transaction does not undo it.
+ */
 const openThenRun = <A>(self: Effect.Effect<A, StoreError, any>, opening: Opening<any>, engine: Engine) => {
   const { opened } = engine
   return Effect.flatMap(outsideTransactions(opening.open), () => {
-    // If the store has begun an epoch meanwhile, the operation opens the collection again.
+    // If the store has begun a new epoch meanwhile, the opening may be lost. It is not recorded then, so the operation
+    // opens the collection again.
     if (engine.opened === opened) engine.markOpened(opening)
     return self
   })
@@ -61,7 +65,7 @@ function OperationImpl(
 }
 OperationImpl.prototype = operationPrototype
 
-// A function with the prototype above is the class. TypeScript can't express that.
+// The cast makes a constructor of `OperationImpl`. TypeScript can't see that a function with a prototype is a class.
 const Impl = OperationImpl as unknown as new <A>(
   store: StoreKey<any>,
   label: string,
@@ -82,7 +86,8 @@ export const make = <Id, A>(
   run: (tx: TxView) => A,
   opening?: Opening<Id>
 ): Effect.Effect<A, StoreError, Id> =>
-  // The prototype's effect has R = unknown, because one class serves all stores. The given key determines which.
+  // The cast is right: one class serves all stores, so its type has R = unknown. The key `store` says which store this
+  // operation needs.
   new Impl(store, label, run, opening, undefined) as Effect.Effect<A, StoreError, any>
 
 /**

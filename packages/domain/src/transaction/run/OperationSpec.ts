@@ -13,7 +13,10 @@ export interface Opening<Id> {
   /** Name of the collection, for messages and spans. */
   readonly name: string
   readonly open: Effect.Effect<void, StoreError, Id>
-  /** `StoreClient.opened` of the store that it was done in last. Comparing it is faster than a look-up. */
+  /**
+   * `StoreClient.opened` of the engine in which the collection was opened last. Most programs have one store, and
+   * comparing this is faster than a lookup in that set.
+   */
   openedIn: object | undefined
 }
 
@@ -24,7 +27,10 @@ export interface OperationSpec<A> {
   readonly run: (tx: TxView) => A
   /** What to do once per store before the first operation. */
   readonly opening: Opening<any> | undefined
-  /** Durability of its commit, if it is a transaction of its own. Otherwise that of the transaction counts. */
+  /**
+   * Durability of the commit, if the operation is a transaction of its own. Inside a transaction, the transaction's
+   * durability counts.
+   */
   readonly durability: Durability | undefined
 }
 

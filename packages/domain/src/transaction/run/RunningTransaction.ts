@@ -45,7 +45,10 @@ export interface ExternalOptions {
   readonly contextOfBranch: (context: Context.Context<never>, branch: Branch) => Context.Context<never>
   /** For effects that run after the commit, when the external transaction has ended. */
   readonly contextAfterCommit: (context: Context.Context<never>) => Context.Context<never>
-  /** Whether a context is that of an effect that the external transaction itself runs after its commit. */
+  /**
+   * Whether a context belongs to an effect that the external transaction runs after its own commit, as
+   * `sql.afterCommit` does.
+   */
   readonly isAfterCommit: (context: Context.Context<never>) => boolean
 }
 
@@ -53,15 +56,19 @@ const noOptions: TransactOptions = {}
 
 /** The conflicts of a transaction. Created at the first one. */
 export interface Conflicts {
-  /** Keys to queue for: those with a conflict, and the bounds of ranges with one. */
+  /**
+   * The keys that the transaction queues for: each key that had a conflict, and the bounds of each range that had one.
+   */
   readonly keys: Set<Key>
-  /** Number of conflicts with transactions of this engine, and with others. */
+  /** Number of conflicts since the last wait: `local` with transactions of this engine, `foreign` with others. */
   local: number
   foreign: number
   readonly startMillis: number
-  /** Conflicts before the last wait. */
+  /** Number of conflicts before the last wait. */
   earlier: number
-  /** The time spent in waits that have ended, and when the present one began. Waiting is not slowness. */
+  /**
+   * The time spent in `Tx.retry`, and when the present wait began. Reports of slow transactions leave this time out.
+   */
   waitedMillis: number
   waitsSinceMillis: number | undefined
   /** The time of the first conflict with another process since the last wait. */
@@ -73,7 +80,7 @@ export interface Conflicts {
 export class RunningTransaction implements PrioritizedTransaction, TransactionState {
   declare readonly engine: Engine
   declare readonly fiber: Fiber.Fiber<any, any>
-  /** Its only operation, or its label. */
+  /** The operation, if the transaction was made for a single operation. Otherwise the caller's label. */
   declare readonly operationOrLabel: OperationEffect<unknown> | string | undefined
   declare readonly options: TransactOptions
   declare readonly startNumber: number
@@ -81,7 +88,10 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   declare readonly context: Context.Context<never>
   /** Created when `heldKeys` is first used. */
   private keysInUse: Array<Key> | undefined = undefined
-  /** Whether it has waited in `KeyQueues` in any attempt. It does so only once. */
+  /**
+   * Whether the transaction has queued in `KeyQueues`, or must not queue. If not, its next first read queues for its
+   * key.
+   */
   hasQueued = false
   /** Number of the current attempt, from 1. */
   number = 1
@@ -90,20 +100,26 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
   attempt: AttemptState | undefined = undefined
   /** Receives the result, if the transaction has a time limit. */
   progress: Progress | undefined = undefined
-  /** A commit whose caller was interrupted before the outcome arrived. What it took is requeued at the end. */
+  /**
+   * The commit that was in flight when the caller was interrupted. When the transaction ends, the items that this
+   * commit took are requeued.
+   */
   interruptedCommit: InterruptedCommit | undefined = undefined
   /** Version of the commit once it is known, for hooks. The stamps of appended items contain the same version. */
   committedAt: Version = -1
   /** What the takes of the commit have moved, if its reply tells. */
   taken: Taken | undefined = undefined
   conflicts: Conflicts | undefined = undefined
-  /** What it read in failed attempts. With priority, also what it reads now. */
+  /** What the transaction has read in failed attempts. While it has priority, this also grows with each new read. */
   footprint: Footprint | undefined = undefined
-  /** What its only operation waits for, together with others (`WaitQueues`). */
+  /**
+   * What the transaction's only operation waits for. Transactions that wait for the same object share a wait queue
+   * (`WaitQueues`).
+   */
   waitsFor: object | undefined = undefined
-  /** Whether it has local priority or waits for it. */
+  /** Whether the transaction has local priority or waits for it. */
   isPrioritized = false
-  /** Key of its priority cell, which makes other processes wait. */
+  /** Key of the transaction's cell in `SharedPriority`, which makes other processes wait. */
   sharedKey: Key | undefined = undefined
 
   constructor(
@@ -149,7 +165,9 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return Effect.uninterruptible(Effect.forEach(hooks, (hook) => reportDefects(hook.effect), { discard: true }))
   }
 
-  /** Keys that it holds in `KeyQueues`. Few transactions ever have any. */
+  /**
+   * The keys that the transaction holds in `KeyQueues`. Few transactions ever hold any, so the array is created late.
+   */
   get heldKeys(): Array<Key> {
     return (this.keysInUse ??= [])
   }
@@ -163,7 +181,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return journal === undefined ? 0 : journal.entries.length + (journal.ranges?.length ?? 0)
   }
 
-  /** Adds what an attempt read to the read set. */
+  /** Adds the read set of an attempt to the transaction's footprint. */
   addToFootprint(journal: Journal): Footprint {
     const footprint = (this.footprint ??= new Footprint())
     for (const entry of journal.entries) if (entry.read) footprint.addKey(entry.key)
@@ -171,7 +189,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return footprint
   }
 
-  /** Lets all transactions go on that wait for this one. */
+  /** Releases the transaction's keys and priorities, so that the transactions that wait for them go on. */
   releaseAll(): void {
     if (this.keysInUse !== undefined) this.releaseKeys()
     if (this.isPrioritized) {
@@ -184,7 +202,10 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     }
   }
 
-  /** Called before a wait. It has seen a valid state, so its earlier conflicts say nothing about starvation. */
+  /**
+   * Called before the transaction waits for a change (`Tx.retry`). The transaction has just seen a valid state, so it
+   * does not starve. Its earlier conflicts must not earn it priority or use up its retry policy, so they are reset.
+   */
   forgetLosses(): void {
     const { conflicts } = this
     if (conflicts === undefined) return
@@ -203,7 +224,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     conflicts.waitsSinceMillis = undefined
   }
 
-  /** Lets the next transaction look for what this one has waited for. */
+  /** Leaves the transaction's wait queue, so that the next transaction there runs. */
   leaveLine(): void {
     if (this.waitsFor !== undefined) this.engine.waitQueues.leave(this)
   }
@@ -215,7 +236,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     attempt.active = false
     if (attempt.snapshot.state === "held") {
       attempt.snapshot.release()
-      // Only stores with `sync` have snapshots.
+      // Only a store in memory holds snapshots, so `sync` is defined.
       this.engine.sync!.closeSnapshot(attempt.version)
     }
   }

@@ -1,8 +1,10 @@
 /**
- * Decides what a transaction does between a conflict and its next attempt. By default it backs off after a conflict with
- * another process. Then it queues for the keys that had conflicts. After several conflicts it gets priority.
+ * Decides what a transaction does between a conflict and its next attempt. By default it first backs off, if the
+ * conflict was with another process. Then it queues for the keys that had conflicts. After several conflicts it gets
+ * priority instead.
  *
- * The caller's policy replaces the backoff, and decides whether to go on. A delay that it gives replaces the rest, too.
+ * A retry policy of the caller replaces the backoff, and decides whether to go on. If the policy gives a delay, the
+ * transaction neither queues nor gets priority after that conflict.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -22,12 +24,12 @@ import { IsYielding, ProgramPolicy } from "../engine/Policy.ts"
 import type { Conflicts, RunningTransaction } from "./RunningTransaction.ts"
 
 /**
- * Conflicts with other processes after which a transaction on a remote store runs again at once. The round trips of a
- * retry are delay enough, and most retries succeed.
+ * On a remote store, a transaction runs again at once after its first so many conflicts with other processes. The round
+ * trips of a retry are delay enough, and most retries succeed.
  */
 const freeRetries = 3
 
-/** Backoff after further ones, in milliseconds. Doubles from the first value to the second, with random jitter. */
+/** Backoff after further conflicts, in milliseconds. Doubles from the first value to the second, with random jitter. */
 const backOffFirstMillis = 1
 const backOffMaxMillis = 32
 
@@ -35,27 +37,32 @@ const backOffMaxMillis = 32
 const maxQueuedKeys = 64
 
 /**
- * Conflicts within the process after which it gets local priority. The second value applies if there are too many keys
- * to queue for.
+ * A transaction gets local priority after so many conflicts within the process. The second value applies if it has too
+ * many keys to queue for.
  */
 const priorityAfter = 3
 const priorityAfterManyKeys = 2
 
 /**
- * Priority over other processes holds them up for several round trips, so it is only for transactions that starve. One
- * gets it after so many conflicts with them, if the first one was so long ago, in milliseconds.
+ * Priority over other processes stops them for several round trips, so it is only for transactions that starve. A
+ * transaction needs at least `sharedPriorityAfter` conflicts with other processes. Usually the first of these must also
+ * be `sharedPriorityMillis` ago.
  */
 const sharedPriorityAfter = 2
 const sharedPriorityMillis = 100
 
 /**
- * On a slow network or a busy machine, ordinary retries take that long, and their priorities would slow down the rest. So
- * a transaction that can wait also needs the time of so many commits, up to a limit in milliseconds.
+ * On a slow network or a busy machine, ordinary retries take longer than `sharedPriorityMillis`. Many transactions
+ * would then get priority, and slow down all others. So a transaction without a limit (`isPatient`) also waits for the
+ * time of `sharedPriorityBatches` commits, but at most for `maxSharedPriorityMillis`.
  */
 const sharedPriorityBatches = 30
 const maxSharedPriorityMillis = 1000
 
-/** It needn't wait that long if it has read more keys than this, or has lost this often. */
+/**
+ * A transaction that has read more than `manyKeys` keys, or has lost `manyConflicts` times, will hardly win by luck. It
+ * gets priority without waiting for these times.
+ */
 const manyKeys = 64
 const manyConflicts = 12
 
@@ -65,7 +72,8 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
     const stale: Stale = attempt.stale ?? { keys: [], ranges: [], local: true }
     const { engine } = transaction
     if (stale.keys.some(({ key }) => engine.absentKeys?.delete(key))) {
-      // The engine's own guess was wrong, which is no conflict for the caller's policy.
+      // `TxView.getUsuallyAbsent` assumed that a key is absent, and the key exists now. That is the engine's wrong
+      // guess, not contention. So the transaction runs again at once, and the caller's policy does not count it.
       transaction.number++
       return Effect.void
     }
@@ -88,7 +96,10 @@ export const afterConflict = (transaction: RunningTransaction, attempt: Attempt)
     return after === undefined ? next : Effect.andThen(after, next)
   })
 
-/** Queues for keys. After more conflicts gets local priority, and if others caused them, also shared priority. */
+/**
+ * Makes the transaction queue for its keys. After several conflicts gives it local priority instead, and shared
+ * priority if it starves because of other processes.
+ */
 const prepareNextAttempt = (
   transaction: RunningTransaction,
   attempt: Attempt,
@@ -109,7 +120,8 @@ const prepareNextAttempt = (
   transaction.isPrioritized = true
   const acquired = engine.localPriority.acquire(transaction)
   if (!needsSharedPriority) return acquired
-  // If its further reads are unknown, or its last priority cell was too narrow, it covers all keys.
+  // A priority cell must cover all that the next attempt reads. That is not known if the body was cut short, or if the
+  // transaction has lost although it had a cell. The new cell then covers all keys.
   if (!attempt.hasBodyEnded || transaction.sharedKey !== undefined) footprint.coverAll()
   if (transaction.sharedKey !== undefined) {
     engine.sharedPriority.release(transaction.sharedKey)
@@ -125,14 +137,18 @@ const starves = (
 ): boolean => {
   const lostMillis = transaction.clock().currentTimeMillisUnsafe() - foreignSinceMillis
   const { backend, groupCommit, sync } = transaction.engine
-  // If processes take turns, a short transaction commits in the next turn of its own.
+  // If the processes of a store take turns to write, a short transaction will commit in its process's next turn. So
+  // only the time counts there, not the number of conflicts.
   if (backend.hasTurn !== undefined) return lostMillis >= sharedPriorityMillis
   const patienceMillis = isPatient(transaction) ? sharedPriorityBatches * (groupCommit?.batchMillis ?? 0) : 0
   if (lostMillis >= Math.max(sharedPriorityMillis, Math.min(patienceMillis, maxSharedPriorityMillis))) return true
   return sync !== undefined || foreign >= manyConflicts || read.coversAll || read.keys.size > manyKeys
 }
 
-/** Whether it has neither a limit that could end it first, nor asked for priority. */
+/**
+ * Whether a transaction can afford to wait longer for priority: it has no retry policy and no timeout that could end it
+ * first, and has not asked for priority by `escalate`.
+ */
 const isPatient = ({ conflicts, options }: RunningTransaction): boolean =>
   conflicts?.policyStep === undefined && options.timeout === undefined && options.escalate !== true
 
@@ -187,7 +203,10 @@ const programPolicyOf = ({ context, engine }: RunningTransaction): Policy | unde
   return policy === "default" ? undefined : policy
 }
 
-/** Asks the caller's policy, and waits for its delay. Returns whether there was one. */
+/**
+ * Asks the caller's policy what to do after a conflict, and sleeps for its delay. Returns whether there was a delay.
+ * Fails if the policy gives up.
+ */
 const applyPolicy = (
   transaction: RunningTransaction,
   policy: Policy,
@@ -207,7 +226,8 @@ const applyPolicy = (
     }
     const [, delay] = next.success
     if (!Duration.isPositive(delay)) return false
-    // Nobody waits for a transaction that sleeps, and afterwards it waits in no queue.
+    // Other transactions must not wait while this transaction sleeps, so it releases its keys and priorities. The delay
+    // replaces the queue, so its next attempt does not queue either.
     transaction.releaseAll()
     transaction.hasQueued = true
     for (const { key } of stale.keys) conflicts.keys.add(key)
@@ -216,7 +236,10 @@ const applyPolicy = (
   })
 }
 
-/** Queues for all keys on which this transaction has had a conflict. The order of keys prevents deadlocks. */
+/**
+ * Queues for all keys on which this transaction has had a conflict. All transactions take their keys in sorted order,
+ * so they can't deadlock.
+ */
 const queueForKeys = (transaction: RunningTransaction, conflicts: Conflicts, stale: Stale): Effect.Effect<void> => {
   const { keyQueues } = transaction.engine
   const before = conflicts.keys.size

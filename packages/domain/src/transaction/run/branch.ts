@@ -15,8 +15,8 @@ import { isPauseNear } from "./withoutYield.ts"
 type AnyEffect = Effect.Effect<any, any, any>
 
 /**
- * Runs `self` as a branch of an attempt. Its writes are kept only if it succeeds. If it has to wait, `orElse` runs
- * instead, or else the whole transaction waits.
+ * Runs `self` as a branch of an attempt. The branch's writes are kept only if it succeeds. If the branch asks to wait
+ * (`Tx.retry`), `orElse` runs instead. Without `orElse`, the whole transaction waits.
  */
 export const branch = (
   self: AnyEffect,
@@ -47,7 +47,8 @@ export const branch = (
   const end = (exit: Exit.Exit<any, any>): AnyEffect => {
     const isBlocked = attempt.isBlocked(exit)
     endBranch()
-    // A sibling has changed something it read. If the whole transaction is given up, `begin` fails too.
+    // A concurrent branch has changed something that this branch has read, so this branch runs again. If the whole
+    // attempt is stale, `begin` throws instead.
     if (attempt.stale !== undefined) return begin()
     if (isBlocked) {
       discard()
@@ -56,7 +57,8 @@ export const branch = (
       return retryExit
     }
     if (Exit.isFailure(exit)) return exit
-    // If the scheduler paused after the merge, a race could interrupt a branch that has already merged.
+    // If the scheduler paused this fiber right after the merge, a race could declare the branch a loser although its
+    // writes are merged. So a pause that is near happens before the merge.
     return isPauseNear(fiber) ? Effect.flatMap(Effect.yieldNow, () => merge(exit)) : merge(exit)
   }
   const merge = (exit: Exit.Exit<any, any>): AnyEffect => {

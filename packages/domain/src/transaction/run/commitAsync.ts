@@ -32,24 +32,26 @@ export const awaitDependencies = (engine: Engine, attempt: Attempt): Effect.Effe
     : engine.reader.fetcher.returnToStore(attempt)
 
 /**
- * The commit was not sent, because it would write what a transaction with priority has read. Retry when priorities
- * change.
+ * The commit was not sent, because it writes what a transaction with priority has read. The caller submits it again
+ * when the priorities change.
  */
 export interface HeldBack {
   readonly _tag: "HeldBack"
 }
 
 /**
- * Whether a commit shows that this process is alive. It is sent even if too many others wait. Otherwise a process that
- * writes too much would lose its locks and jobs.
+ * Whether a commit is the heartbeat of a session. A heartbeat is queued even beyond `maxQueuedRequests`. Otherwise a
+ * process that writes too much would lose its locks and jobs.
  */
 const isHeartbeat = ([first]: ReadonlyArray<Write>): boolean =>
   first?._tag === "Set" && first.key.startsWith(prefixes.heartbeat)
 
 /**
- * Sends the commit of an attempt and waits for its outcome. If the caller is interrupted, a commit that was not sent is
- * withdrawn. One that was sent is waited for, at most for `commitGraceMillis`. Then `CommitUnknown` is added to the
- * interruption. Items that such a commit took, for example from a queue, are requeued (`eventually.ts`).
+ * Sends the commit of an attempt, and waits for its outcome.
+ *
+ * If the caller is interrupted, a commit that is still queued is withdrawn. A commit that was sent may take effect, so
+ * the interruption waits for its outcome, at most for `commitGraceMillis`. After that time, `CommitUnknown` is added to
+ * the interruption. Items that such a commit took, for example from a queue, are requeued (`eventually.ts`).
  */
 export const submit = (
   transaction: RunningTransaction,
@@ -60,7 +62,8 @@ export const submit = (
   const { engine } = transaction
   const groupCommit = engine.groupCommit!
   const submitted = Effect.callback<Resolution | HeldBack>((resume) => {
-    // Checked in the step that queues the commit, so that it respects every priority taken before.
+    // This check and `enqueue` are one synchronous step. Otherwise a transaction could get priority in between, and
+    // this commit would overwrite its reads.
     if (engine.localPriority.isInUse && engine.localPriority.blocks(transaction, writes)) {
       transaction.releaseKeys()
       resume(Effect.succeed({ _tag: "HeldBack" }))
@@ -74,7 +77,8 @@ export const submit = (
     const clock = transaction.clock()
     const atMillis = isSameClock(clock, engine.clock) ? -1 : clock.currentTimeMillisUnsafe()
     const pending = groupCommit.enqueue(attempt, writes, atMillis)
-    // The next transaction in these queues can read the pending writes from here on.
+    // From here on, other transactions can read this commit's writes speculatively. So those that queue for its keys
+    // need not wait for its outcome.
     transaction.releaseKeys()
     if (!PendingCommit.is(pending)) {
       resume(Effect.succeed({ _tag: "Stale", stale: pending }))
@@ -90,8 +94,9 @@ export const submit = (
     })
   })
   const { speculativeReads } = groupCommit
-  // The attempt has seen a version for which a reply is still on its way. It waits for that reply, because others can
-  // read its writes only when speculative reads have reached this version.
+  // The attempt has read a version beyond the lineage, perhaps that of the batch in flight. A commit that was queued
+  // now would be in no lineage, and other transactions could not read its writes. So it waits for the outcome of that
+  // batch first.
   const unanswered = attempt.version > speculativeReads.version ? groupCommit.newestSent : undefined
   const again = Effect.suspend(() => submit(transaction, attempt, writes, exit))
   if (unanswered !== undefined) return Effect.andThen(groupCommit.awaitOutcome(unanswered), again)
@@ -113,7 +118,8 @@ const awaitAbandoned = (
   const { engine } = transaction
   if (pending.writes.length === 0) return Effect.void
   const outcome = Effect.map(engine.groupCommit!.awaitOutcome(pending), () => pending.resolution!)
-  // The error is added to the interruption in the cause. The type of a finalizer can't express it.
+  // The cast hides `CommitUnknown`, which is added to the interruption in the cause. The type of a finalizer can't
+  // express an error.
   const unknown = Effect.suspend(() => {
     // The store must remember the outcome until the caller asks for it.
     engine.groupCommit!.unknownSequences.add(pending.sequence)

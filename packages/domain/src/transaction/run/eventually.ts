@@ -19,9 +19,10 @@ import { Fences } from "./LockFences.ts"
 const backoffs = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
 
 /**
- * Runs `self`, one transaction, until it has taken effect exactly once. The caller waits for the first run, but for at
- * most `commitGraceMillis`, so that a process can end while its store does not answer. The rest runs in the background,
- * with `context`.
+ * Runs the transaction `self`, and retries it until it has taken effect exactly once.
+ *
+ * The caller waits for the first try, but at most for `commitGraceMillis`, so that a process can end while its store
+ * does not answer. Further tries run in the background, with `context`.
  */
 export const eventually = <R>(
   engine: Engine,
@@ -33,7 +34,7 @@ export const eventually = <R>(
     onFailure: (error) =>
       Effect.sync(() => engine.fork(retryUntilKnown(engine, Effect.provideContext(self, context), error)))
   })
-  // A store in memory answers at once.
+  // A store in memory answers at once, so the first try needs no time limit.
   if (engine.sync !== undefined) return Effect.uninterruptible(run)
   return Effect.uninterruptible(
     Effect.withFiber((fiber) => {
@@ -51,7 +52,8 @@ export const eventually = <R>(
 }
 
 /**
- * Retries a transaction that failed. If an outcome is unknown, it runs again only after the store says that it failed.
+ * Retries a transaction that failed with `error`. After `CommitUnknown`, a blind retry could apply the transaction
+ * twice. So this asks for the outcome first, and retries only if the commit was rejected.
  */
 const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError>, error: StoreError) => {
   let lastError: StoreError | undefined = error
@@ -68,8 +70,8 @@ const retryUntilKnown = (engine: Engine, self: Effect.Effect<unknown, StoreError
 }
 
 /**
- * Asks for the outcome of each commit that the failures of `exit` call unknown. After that, none of them can still take
- * effect.
+ * Asks the store for the outcome of each `CommitUnknown` in `exit`. Asking rejects a commit that the store has not
+ * seen. So none of these commits can take effect afterwards.
  */
 export const settleUnknown = (engine: Engine, exit: Exit.Exit<unknown, unknown>): Effect.Effect<void, StoreError> =>
   Effect.forEach(
@@ -100,7 +102,10 @@ export const hasTakenEffect = (engine: Engine, pending: PendingCommit): Effect.E
 
 const notAnswered = unavailable("The store has not answered yet whether a commit took effect. Ask again later.")
 
-/** Runs without the caller's locks. The locks' own transactions must not depend on them. */
+/**
+ * Runs an effect as if the caller held no locks. The transactions that acquire and release locks need this, because
+ * they must not fail when one of the caller's locks is lost.
+ */
 export const outsideLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber(({ context }) => withoutFences(self, context))
 
@@ -111,8 +116,11 @@ const withoutFences = <A, E, R>(
   Context.get(context, Fences).length === 0 ? self : Effect.provideService(self, Fences, [])
 
 /**
- * Runs a release. If the store doesn't answer, retries it in the store's scope. `undone` is the end of the work that this
- * takes back. If the outcome of its commit is unknown, the release first makes sure that it can't take effect later.
+ * Runs a transaction that releases something, such as a lock or a taken item. If the store doesn't answer, retries it
+ * in the background until the store is closed.
+ *
+ * `undone` is the exit of the work that is being taken back. If the outcome of that work's commit is unknown, the
+ * commit could arrive after the release, and hold the lock or item again. So that outcome is settled first.
  */
 export const releaseInBackground = <Id>(
   store: StoreKey<Id>,

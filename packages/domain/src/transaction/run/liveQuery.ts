@@ -19,7 +19,7 @@ import { waitForChange } from "./waitForChange.ts"
 /** A result of a query. */
 export interface QueryResult<A> {
   readonly value: A
-  /** Version of the state that it has read, or -1 if it has read nothing. */
+  /** Version of the state that the query has read, or -1 if it has read nothing. */
   readonly version: Version
   /** The attempt that has ended with this result. It has the read set. */
   readonly attempt: Attempt
@@ -28,9 +28,12 @@ export interface QueryResult<A> {
 export interface LiveOptions<A> {
   readonly label?: string | undefined
   readonly equivalence?: ((a: A, b: A) => boolean) | undefined
-  /** Version of a result that the consumer has from another process. No result is older. */
+  /**
+   * The version of the last result that the consumer has got, for example from another server. A store whose reads may
+   * lag must not give an older result.
+   */
   readonly minVersion?: Version | undefined
-  /** Delays or refuses each run. */
+  /** Wraps each run of the query. A server uses it to delay or refuse runs under load. */
   readonly inTurn?: InTurn | undefined
 }
 
@@ -67,7 +70,8 @@ export const runQuery = <A, E, R>(
       return Effect.die(new Error(`${nameOf(options.label)} can't run inside a transaction. Call it outside.`))
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, options) as typeof body
-    // If it has read unacknowledged commits of this process, a commit has checked it.
+    // If the query has read unacknowledged writes, a commit without writes has checked its reads. The result then has
+    // that commit's version.
     return Effect.map(ended, ({ attempt, value }) => ({
       value,
       attempt,
@@ -84,8 +88,9 @@ export const untilOutdated = ({ attempt }: QueryResult<unknown>): Effect.Effect<
   })
 
 /**
- * Refuses an old result of a store whose reads may lag. If other stores report a lower version, they have lost commits,
- * and their state is the newest that there is.
+ * Refuses a result that is older than `minVersion`, if the store's reads may lag. A retry will see a newer state. Any
+ * other store reports a lower version only if it has lost commits. Its result is then the newest there is, and is
+ * accepted.
  */
 const unlessBehind = <A>(result: QueryResult<A>, minVersion: Version): Effect.Effect<QueryResult<A>, StoreError> => {
   const { attempt, version } = result
@@ -104,7 +109,10 @@ export const liveQuery = <A, E, R>(
   const run = inTurn(runQuery(self, store, { label }))
   const runAfter = (version: Version) => Effect.flatMap(run, (result) => unlessBehind(result, version))
   const backoff = Schedule.min([Schedule.exponential("10 millis"), Schedule.spaced("1 second")])
-  /** An outage does not end the stream, as it does not end a wait. */
+  /**
+   * Waits until the last result is outdated, and runs the query again. Retries during an outage, because an outage does
+   * not end `Tx.retry` either.
+   */
   const rerun = (last: QueryResult<A>) =>
     Effect.retry(Effect.andThen(untilOutdated(last), runAfter(last.version)), {
       schedule: backoff,
@@ -112,7 +120,8 @@ export const liveQuery = <A, E, R>(
     })
   const nextAfter = (last: QueryResult<A>): Effect.Effect<QueryResult<A>, E | StoreError, R> =>
     Effect.flatMap(rerun(last), (next) =>
-      // With the value that the consumer has. Under a tolerant equivalence, small steps would otherwise never add up.
+      // The next comparison is again with the value that the consumer has, not with the result that was dropped. Under
+      // a tolerant equivalence, many small changes would otherwise never be emitted.
       equivalence(last.value, next.value) ? nextAfter({ ...next, value: last.value }) : Effect.succeed(next)
     )
   return Stream.fromPull(

@@ -71,7 +71,7 @@ const nearerKey = (reverse: boolean, a: Key | undefined, b: Key | undefined): Ke
   return a < b === reverse ? b : a
 }
 
-/** Returns the items up to `bound`, in the order of the read. */
+/** Returns `found`, unless its key comes after `bound` in the direction of the read. */
 const ifBefore = <A extends { readonly key: Key }>(
   reverse: boolean,
   found: A | undefined,

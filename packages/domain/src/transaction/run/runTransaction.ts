@@ -42,7 +42,8 @@ type AnyEffect = Effect.Effect<any, any, any>
 const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
   // Only `startAttempt` and `branch` provide this service, and they provide an `Attempt`.
   const attempt = Context.getOrUndefined(context, Transaction) as Attempt | undefined
-  // `sql.afterCommit` runs its effect with the context in which it was called.
+  // `sql.afterCommit` runs its effect with the context of its caller, which still has the attempt that has ended. That
+  // effect is outside any transaction, so the attempt is ignored.
   const isLeftOver = attempt?.active === false && attempt.transaction.options.external?.isAfterCommit(context) === true
   return isLeftOver ? undefined : attempt
 }
@@ -63,11 +64,15 @@ export const engineOf = (fiber: AnyFiber, store: StoreKey<any>): Engine =>
 
 // Operations -----------------------------------------------------------------------------------------------------------
 
-/** Runs an operation of the engine itself in the current transaction. */
+/** Runs one of the engine's own operations in the current attempt. */
 const inAttempt = <A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
   Effect.withFiber((fiber: AnyFiber) => attemptOf(fiber)!.perform(run, fiber))
 
-/** Reads the lock records before a body. If one is gone, ends as if interrupted, and the lock's guard fails. */
+/**
+ * Makes a body that runs under locks read their records first. The records are then in the read set, so the transaction
+ * can't commit after a lock is lost. If a record is gone already, the body does not run. The fiber is interrupted
+ * instead, and the lock's guard reports the loss.
+ */
 const withLockCheck = (self: AnyEffect, fences: ReadonlyArray<Fence>): AnyEffect =>
   Effect.flatMap(
     inAttempt((tx) => firstLost(tx, fences)),
@@ -80,7 +85,8 @@ const withLockCheck = (self: AnyEffect, fences: ReadonlyArray<Fence>): AnyEffect
           )
         )
       lost.markLost()
-      // Doesn't wait until the guard interrupts it, because that reaches neither a finalizer nor a detached fiber.
+      // `markLost` makes the guard interrupt the lock's holder. But that interruption reaches neither a finalizer nor a
+      // detached fiber, and this fiber may be either. So the fiber interrupts itself.
       return Effect.interrupt
     }
   )
@@ -94,8 +100,9 @@ export const runAlone = (spec: OperationEffect<unknown>, engine: Engine, fiber: 
   transactOn(spec, engine, fiber, spec, {})
 
 /**
- * Returns `undefined` if it can't be done in one step: under a lock, beside a transaction with priority, to wait,
- * or with something to run after the commit.
+ * Runs and commits an operation on a store in memory, in one synchronous call. Returns `undefined` and commits nothing
+ * if the general path is needed: the caller holds a lock, a transaction has priority, or the operation must wait, has a
+ * conflict, or has hooks to run after the commit.
  */
 const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: AnyFiber): AnyEffect | undefined => {
   if (engine.isClosed) return Exit.fail(closedError())
@@ -107,7 +114,8 @@ const runInOneStep = (spec: OperationEffect<unknown>, engine: Engine, fiber: Any
   try {
     const value = spec.run(attempt)
     if (attempt.hooks !== undefined) return undefined
-    // The scheduler may pause here. An interruption could then come before the caller has what was taken.
+    // The operation takes items, and the scheduler is about to pause this fiber. An interruption during that pause
+    // would lose the committed items. The general path yields before the commit instead.
     if (isPauseNear(fiber) && itemsTakenBy(attempt) !== undefined) return undefined
     const failure = commitSync(engine, attempt)
     if (attempt.stale !== undefined) return undefined
@@ -146,7 +154,10 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
     return branch(self, attempt, fiber)
   })
 
-/** Whether spans are collected. Otherwise none is made, because a span costs more than a transaction. */
+/**
+ * Whether a tracer collects spans. Without a tracer no span is made, because a span costs more than a transaction in
+ * memory.
+ */
 const isTraced = (fiber: AnyFiber): boolean => fiber.cache.tracer !== undefined && fiber.cache.tracerEnabled
 
 const start = (self: AnyEffect, engine: Engine, fiber: AnyFiber, options: TransactOptions): AnyEffect =>
@@ -187,9 +198,10 @@ const transactOn = (
   const body = fences.length === 0 ? self : withLockCheck(self, fences)
   const transaction = new RunningTransaction(engine, fiber, named, options)
   transaction.progress = progress
-  // It would wait for a key with its external transaction open.
+  // An external transaction does not queue for keys. It would keep its SQL transaction open while it waits.
   if (options.external !== undefined) transaction.hasQueued = true
-  // Starts within the frame that ends it. Otherwise a fiber interrupted in between would leave an open attempt.
+  // The first attempt starts lazily, inside `onExitPrimitive`. If it started earlier, an interruption in between would
+  // skip the cleanup, and leave the attempt open.
   const begin = () => startAttempt(transaction, body)
   const first =
     options.locked === undefined ? Effect.suspend(begin) : Effect.flatMap(blockAllWriters(transaction), begin)
@@ -218,13 +230,16 @@ const reportConflicts = (transaction: RunningTransaction, conflicts: Conflicts):
   engine.contended.add({ label, attempts, millis, keys: first, endedMillis })
 }
 
-/** Requeues what a commit took whose caller was interrupted before the outcome arrived. */
+/**
+ * Requeues the items that a commit took, because its caller was interrupted and will never get them. Does nothing if
+ * the commit did not take effect.
+ */
 const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommit): Effect.Effect<void> => {
   let isRefused = false
   const requeue = (part: TakenItems) => {
     const body = inAttempt((tx) => void (isRefused = !requeueTaken(tx, part)))
     return Effect.withFiber(
-      // It needs nothing from the context.
+      // The cast is right: the requeue needs nothing from the context.
       (fiber: AnyFiber) => transactOn(body, engine, fiber, "requeue", {}) as Effect.Effect<unknown, StoreError>
     ).pipe(Effect.provideService(Fences, []))
   }
@@ -236,7 +251,7 @@ const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommi
       ),
       Context.empty()
     )
-  // What several operations took may be too large for one commit.
+  // A transaction of several operations may have taken more than one commit can write back.
   const parts = splitTaken(taken, engine.limits.requestBytes)
   return Effect.uninterruptible(Effect.forEach(parts, requeueEventually, { discard: true }))
 }
@@ -248,7 +263,8 @@ const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffe
   transaction.attempt = attempt
   engine.stats.attempts++
   let body = self
-  // A single operation needs no context. A later attempt may have to open its collection again.
+  // The first attempt of a single operation calls it directly, which saves building a context. A retry runs the
+  // operation as an effect, because a new epoch may require its collection to be opened again.
   if (typeof operationOrLabel === "object" && operationOrLabel === self && transaction.number === 1)
     body = attempt.perform(operationOrLabel.run, fiber)
   else fiber.setContext(Context.add(transaction.context, Transaction, attempt))
@@ -258,7 +274,10 @@ const startAttempt = (transaction: RunningTransaction, self: AnyEffect): AnyEffe
   })
 }
 
-/** Called when the body has ended. Commits, waits, or runs it again. Its context no longer has the transaction. */
+/**
+ * Called when the body has ended. Commits the attempt, or waits for a change, or starts the next attempt. First
+ * restores the caller's context, so that what follows is outside the transaction.
+ */
 const handleBodyEnd = (
   transaction: RunningTransaction,
   attempt: Attempt,
@@ -280,13 +299,14 @@ const handleBodyEnd = (
   }
   if (engine.groupCommit !== undefined) return commitToAsyncStore(transaction, attempt, self, exit)
   if (Exit.isFailure(exit)) return isSignal(exit.cause) ? startAgain(transaction, attempt, self) : exit
-  // If a pause of the scheduler is near, it happens before anything is taken, and before a commit with effects after it.
+  // If the scheduler paused this fiber right after the commit, an interruption could lose taken items or skip the
+  // hooks. So a pause that is near happens before the commit.
   return isPauseNear(fiber) && (attempt.hooks !== undefined || itemsTakenBy(attempt) !== undefined)
     ? Effect.flatMap(Effect.yieldNow, () => commitInMemory(transaction, attempt, self, exit))
     : commitInMemory(transaction, attempt, self, exit)
 }
 
-/** Commits on a store in memory, as soon as no transaction with priority objects. */
+/** Commits on a store in memory. First waits while a transaction with priority has read what this attempt writes. */
 const commitInMemory = (
   transaction: RunningTransaction,
   attempt: Attempt,
@@ -304,20 +324,25 @@ const commitInMemory = (
   return finish(transaction, attempt, exit)
 }
 
-/** Starts the next attempt, after what `afterConflict` does. */
+/** Starts the next attempt after a conflict. `afterConflict` first backs off, queues for keys or gets priority. */
 const startAgain = (transaction: RunningTransaction, attempt: Attempt, self: AnyEffect): AnyEffect => {
   transaction.endAttempt()
   return Effect.flatMap(afterConflict(transaction, attempt), () => startAttempt(transaction, self))
 }
 
-/** Waits for a change, as the body has asked. All commits that it has read from have an outcome. */
+/**
+ * Waits until something in the read set changes, as the body has asked, and starts the next attempt. All pending
+ * commits that the attempt has read from must have an outcome.
+ */
 const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, self: AnyEffect): AnyEffect => {
   if (waitsForNothing(attempt)) return Exit.die(new NothingToWaitFor(attempt.label))
   transaction.engine.stats.waits++
   transaction.releaseAll()
   transaction.forgetLosses()
   const { engine, operationOrLabel } = transaction
-  // A body of several operations may wait for something else, too. One under a lock also waits for the end of the lock.
+  // Only a transaction that is exactly one operation joins a wait queue, where it would not see changes until it is the
+  // first. A body of several operations may also wait for something else. A transaction under a lock must also notice
+  // the loss of the lock.
   const turn = operationOrLabel === self ? engine.waitQueues.join(transaction) : undefined
   const changed = turn ?? waitForChange(engine, attempt)
   const announced = Effect.withFiber((fiber) => {
@@ -333,7 +358,10 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
   })
 }
 
-/** Commits on a store that answers asynchronously. Returns when all that the result depends on is acknowledged. */
+/**
+ * Commits on a store that answers asynchronously. A result without writes, and also a failure, may rest on cached or
+ * speculative reads. So it is returned only when the store has confirmed these reads.
+ */
 const commitToAsyncStore = (
   transaction: RunningTransaction,
   attempt: Attempt,
@@ -379,7 +407,8 @@ const commitToAsyncStore = (
 
 /** Called after the commit. Runs the effects given to `onCommit`, then ends with the body's result. */
 const finish = (transaction: RunningTransaction, attempt: Attempt, exit: Exit.Exit<any, any>): AnyEffect => {
-  // From here on, the time limit no longer applies.
+  // Records the result for the time limit. The transaction has committed, so a timeout during its hooks must not report
+  // a failure.
   if (transaction.progress !== undefined) transaction.progress.result = exit
   if (attempt.hooks === undefined || Exit.isFailure(exit)) return exit
   transaction.endAttempt()

@@ -19,7 +19,7 @@ type AnyEffect = Effect.Effect<any, any, any>
 export interface Progress {
   /** Number of attempts. */
   attempts: number
-  /** The result, as soon as it can no longer be cut. */
+  /** The result, once the transaction has committed. A timeout after that returns this result. */
   result: Exit.Exit<any, any> | undefined
   /** The commit that was in flight when the attempts were interrupted. */
   interruptedCommit: InterruptedCommit | undefined
@@ -29,7 +29,7 @@ export interface TimeLimit {
   readonly timeout: Duration.Input
   readonly label: string | undefined
   readonly progress: Progress
-  /** Runs if the caller was interrupted too, and so doesn't receive a result either. */
+  /** Runs if the caller itself is interrupted, and so receives no result. It requeues what the commit has taken. */
   readonly onAbandoned: Effect.Effect<void>
 }
 

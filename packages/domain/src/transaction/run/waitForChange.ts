@@ -50,8 +50,8 @@ const waiterOf = (
 
 const waitForCommitInMemory = (engine: Engine, attempt: Attempt): Effect.Effect<void, StoreError> =>
   Effect.callback<void, StoreError>((resume) => {
-    // The check and the registration are one step, so no change is missed between them. Nobody wakes waiters of a closed
-    // store, but the next read fails.
+    // The check and the registration are one synchronous step, so no change is missed between them. A closed store
+    // would never wake the waiter, so the wait ends at once, and the next read fails.
     if (engine.isClosed || (SyncReader.is(engine.reader) && engine.reader.isChanged(attempt))) {
       resume(Effect.void)
       return undefined
@@ -77,7 +77,8 @@ const waitForReportedCommit = (
 ): Effect.Effect<void, StoreError> =>
   Effect.flatMap(untilTouched(engine, attempt), (isTouched) => {
     if (isTouched) return Effect.void
-    // The feed doesn't remember all commits since the snapshot. Checks the store once, which moves the snapshot.
+    // The feed has forgotten some commits since the snapshot. So the store checks the read set once. If nothing has
+    // changed, that moves the snapshot forward, and the wait begins again.
     return Effect.flatMap(reader.fetcher.check(attempt), (version) =>
       version === undefined ? Effect.void : waitForReportedCommit(engine, reader, attempt)
     )

@@ -15,15 +15,20 @@ export interface Versioned<A> {
   readonly value: A
   /** Version of the commit. If nothing was written, version of the state that was read. */
   readonly version: Version
-  /** Version that the first reads had. Later commits may have been seen, too, if they are from this process. */
+  /** The version of the attempt's snapshot. Speculative reads may also have seen later commits of this process. */
   readonly snapshot: Version
-  /** What its takes have moved. `undefined` if the reply did not tell. The caller then reads the new keys. */
+  /**
+   * The cells that the commit's takes have moved. `undefined` if the reply did not say. The caller must then read the
+   * new keys.
+   */
   readonly taken: Taken | undefined
 }
 
 /**
- * Runs one operation as a transaction. `isFinal` tells which results without writes stay right whatever others commit.
- * They may come from an older copy in memory, so the store isn't asked whether it is current.
+ * Runs one operation as a transaction, and returns its result with the version.
+ *
+ * A result without writes that was read from the cache is normally checked with the store. `isFinal` says which results
+ * stay right whatever others have committed since. These are returned without that round trip.
  */
 export const versioned = <Id, A>(
   store: StoreKey<Id>,
@@ -62,8 +67,8 @@ export const versionedOf = <Id, A, E, R>(
     // `transact` has no types, because operations of all stores run through it.
     const ended = transact(body, store, { label, ...options }) as typeof body
     return Effect.flatMap(ended, ({ snapshot, transaction: { committedAt, engine, taken }, value }) => {
-      // A transaction that has read unacknowledged commits of this process is checked by a commit, too. All others have
-      // read one version, or nothing.
+      // `committedAt` is set if the transaction wrote, or if a commit has checked its speculative reads. Any other
+      // transaction has read at its snapshot's version, or has read nothing.
       const version = committedAt >= 0 ? committedAt : snapshot
       return version >= 0
         ? Effect.succeed({ value, snapshot, taken, version })

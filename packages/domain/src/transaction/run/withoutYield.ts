@@ -9,10 +9,12 @@ import type * as Fiber from "effect/Fiber"
 const maxOperations = 64
 
 /**
- * Runs `self`, which takes something, so that the scheduler doesn't pause within the next `maxOperations` operations.
- * If a pause is near, it happens first. In an uninterruptible region, `self` must check for an interruption before it
- * takes, because one may have arrived in that pause. This works if the scheduler's budget is at least `2 *
- * maxOperations` operations. Effect's own is 2,048.
+ * Runs `self`, which takes something, so that the scheduler doesn't pause the fiber within the next `maxOperations`
+ * operations. If a pause is near, the fiber yields first.
+ *
+ * An interruption may arrive during that yield. So in an uninterruptible region, `self` must check for an interruption
+ * before it takes. All this works if the scheduler's budget is at least `2 * maxOperations` operations. Effect's own is
+ * 2,048.
  */
 export const withoutYield = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.withFiber((fiber) => (isPauseNear(fiber) ? Effect.andThen(Effect.yieldNow, self) : self))

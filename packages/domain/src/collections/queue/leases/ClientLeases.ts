@@ -2,8 +2,9 @@
  * Takes items of a queue or of a job queue for a client of a server, under the client's session. The client runs the
  * handler, and tells any server of the store how it has ended. So a server keeps nothing of a lease in its memory.
  *
- * The client names each lease by the id of a request (`ClientRequests.ts`). The session has a cell for it, at
- * `("lease", collection, stamp)`, that refers to the item. It is a cleanup action that does nothing.
+ * The client names each lease by the id of the request that took the item (`ClientRequests.ts`). The client's session
+ * has a cell for each lease, in the slot `("lease", collection, stamp)`, which refers to the item. That cell is stored
+ * as a cleanup action that does nothing, so it disappears with the session.
  */
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
@@ -25,7 +26,7 @@ export interface Leasable<H extends LeasedItem, B> {
   readonly handlers: LeasedHandlers<H>
   /** Returns the key by which `heldAt` finds an item again. */
   readonly referenceOf: (held: H) => Key
-  /** `undefined` if the item does not belong to the lease any more. */
+  /** Returns the item of a reference, or `undefined` if the item does not belong to this session any more. */
   readonly heldAt: (tx: TxView, reference: Key, session: Sessions.Session) => H | undefined
   /** Acknowledges an item or requeues it. Returns `false` if it does not belong to the lease any more. */
   readonly end: (held: H, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
@@ -63,8 +64,8 @@ export class ClientLeases<H extends LeasedItem, B> {
   }
 
   /**
-   * Waits for an item, and takes it. A copy of the request gets the same item. Returns `None` if the request, its item or
-   * the session has ended.
+   * Waits for an item, and takes it. If the client sends the request again, it gets the same item. Returns `None` if
+   * the request or the session has ended, or if the item no longer belongs to the request.
    */
   take(id: ClientRequests.RequestId): Effect.Effect<Option.Option<H>, StoreError, any> {
     const { handlers, provider, referenceOf } = this.#of
@@ -91,8 +92,9 @@ export class ClientLeases<H extends LeasedItem, B> {
   }
 
   /**
-   * Ends a lease as its handler has ended. Without an `exit`, the client never got the item, and a request that has not
-   * come yet will do nothing. Returns `false` if the item did not belong to the lease any more. Idempotent.
+   * Ends a lease: acknowledges or requeues the item, as the handler's `exit` says. Without an `exit`, the client never
+   * got the item, so the take is undone. If that take has not reached the store yet, it will do nothing. Returns
+   * `false` if the item did not belong to the lease any more. Idempotent.
    */
   end(id: ClientRequests.RequestId, exit: Exit.Exit<B, unknown> | undefined): Effect.Effect<boolean, StoreError, any> {
     const { end, provider } = this.#of
@@ -112,8 +114,9 @@ export class ClientLeases<H extends LeasedItem, B> {
   }
 
   /**
-   * Runs a step with the item of a lease, in one transaction. If the step gives the item up, the lease has ended. Returns
-   * `false` if the item does not belong to the lease any more.
+   * Runs `step` with the item of a lease, in one transaction. The step may give the item up, as when it completes a
+   * job. The lease is then removed, too. Returns `false`, and runs nothing, if the item does not belong to the lease
+   * any more.
    */
   use<E>(
     id: ClientRequests.RequestId,

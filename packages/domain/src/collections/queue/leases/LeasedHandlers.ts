@@ -26,19 +26,22 @@ import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
   readonly session: Sessions.Session
-  /** Its name in messages, such as `item 12.0`. */
+  /** The item's name in messages, such as `item 12.0`. */
   readonly label: string
   /** Wall time at which it was taken, in milliseconds since 1970. */
   readonly sinceMillis: number
 }
 
-/** An item that this process cannot read and has requeued. */
+/** Says that a take has met an item that this process can't decode, and has requeued the item for another process. */
 export interface Unreadable {
   readonly unreadable: string
   readonly why: string
 }
 
-/** Nothing was taken, but the take has made changes that must commit before it may wait. */
+/**
+ * Says that a take has found no item, but has written something. A wait would undo these writes, so the take commits
+ * them, and the caller takes again.
+ */
 export interface Prepared {
   readonly isPrepared: true
 }
@@ -52,7 +55,10 @@ export interface ItemProvider<H extends LeasedItem> {
   readonly keys?: ReadonlyArray<Key>
   /** Takes up to `count` items under a session that exists. Waits (`retry`) for the first one. */
   readonly take: (tx: TxView, count: number, session: Sessions.Session) => ReadonlyArray<H | Unreadable | Prepared>
-  /** Lets the store decide takes that compete with other processes. `collect` is `take` for items that are claimed. */
+  /**
+   * Only for collections that take by claims when processes compete (`QueueClaims.ts`). `collect` does for the claimed
+   * items what `take` does for the items that it reads.
+   */
   readonly claiming?: {
     readonly claims: QueueClaims
     readonly collect: (
@@ -62,7 +68,7 @@ export interface ItemProvider<H extends LeasedItem> {
     ) => ReadonlyArray<H | Unreadable>
   }
   /**
-   * Returns an item to its position, because its taker left before it got the item. Does nothing if it was not taken.
+   * Undoes a take, because the taker was interrupted before it got the item. Does nothing if the take did not commit.
    */
   readonly cancel: (tx: TxView, held: H) => void
 }
@@ -94,7 +100,8 @@ const sourceOf = <H extends LeasedItem>({
   return {
     take: (wanted, reportCount) =>
       Effect.flatMap(Sessions.current(base.store), (session) => {
-        // Those of the last run. Earlier runs have committed nothing.
+        // The items of the latest attempt. If the take fails or is interrupted, its commit may still have taken these
+        // items, so `guard` requeues them. Earlier attempts have committed nothing.
         let taken: ReadonlyArray<TakeAnswer<H>> = []
         const underSession = (tx: TxView, run: () => ReadonlyArray<TakeAnswer<H>>): ReadonlyArray<TakeAnswer<H>> => {
           taken = []
@@ -127,8 +134,8 @@ const sourceOf = <H extends LeasedItem>({
 }
 
 /**
- * Inside a transaction, an acknowledged take would be undone if that transaction fails. So it dies there with a clear
- * message.
+ * A leased take must commit before its handler runs. Inside another transaction it could not, and would be undone if
+ * that transaction fails. So it dies there with a clear message.
  */
 const dieInsideTransaction = Effect.die(
   new Error(
@@ -144,7 +151,7 @@ export class LeasedHandlers<H extends LeasedItem> {
   readonly #provider: ItemProvider<H>
   readonly #groupTakes: GroupTakes<TakeAnswer<H>>
 
-  /** When it last warned about an item that this process cannot read. */
+  /** When this process last warned about an item that it cannot read. */
   #warnedMillis = Number.NEGATIVE_INFINITY
 
   constructor(provider: ItemProvider<H>) {
@@ -160,11 +167,15 @@ export class LeasedHandlers<H extends LeasedItem> {
     )
   })
 
-  /** Called if a take found no item for this process. */
+  /**
+   * Called if a take has returned no item. Opens a new session or logs a warning, as needed. The caller then takes
+   * again.
+   */
   handleMissing(taken: Unreadable | Prepared | SessionEnded): Effect.Effect<void, StoreError, any> {
     const { base, label } = this.#provider
     if ("isPrepared" in taken) return Effect.void
-    // The next take opens a new session, unless another one has done so already.
+    // The session has ended. `renew` makes the next take use a new session, unless another fiber has replaced it
+    // already.
     if ("ended" in taken) return Sessions.renew(base.store, taken.ended)
     return Effect.flatMap(Clock.currentTimeMillis, (now) => {
       if (now - this.#warnedMillis < unreadableIntervalMillis) return Effect.void
@@ -176,9 +187,11 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /**
-   * Takes an item and runs `handler`. Ends like the handler. `end` acknowledges the item or requeues it, and returns
-   * `false` if the item does not belong to the handler any more. If the lease was lost, the item is delivered again, and
-   * this takes the next one.
+   * Takes an item, runs `handler` with it, and returns the handler's result. `end` acknowledges or requeues the item,
+   * and returns `false` if the item no longer belongs to this handler.
+   *
+   * If the lease was lost, the handler's success does not count, and the item is delivered again. This then takes
+   * another item and runs the handler again.
    */
   handle<B, E, R>(
     handler: (held: H) => Effect.Effect<B, E, R>,
@@ -220,8 +233,11 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /**
-   * Ends a run. Returns `false` if the lease was lost and the handler did not fail. If the store does not answer, this
-   * continues in the background, so that no item stays behind.
+   * Acknowledges or requeues an item after its handler has ended. If the store does not answer, that goes on in the
+   * background, so that the item does not stay in flight.
+   *
+   * Returns whether the caller should get the handler's exit. That is not so if the lease was lost, and the handler has
+   * succeeded or was interrupted because of the loss.
    */
   end<B, E>(held: H, exit: Exit.Exit<B, E>, end: EndDelivery<H, B, E>): Effect.Effect<boolean, StoreError, any> {
     if (held.session.isLost() && Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause))
@@ -236,8 +252,8 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /**
-   * Warns that an item no longer belonged to its handler when that ended. Returns whether it was removed. Otherwise it is
-   * delivered again.
+   * Warns that an item no longer belonged to its handler when the handler ended. Returns `true` if the item was removed
+   * meanwhile, and `false` if it will be delivered again.
    */
   #warnOfLostItem({ label, session, sinceMillis }: H): Effect.Effect<boolean, StoreError, any> {
     return Effect.gen({ self: this }, function* () {
@@ -249,7 +265,8 @@ export class LeasedHandlers<H extends LeasedItem> {
         )
         return false
       }
-      // A lost session may still be in the store, until another process removes it.
+      // If the session is intact, the item itself must have been removed. The store alone can't tell, because a lost
+      // session stays there until another process removes it.
       if (!session.isLost() && (yield* base.operation("process.session", (tx) => Sessions.exists(tx, session)))) {
         yield* Effect.logWarning(
           `${this.#provider.label}: ${label} was removed while its handler ran. What the handler did is not acknowledged`

@@ -9,13 +9,16 @@ const maxCauseCharacters = 8_000
 /** Most errors of one `Cause` whose messages or fields are told. */
 const maxErrors = 16
 
-/** Annotates the copy of a `Cause` of a client's handler, with what the client has said of the original. */
+/**
+ * A handler may run in a client of a server. The server then has only a copy of its `Cause`, without the original
+ * errors and stacks. This annotation of the copy has the client's description of the original.
+ */
 export class RemoteFailure extends Context.Service<
   RemoteFailure,
   { readonly message: string; readonly cause: string; readonly worker?: string | undefined }
 >()("@weft/domain/RemoteFailure") {}
 
-/** Cuts the middle out of a text that is too long. The end often has the first cause. */
+/** Cuts the middle out of a string that is too long. The end is kept, because it often names the root cause. */
 export const shorten = (text: string, maxCharacters: number): string => {
   const half = Math.floor((maxCharacters - 3) / 2)
   return (text.length <= maxCharacters ? text : `${text.slice(0, half)}...${text.slice(-half)}`).toWellFormed()
@@ -44,7 +47,10 @@ const lineOf = (error: unknown): string => {
   return text === undefined ? error.name : `${error.name}: ${text}`
 }
 
-/** A message may be computed when it is read. If that failed here, the item would never be requeued. */
+/**
+ * Returns `read()`, or `fallback()` if that throws. An error's message may be a getter that throws. Without the
+ * fallback, the failure could not be recorded, and the item would never be requeued.
+ */
 const orElse = (read: () => string, fallback: () => string): string => {
   try {
     return read()
@@ -77,7 +83,7 @@ const withStacks = (cause: Cause.Cause<unknown>): string => {
       const stack = pretty.includes(error.message) ? [] : [error.stack ?? lineOf(error)]
       return fields === undefined ? stack : [...stack, `Fields of ${error.name}: ${fields}`]
     }
-    // Of an object with a message, the stack has only that.
+    // For a plain object with a `message`, `Cause.pretty` shows only that message. This adds its other fields.
     return typeof error === "object" && error !== null && "message" in error ? [lineOf(error)] : []
   })
   return [pretty, ...details].join("\n")

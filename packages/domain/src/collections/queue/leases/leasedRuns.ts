@@ -13,9 +13,11 @@ interface UnderSession {
 export const interruptedByItself = Exit.die(new Error("the handler was interrupted, but not by its caller or worker"))
 
 /**
- * Returns how a run has ended. If nobody outside has interrupted the handler, the interruption is a failure. Otherwise
- * the item would return at once, and the next run would probably end in the same way. `restore` is that of the calling
- * fiber, which is interrupted together with its handler.
+ * Returns the exit of a handler, but turns an interruption into a failure if the handler has interrupted itself. An
+ * interrupted item is requeued without a backoff, so such a handler would otherwise run again at once, over and over.
+ *
+ * The interruption came from outside if the session is lost, or if the calling fiber is interrupted, too. `restore`,
+ * from that fiber's `uninterruptibleMask`, shows whether it is.
  */
 export const failIfInterruptedByItself = <B, E>(
   { session }: UnderSession,
