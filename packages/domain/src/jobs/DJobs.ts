@@ -70,10 +70,12 @@ export interface MakeOptions<S extends Schema.Constraint, B, Id, F = unknown> {
   readonly error?: Schema.Codec<F, unknown> | undefined
   readonly store?: StoreKey<Id> | undefined
   /**
-   * The backoff after failed attempts. When the schedule ends, the job is dead. Its input is the error. A process
-   * keeps its state and runs one step for each failure. If the job has failed elsewhere before, it first runs the steps that it
-   * has missed (up to 10,000), with the last error and without their logs.
-   * Default: it doubles from one second to one hour. After 35 of them, which take a day, the job is dead.
+   * The backoff after failed attempts. The schedule's input is the error, and when the schedule ends, the job is dead.
+   * Default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
+   *
+   * The state of a schedule can't be stored. So each process keeps it in memory, and runs one step for each failure. If
+   * a job has failed in other processes before, this process first runs the steps that it has missed (up to 10,000).
+   * These get the last error, and their logs are dropped.
    */
   readonly retry?: Schedule.Schedule<unknown> | undefined
   /** Most jobs that are active at the same time, over all processes. Default: unlimited. */

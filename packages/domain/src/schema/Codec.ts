@@ -52,7 +52,7 @@ interface Format {
   readonly fromBytes: (bytes: Uint8Array) => unknown
 }
 
-/** Returns the `cells` of a shape. */
+/** Returns the paths of the cells into which a collection divides a value of this Schema (`Shape.cells`). */
 type CellsOf = (ast: SchemaAST.AST) => ReadonlyArray<string>
 
 type RunSchema = (input: unknown) => Conversion
@@ -63,12 +63,15 @@ export class Codec<A> implements LateEncoder {
   readonly shape: Shape.Shape
   /** Whether a transformation in the Schema may suspend or need services. If not, `NeedsEffect` is never thrown. */
   readonly mayNeedEffect: boolean
-  /** Defined if the collection stores a value in several cells. */
+  /** Set if the collection stores a value in several cells, as a `DDoc` does. */
   readonly cellsOf: CellsOf | undefined
   readonly #encode: RunSchema | undefined
   readonly #decode: RunSchema | undefined
   readonly #hasRightType: ((input: unknown) => boolean) | undefined
-  /** Quick test for primitives with checks. After `false`, ask the Schema. */
+  /**
+   * A fast check for a primitive Schema with checks. `true` means that the value is valid. After `false`, the Schema
+   * itself must decide, and gives the error message.
+   */
   readonly #passesQuickTest: ((input: unknown) => boolean) | undefined
   /** Fast encoder for plain structs. */
   readonly #structEncoder: Encoder | undefined
@@ -76,16 +79,25 @@ export class Codec<A> implements LateEncoder {
   readonly #copy: Copier | undefined
   readonly #isShareable: boolean
   readonly #isPrimitive: boolean
-  /** A primitive that is stored as it is. */
+  /** Whether the Schema is a primitive without a transformation, so that a value is its own encoded form. */
   readonly #isStoredAsIs: boolean
-  /** A number without checks. Its bytes can always be made later. */
+  /**
+   * Whether values are stored as plain numbers. Encoding a valid number can't fail, so its bytes are made only when a
+   * store needs them.
+   */
   readonly #isNumber: boolean
-  /** A string without checks. If it is ASCII, its bytes can be made later. */
+  /**
+   * Whether values are stored as plain strings. An ASCII string can't fail to encode and has a known size, so its bytes
+   * are made only when a store needs them.
+   */
   readonly #isText: boolean
   readonly #schema: Schema.Constraint
   #isValid: ((input: unknown) => boolean) | undefined = undefined
 
-  /** With `isSynchronous`, a Schema that suspends or needs services fails as if the value did not fit. */
+  /**
+   * With `isSynchronous`, the codec never throws `NeedsEffect`. If the Schema suspends or needs services, the value is
+   * refused as if it did not fit.
+   */
   constructor(schema: Schema.Constraint, isSynchronous = false, cellsOf?: CellsOf) {
     this.#schema = schema
     this.cellsOf = cellsOf
@@ -133,12 +145,16 @@ export class Codec<A> implements LateEncoder {
   /** Makes the error (`InvalidInput`) for a value that does not fit. */
   refuse(key: Key, why: string, input: unknown): StoreError {
     const isClass = this.shape.t === "coded" && this.shape.type.t === "declared" && this.shape.type.id === "class"
-    // The compiler accepts it if it has the fields of the class. In the message, both look the same.
+    // A plain object with the fields of a class passes the compiler, but not the Schema. Both look the same in the
+    // Schema's message, so this adds a hint.
     const isPlain = typeof input === "object" && input !== null && Object.getPrototypeOf(input) === Object.prototype
     return invalid(key, isClass && isPlain ? `${why}, an instance made by \`new\`, not a plain object` : why, input)
   }
 
-  /** Makes the bytes of a value that `encode` returned without them. */
+  /**
+   * Makes the bytes of a struct later. For plain structs `encode` returns a value without bytes, because a store in
+   * memory never needs them.
+   */
   bytesOf(decoded: unknown, schemaNumber: number): Uint8Array {
     return this.#structEncoder!.bytesOf(decoded, schemaNumber)
   }
@@ -161,13 +177,15 @@ export class Codec<A> implements LateEncoder {
     } catch (error) {
       throw invalid(key, error instanceof Error ? error.message : String(error), input)
     }
-    // Only then may the encoder have replaced an invalid character.
+    // UTF-8 silently turns a lone surrogate into the replacement character, so the string would read back differently.
+    // Searching the input is slow, so that is done only if the bytes contain this character.
     if (bytes[0] === Bytes.codecBytes.binary && hasReplacementCharacter(bytes)) {
       const at = findLoneSurrogate(input)
       if (at !== undefined)
         throw invalid(key, `the string at ${at} has a lone surrogate, so it is not valid Unicode`, input)
     }
-    // A transformation may not restore exactly what was passed in. Only the bytes can tell.
+    // The value is cached beside its bytes only if it is known to read back the same. A transformation may return
+    // something else than was passed in, so such a value is decoded from its bytes at the first read.
     if (this.#isStoredAsIs) return new Value(bytes, this, input)
     return this.#copy === undefined ? new Value(bytes) : new Value(bytes, this, this.#copy(input))
   }
@@ -193,7 +211,10 @@ export class Codec<A> implements LateEncoder {
     return this.finishDecode(value, exit.value)
   }
 
-  /** Whether this codec reads these bytes without losing anything. Checked by encoding the result again. */
+  /**
+   * Whether this codec reads a value's bytes without losing anything. Decodes them, encodes the result again, and
+   * compares. Returns `false` if that fails or needs an effect.
+   */
   isLossless(value: Value, schemaNumber: number, key: Key): boolean {
     const bytes = hasMetadata(value.bytes) ? withoutMetadata(value.bytes) : value.bytes
     try {
@@ -205,9 +226,13 @@ export class Codec<A> implements LateEncoder {
     }
   }
 
-  /** A success is already an Exit. Failures, and Schemas that need an effect, are not. */
+  /**
+   * Returns the result of a Schema's encoding or decoding without waiting. A synchronous success is an `Exit` already.
+   * Any other effect is run here if the Schema can't suspend. Otherwise this throws `NeedsEffect`, and the caller runs
+   * the effect.
+   */
   #runSync(effect: Conversion): Exit.Exit<unknown, Error> {
-    // `isExit` loses the type parameters.
+    // The cast only restores the type parameters that `isExit` loses.
     if (Exit.isExit(effect)) return effect as Exit.Exit<unknown, Error>
     if (this.mayNeedEffect) throw new NeedsEffect(effect)
     return Effect.runSyncExit(effect as Effect.Effect<unknown, Error>)
@@ -223,10 +248,13 @@ export class Codec<A> implements LateEncoder {
   }
 }
 
-/** A value would read back differently. */
+/** The error for a value that would read back differently than it was written. */
 class Loss extends Data.TaggedError("Loss")<{ readonly message: string }> {}
 
-/** Encodes, then decodes the result and compares it with the input. Stays an Exit as long as both steps are. */
+/**
+ * Wraps `encode` so that it also decodes its result and compares that with the input. If both steps are synchronous,
+ * the result is an `Exit`, which `#runSync` needs to stay on its fast path.
+ */
 const withReadBack =
   (ast: SchemaAST.AST, encode: RunSchema, decode: RunSchema): RunSchema =>
   (input) =>
@@ -277,7 +305,10 @@ const binaryBody = (bytes: Uint8Array): Uint8Array => {
   return bytes.subarray(Bytes.headerBytes)
 }
 
-/** A `typeof` test that is sufficient for a primitive Schema without checks. */
+/**
+ * Returns a `typeof` test if that is all the validation a Schema needs: for a primitive without checks or
+ * transformations.
+ */
 const typeTestOf = (ast: SchemaAST.AST): ((input: unknown) => boolean) | undefined => {
   if (ast.encoding !== undefined || ast.checks !== undefined) return undefined
   switch (ast._tag) {
@@ -329,7 +360,8 @@ const hasTransformation = (ast: SchemaAST.AST, seen: Set<SchemaAST.AST>): boolea
     case "Union":
       return ast.types.some(isTransformed)
     case "Declaration":
-      // Its parser may be the user's own code. Those of Effect answer at once.
+      // A declared type may have a parser of the user's own, which could suspend. So it counts as a transformation.
+      // Effect's own types answer at once, unless their type parameters don't.
       return (
         !String((ast.annotations?.["representation"] as { readonly id?: string } | undefined)?.id).startsWith(
           "effect/"

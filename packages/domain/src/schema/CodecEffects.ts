@@ -24,7 +24,7 @@ class CodecResults {
   readonly decoded = new Map<string, Result.Result<unknown, string>>()
 }
 
-/** What an operation keeps while it runs again and again. */
+/** What an operation keeps from one run to the next, while it waits for its codecs. */
 class KeptResults {
   readonly #results = new Map<Codec<any>, CodecResults>()
 
@@ -39,7 +39,10 @@ class KeptResults {
   readonly remembered = new Map<string, unknown>()
   /** What the user's function was given, and what it returned. */
   called: { readonly given: unknown; readonly result: unknown } | undefined = undefined
-  /** Whether a run has stopped to fetch data after the call. What was read before it may have changed since. */
+  /**
+   * Whether a run has stopped to fetch data since the user's function was called. The snapshot may have moved then, so
+   * the function's argument may have changed.
+   */
   mayHaveChanged = false
 }
 
@@ -69,7 +72,8 @@ export class CodecEffects {
       Effect.flatMap(once(kept), (result) =>
         PendingCodec.is(result) ? Effect.andThen(result.effect, loop(kept)) : Effect.succeed(result)
       )
-    // Most codecs do not wait. If one does, the operation starts again, in a transaction that joins its runs.
+    // Most codecs do not wait, so the first try is a plain operation. If a codec must wait, the operation starts over
+    // inside a transaction. All its runs then read one snapshot, and commit together.
     return Effect.flatMap(
       Effect.suspend(() => once(new KeptResults())),
       (result) =>
@@ -96,7 +100,10 @@ export class CodecEffects {
     }
   }
 
-  /** Encodes a value with `codec`. */
+  /**
+   * Encodes a value with `codec`. If the codec needs an effect, stops the operation, and has the result at its next
+   * run.
+   */
   encode(codec: Codec<any>, input: unknown, schemaNumber: number, key: Key): Value {
     const encoded = this.#kept?.of(codec).encoded
     if (encoded?.has(input) === true) return codec.finishEncode(input, encoded.get(input), schemaNumber, key)
@@ -109,7 +116,10 @@ export class CodecEffects {
     }
   }
 
-  /** Decodes a value of `codec` by `decodeNow`. */
+  /**
+   * Decodes a value by calling `decodeNow`. If the codec needs an effect, stops the operation, and has the result at
+   * its next run.
+   */
   decode(codec: Codec<any>, value: Value, key: Key, decodeNow: () => unknown): unknown {
     const decoded = this.#kept?.of(codec).decoded
     const bytes = fromBytes(value.bytes)
@@ -149,7 +159,11 @@ export class CodecEffects {
     return remembered.get(id) as B
   }
 
-  /** Calls the user's function once, however often the operation runs. Calls it again if `given` has changed. */
+  /**
+   * Calls the user's function once, however often the operation runs. A second call would return a new object, for
+   * which the codec would have to run again, without end. The function is called again only if its argument `given` has
+   * changed.
+   */
   callOnce<B, C>(f: (given: B) => C, given: B): C {
     const kept = this.#kept
     if (kept === undefined) return f(given)

@@ -25,19 +25,25 @@ import type { Description, SchemaRecord, StoredSchemas } from "./SchemaRecords.t
 export type Reading =
   /** `migrations`: all that match, the best first. */
   | { readonly how: "migrate"; readonly migrations: ReadonlyArray<PreparedMigration> }
-  /** `newer`: a value may have fields that the application does not know. `adopted`: see `Registration.adopt`. */
+  /**
+   * `newer`: a newer release has written the values, and they may have fields that this application does not know.
+   * `adopted`: the collection was made from a stored schema, and has its own readers (`Registration.adopt`).
+   */
   | { readonly how: "newer" | "adopted"; readonly read: ValueReader }
-  /** Every value fails. `isNewer`: they are the business of a newer version of the application. */
+  /**
+   * Reading any value of this schema fails. `isNewer` says that the values belong to a newer release, which can read
+   * them. Otherwise they are old values that lack a migration.
+   */
   | { readonly how: "refuse"; readonly isNewer: boolean; readonly error: (key: Key) => StoreError }
 
 /** The result for one stored schema. */
 export interface Verdict {
   readonly number: number
-  /** `undefined`: as they are. */
+  /** How to read the values of this schema. `undefined`: with the application's codec, as they are. */
   readonly reading: Reading | undefined
   /** Why the application must not use the collection. */
   readonly mismatch?: StoreError | undefined
-  /** Whether the mismatch holds only if a value of this schema is left. */
+  /** Whether the mismatch counts only if the collection still has a value of this schema. */
   readonly dependsOnValues?: boolean | undefined
   /** Why single values may fail. */
   readonly warning?: string | undefined
@@ -45,7 +51,10 @@ export interface Verdict {
 
 export interface UnusedMigration {
   readonly report: string
-  /** Whether old values are read without any migration. It was probably meant for them. */
+  /**
+   * Whether values of an older schema are read without any migration. This migration was then probably meant for them,
+   * and has the wrong `from`.
+   */
   readonly isSuspect: boolean
 }
 
@@ -58,7 +67,7 @@ export interface Declared {
   readonly migrations: ReadonlyArray<PreparedMigration>
 }
 
-/** What keeps values of one shape from being read under another. */
+/** Lists why values of the shape `old` can't be read under the shape `next`. Empty if they can. */
 export const incompatibilities = (old: Shape | undefined, next: Shape | undefined, path: string) => {
   if (old === undefined || next === undefined) return old === next ? [] : [`${path}: only one of the two has one`]
   return differences(old, next, path)
@@ -70,21 +79,27 @@ export const mismatchOf = (collection: string, message: string): StoreError => s
 
 const descriptions = new WeakMap<SchemaRecord, Description>()
 
-/** Returns the same object each time, so that `Lineage.fits` compares two shapes once. */
+/**
+ * Parses the description of a stored schema. Returns the same object each time, because `Lineage.fits` caches its
+ * results by the identity of shapes.
+ */
 const descriptionOf = (record: SchemaRecord): Description => {
   if (!descriptions.has(record)) descriptions.set(record, JSON.parse(record.text) as Description)
   return descriptions.get(record)!
 }
 
 export class Comparison {
-  /** The application's own schema, if it is stored. It may be retired or dropped. */
+  /** The stored record of the application's own schema, if there is one. That schema may be retired or dropped. */
   readonly own: SchemaRecord | undefined
   readonly stored: StoredSchemas
   readonly #declared: Declared
   readonly #label: string
-  /** The schemas since the last drop. */
+  /** The stored schemas, without those that were dropped with an earlier collection of this name. */
   readonly #records: ReadonlyArray<SchemaRecord>
-  /** `Infinity` unless the application's own schema is among them. */
+  /**
+   * The number of the application's own schema. `Infinity` if it is not among `#records`, so that it counts as the
+   * newest.
+   */
   readonly #ownNumber: number
   #knownLines: ReadonlyArray<Lineage.Line> | undefined
   #recordedLines: ReadonlyArray<Lineage.Line> | undefined
@@ -106,25 +121,34 @@ export class Comparison {
     })
   }
 
-  /** Those of the application that lead to its Schema. A migration back says nothing about the values before it. */
+  /**
+   * The application's migrations from earlier Schemas. Migrations back from later Schemas are left out: they say
+   * nothing about which shapes came before the application's own.
+   */
   get #forward(): ReadonlyArray<PreparedMigration> {
     return this.#declared.migrations.filter(({ isBack }) => isBack !== true)
   }
 
-  /** The lines that the recorded migrations and those of the application draw. */
+  /**
+   * The lines between old and new shapes (`Lineage.ts`), from the application's migrations and from those that the
+   * store has recorded.
+   */
   get #lines(): ReadonlyArray<Lineage.Line> {
     const to = { shape: this.#declared.description.value!, number: this.#ownNumber }
     const ownSteps = this.#forward.map(({ shape }) => ({ from: shape, to }))
     return (this.#knownLines ??= Lineage.linesOf([...ownSteps, ...this.#recordedSteps]))
   }
 
-  /** The line of the recorded migrations from a shape. */
+  /** Returns the line that the recorded migrations from a shape draw, if there are any. */
   #recordedLine(shape: Shape): Lineage.Line | undefined {
     this.#recordedLines ??= Lineage.linesOf(this.#recordedSteps)
     return this.#recordedLines.find(({ from }) => Lineage.isSame(from, shape))
   }
 
-  /** The Schemas that migrations convert from, if the application has these migrations or comes after them. */
+  /**
+   * The old shapes from which migrations lead to the application's Schema. That includes migrations that only the store
+   * remembers.
+   */
   get migratedFrom(): ReadonlyArray<Shape> {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
     return this.#lines.filter((line) => Lineage.isPast(own, line)).map(({ from }) => from)
@@ -139,12 +163,19 @@ export class Comparison {
     return Lineage.whyNotMatching(stored, { shape, number: record?.number ?? Number.POSITIVE_INFINITY }, this.#lines)
   }
 
-  /** Whether a shape fits the application's own, and is not that of a migration. */
+  /**
+   * Whether values of the shape `stored` can be read under the application's Schema as they are, and `stored` is not
+   * exactly a migration's `from`.
+   */
   #fitsOwnRatherThan(stored: Shape, from: Shape): boolean {
     return Lineage.fits(stored, this.#declared.description.value!) && !Lineage.isSame(stored, from)
   }
 
-  /** Whether a migration that is new to a Schema in use would convert earlier values, although it may be meant for later ones. */
+  /**
+   * Whether a migration looks like a `migrationBack` that was declared as a plain migration. The application's Schema
+   * is in use already, and the migration is new and from a wider Schema. It would then also match older values that
+   * were read as they are so far, and silently convert them.
+   */
   #mayBeBack(stored: Lineage.Numbered, { isBack, shape }: PreparedMigration): boolean {
     const own = { shape: this.#declared.description.value!, number: this.#ownNumber }
     if (isBack === true || !this.isRegistered || stored.number > own.number) return false
@@ -186,7 +217,10 @@ export class Comparison {
     return { ...verdict, warning: `${this.#label} may have keys that this process cannot read:\n${listOf(keys)}` }
   }
 
-  /** A process that had the collection open has written these values after the drop. */
+  /**
+   * Returns how to read the values of a dropped schema. Such values exist if a process still had the collection open,
+   * and wrote after the drop. They are read if they fit or have a migration, and refused otherwise.
+   */
   #readingOfDropped(record: SchemaRecord): Reading | undefined {
     const { key, kind, value } = descriptionOf(record)
     const own = this.#declared.description
@@ -256,7 +290,8 @@ export class Comparison {
         ? "Add a migration from the old Schema, make the change compatible (for example, make new fields optional), or use another name"
         : "Give a migration exactly the old Schema, or add another one for it"
     const message = `${this.#incompatible(number, why)}${details}Nothing was read or written. ${advice}`
-    // Then a process with a migration has written, and it may have replaced all old values.
+    // If a later schema exists that this application can read, a process with the migration has written before. It may
+    // have replaced all old values. The mismatch then counts only if an old value is left.
     const dependsOnValues = this.#records.some((each) => each.number > number && this.#canRead(each))
     return { number, reading, mismatch: mismatchOf(this.#declared.name, message), dependsOnValues }
   }
@@ -275,8 +310,8 @@ export class Comparison {
   }
 
   /**
-   * Reports the migrations that match no stored schema, with their differences. Leaves out those that the store is past:
-   * a process that had them has written its values.
+   * Reports the migrations that match no stored schema, each with its differences. A migration is not reported if it
+   * has done its work: the store has recorded it, and all schemas in use come after it.
    */
   unusedMigrations(verdicts: ReadonlyArray<Verdict>): ReadonlyArray<UnusedMigration> {
     const { description } = this.#declared

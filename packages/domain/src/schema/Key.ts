@@ -63,7 +63,7 @@ export class KeyOf<K> {
     this.shape = Shape.ofKey(schema)
     this.#primitiveType = primitiveTypeOf(schema.ast)
     this.#encodeQuickly = quickKeyOf(schema.ast)
-    // `Check` has ensured that it needs no services.
+    // The cast is right: the type `Check` has ensured that the Schema needs no services.
     const codec = schema as Schema.Codec<unknown, unknown, never, never>
     this.#encode = Schema.encodeUnknownExit(codec)
     this.#decode = Schema.decodeUnknownExit(codec)
@@ -79,9 +79,11 @@ export class KeyOf<K> {
     if (typeof key !== "string" && typeof key !== "number") return this.#encodeUncached(prefix, key)
     const memo = this.#cache.get(key)
     if (memo !== undefined) return memo
-    // A `Map` takes -0 for 0, so both need one encoding, even if the Schema tells them apart. `K` has 0 if it has -0.
+    // The cache is a `Map`, which treats -0 and 0 as one key. If the Schema encoded them differently, the result would
+    // depend on which came first. So -0 is always encoded as 0. The cast is right, because a type with -0 also has 0.
     const encoded = this.#encodeUncached(prefix, key === 0 ? (0 as K) : key)
-    // Not `clear`: V8 links a map's old table to the next one, so all of them would stay until a full collection.
+    // A new `Map` instead of `clear`. After `clear`, V8 links the map's old table to the next table, so all old tables
+    // would stay in memory until a full collection.
     if (this.#cache.size >= maxCachedKeys) this.#cache = new Map()
     this.#cache.set(key, encoded)
     return encoded
@@ -90,7 +92,7 @@ export class KeyOf<K> {
   #encodeUncached(prefix: Key, key: K): Key {
     if (typeof key === this.#primitiveType) return this.#appendPart(prefix, key as Part)
     const plain = this.#encodeQuickly?.(key)
-    // It is a primitive or a tuple of primitives.
+    // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
     if (plain !== undefined) return this.#appendPart(prefix, plain as Part)
     const exit = this.#primitiveType === undefined ? this.#encode(key) : undefined
     if (exit === undefined) throw this.#invalid(`expected a ${this.#primitiveType}, got ${typeof key}`)
@@ -99,7 +101,10 @@ export class KeyOf<K> {
     return this.#appendPart(prefix, exit.value as Part)
   }
 
-  /** A key that reads back as another one would share its entry with that one. */
+  /**
+   * Throws `StoreError` (`InvalidInput`) if a key would decode to another key. Both keys would otherwise share one
+   * entry.
+   */
   #checkReadBack(key: K, encoded: unknown): void {
     const read = this.#decode(encoded)
     if (Exit.isFailure(read)) throw this.#invalid(messageOf(read))
@@ -115,7 +120,8 @@ export class KeyOf<K> {
       throw invalidInput(message)
     }
     try {
-      // Without its end byte. No character or escape is the beginning of another one.
+      // A string is encoded without its end byte, so that longer strings match. That selects no wrong keys, because no
+      // encoded character is the beginning of another.
       const encoded = typeof beginning === "string" ? encodePart(beginning).slice(0, -1) : encodeTuplePrefix(beginning)
       return checkLength(prefix + encoded)
     } catch (error) {
@@ -168,7 +174,10 @@ export const encodeStamp = ({ index, version }: Stamp, label: string): Key => {
   }
 }
 
-/** The alternatives of a Schema. One with a transformation counts as one. */
+/**
+ * Returns the members of a union, also of nested unions, or else the Schema itself. A Schema with a transformation is
+ * not split.
+ */
 const membersOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
   if (ast.encoding !== undefined) return [ast]
   if (ast._tag === "Suspend") return membersOf(ast.thunk())
@@ -186,7 +195,10 @@ const beginsTuple = ({ elements, rest }: SchemaAST.Arrays, parts: ReadonlyArray<
     (i < elements.length ? [elements[i]!] : rest).some((ast) => Schema.is(Schema.make<Schema.Top>(ast))(part))
   )
 
-/** Says why no key can begin like this, or why the stored keys don't tell. */
+/**
+ * Returns why a prefix can't select keys of this Schema, or `undefined` if it can. Either no key can begin like this,
+ * or the Schema transforms its strings, so that stored keys begin differently.
+ */
 const problemOfPrefix = (ast: SchemaAST.AST, beginning: string | ReadonlyArray<Part>): string | undefined => {
   const members = membersOf(ast)
   const hasStrings = members.some(isString)

@@ -1,9 +1,9 @@
 /**
  * Reads and writes the cells in which a store records the schemas of its collections.
  *
- * A schema has a number, and each value contains the number of its schema. The cell of a number never changes and is
- * never removed, because a running process may still write under that number. What can change is in one more cell per
- * collection, its `History`.
+ * Each schema has a number, and each value contains the number of its schema. The cell of a schema is never changed or
+ * removed, because a running process may still write under that number. All that can change is in one more cell per
+ * collection, the `History`.
  */
 import { corrupt } from "../backend/errors.ts"
 import { readUnlessRestoring } from "../transaction/restoreMarker.ts"
@@ -34,9 +34,12 @@ export interface SchemaRecord {
 
 /** What has happened to the schemas of a collection. */
 export interface History {
-  /** The migrations of all processes that have written: from which shape, to the schema with which number. */
+  /**
+   * The migrations of all processes that have written to the collection. Each has the shape that it converts from, and
+   * the number of the schema that it converts to.
+   */
   readonly migrations: ReadonlyArray<{ readonly from: Shape; readonly to: number }>
-  /** Schemas of which `migrate` has left no value. */
+  /** The numbers of the schemas whose values `migrate` has all rewritten. */
   readonly retired: ReadonlyArray<number>
   /** Schemas from before the collection was dropped. */
   readonly dropped: ReadonlyArray<number>
@@ -61,10 +64,16 @@ export const historyKey = (name: string): Key => checkLength(schemasPrefix + enc
 
 export const recordKey = (name: string, number: number): Key => schemasPrefix + encode([name, number])
 
-/** The keys that have more parts after `prefix`. `prefixEnd` would also cover names that go on with a zero byte. */
+/**
+ * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: it would
+ * also cover longer names that continue with a zero byte.
+ */
 export const keysBelow = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
 
-/** Reads the cells below a key, by collection. Leaves out those whose keys Weft cannot have written. */
+/**
+ * Reads the schema cells below a key, and groups them by the name of their collection. Ignores cells with malformed
+ * keys.
+ */
 const readByName = (tx: TxView, prefix: Key) => byNameOf(readUnlessRestoring(tx, keysBelow(prefix)))
 
 const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas> => {
@@ -88,7 +97,10 @@ const byNameOf = (cells: ReadonlyArray<Item>): ReadonlyMap<string, StoredSchemas
   return new Map(Array.from(byName, ([name, { history, records }]) => [name, withHistory(records, history)]))
 }
 
-/** A corrupted history throws only when it is used, so that it does not hide the other collections. */
+/**
+ * Joins the schemas of a collection with its history. The history is parsed at its first use. So a corrupted history
+ * fails only its own collection, and not a list of all collections.
+ */
 const withHistory = (records: ReadonlyArray<SchemaRecord>, cell: Item | undefined): StoredSchemas => {
   let history: History | undefined
   return {
@@ -113,8 +125,8 @@ export const storedOf = (cells: ReadonlyArray<Item>, name: string): StoredSchema
   byNameOf(cells).get(name) ?? { records: [], history: noHistory }
 
 /**
- * Reads the schemas below a key, without those that were dropped. The last one of a collection is its current one:
- * retired schemas come first, then those that a migration converts from, and otherwise the numbers rise.
+ * Reads the schemas below a key, without those that were dropped. The schemas of each collection are sorted from old to
+ * current: first the retired schemas, then those that a migration converts from, then the rest by their numbers.
  */
 export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord> =>
   [...readByName(tx, prefix).values()].flatMap((stored) => {
@@ -124,20 +136,24 @@ export const readSchemas = (tx: TxView, prefix: Key): ReadonlyArray<SchemaRecord
         .filter(({ number }) => !history.dropped.includes(number))
         .sort((a, b) => rankOf(a, history) - rankOf(b, history))
     } catch (error) {
-      // Whoever uses that collection hears that it is corrupt. The list of all must go on.
+      // One corrupted history must not fail the list of all collections. The error is reported when that collection is
+      // used.
       if (prefix === schemasPrefix) return stored.records
       throw error
     }
   })
 
-/** An import of old values may give an old schema the highest number. */
+/**
+ * Returns the rank of a schema for `readSchemas`. Numbers alone don't give the order, because an import of old values
+ * can give an old schema the highest number.
+ */
 const rankOf = (record: SchemaRecord, { migrations, retired }: History): number => {
   if (retired.includes(record.number)) return 0
   try {
     const { value } = JSON.parse(record.text) as Description
     return migrations.some(({ from }) => equal(from, value!)) ? 1 : 2
   } catch {
-    // Whoever uses the schema reports that it is corrupt.
+    // The schema is corrupted. That is reported when the schema is used, and must not fail the sort.
     return 2
   }
 }

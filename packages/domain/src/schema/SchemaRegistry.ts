@@ -1,9 +1,11 @@
 /**
- * Registers the Schema of a collection in a store, and knows how to read the values of all others.
+ * Registers the Schema of a collection in a store, and knows how to read the values that were written under the
+ * collection's other Schemas.
  *
- * Before the first operation, a collection compares its Schema with the stored ones (`Comparison.ts`), once per store.
- * This only reads. The first write registers the schema and its migrations in its own transaction. So after a rollback,
- * an older version finds only schemas under which something was written. Later writes read no schema.
+ * Before its first operation on a store, a collection compares its Schema with the stored schemas (`Comparison.ts`).
+ * That only reads. The schema and its migrations are registered by the first write, in that write's transaction. So if
+ * a release is rolled back before it has written, it leaves no schema that could confuse the older release. Later
+ * writes read no schema.
  */
 import * as Effect from "effect/Effect"
 import { corrupt, limitExceeded, undecodable } from "../backend/errors.ts"
@@ -32,13 +34,16 @@ export { migration, type Migration } from "./Migration.ts"
 export type { ValueReader } from "./newerValues.ts"
 export { type Description, readSchemas, type SchemaRecord, schemasPrefix } from "./SchemaRecords.ts"
 
-/** A collection's schemas in one store. */
+/** What this process knows of a collection's schemas in one store. */
 export interface KnownSchemas {
   /** The schema number for new values. `undefined` until the write that registered it is known to be committed. */
   number: number | undefined
-  /** The last transaction that registered the schema, and the cell that it wrote. */
+  /**
+   * The last attempt that has registered the schema, and the cell that it wrote. Further writes of that attempt use
+   * this, and needn't compare the schemas again.
+   */
   registered?: { readonly tx: TxView; readonly key: Key; readonly value: Value; readonly number: number } | undefined
-  /** By schema number. `undefined`: the collection's own codec can read the values. */
+  /** How to read the values of each schema number. `undefined`: with the collection's own codec, as they are. */
   readonly readings: Map<number, Reading | undefined>
 }
 
@@ -63,7 +68,7 @@ export interface Findings {
   readonly mismatches: ReadonlyArray<StoreError>
   /** Why single values may fail. */
   readonly warnings: ReadonlyArray<string>
-  /** Why a migration matches nothing, unless that is among the mismatches. */
+  /** Reports of the migrations that match no stored schema. Those that are serious are in `mismatches` instead. */
   readonly unusedMigrations: ReadonlyArray<string>
 }
 
@@ -72,7 +77,7 @@ export class Registration {
   readonly name: string
   /** The collection's own schema. */
   description: Records.Description
-  /** That as JSON. */
+  /** The description as JSON. A stored schema is the collection's own if it has the same text. */
   text: string
   readonly migrations: ReadonlyArray<PreparedMigration>
   readonly #options: RegistrationOptions
@@ -110,20 +115,25 @@ export class Registration {
     return Effect.flatMap(this.inspect(isToMigrate), ({ mismatches: [first], schemas, store, unusedMigrations }) => {
       if (first !== undefined) return Effect.fail(first)
       this.#schemasByStore.set(store, schemas)
-      // Opened again, for example after the store was restored. Earlier results are no longer valid.
+      // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
+      // result from its cache.
       this.#lastStore = undefined
       return Effect.forEach(unusedMigrations, (report) => Effect.logWarning(report), { discard: true })
     })
   }
 
-  /** Makes an opening that reads the stored schemas again, and accepts old values in spite of `mustMigrateFirst`. */
+  /**
+   * Makes the opening for `migrate`. It reads the stored schemas again, and accepts old values even if
+   * `mustMigrateFirst` is set.
+   */
   openingToMigrate(): Opening<any> {
     return { name: this.name, open: this.#open(true), openedIn: undefined }
   }
 
   /**
-   * Takes a stored schema as the collection's own, for a collection that was made from it (`Catalog.ts`). `readerOf`
-   * reads the values of its other schemas. Without it they are compared as usual.
+   * Makes a stored schema the collection's own. Tools without the application's code build collections from stored
+   * schemas (`Catalog.ts`), and the rebuilt Schema may differ from the original. `readerOf` then reads the values of
+   * the other stored schemas. Without it, these are compared as usual.
    */
   adopt(description: Records.Description, readerOf: ((stored: Records.Description) => ValueReader) | undefined): void {
     this.description = description
@@ -143,8 +153,9 @@ export class Registration {
   }
 
   /**
-   * The Schemas that migrations convert from, for the definition of an index. The store remembers those that have left
-   * the application. Throws `StoreError` (`SchemaMismatch`) during a drop, which would remove the index while it is used.
+   * Returns the old shapes from which migrations lead to this Schema, for the definition of an index. That includes
+   * migrations that only the store remembers. Throws `StoreError` (`SchemaMismatch`) while the collection is being
+   * dropped, because the drop would remove a new index while it is used.
    */
   migratedFrom(tx: TxView): ReadonlyArray<Shape> {
     const comparison = this.#compare(tx)
@@ -168,7 +179,8 @@ export class Registration {
     })
     return Effect.flatMap(compared, ({ comparison, engine, verdicts }) => {
       const all = mustMigrateFirst && !isToMigrate ? this.#refuseMigrated(comparison, verdicts) : verdicts
-      // If all values of a schema were replaced without `migrate`, only reading the collection can tell.
+      // Ordinary writes may have replaced all values of an old schema. Unlike `migrate`, they don't mark it as retired.
+      // So only a search through the collection can tell whether a value is left.
       const isRefused = ({ dependsOnValues, mismatch, number }: Verdict) =>
         dependsOnValues === true ? hasValueOf(store, this.name, number) : Effect.succeed(mismatch !== undefined)
       return Effect.map(Effect.filter(all, isRefused), (refused) => this.#findings(engine, comparison, all, refused))
@@ -211,7 +223,8 @@ export class Registration {
     const advice =
       "If it is for these values, give it exactly their Schema. If it is from a Schema that you will deploy later, make it with Migrations.migrationBack"
     const unused = comparison.unusedMigrations(verdicts)
-    // Once the schema has values, this is no longer the deploy that brought the migration. Refusing would be an outage.
+    // A suspect migration is refused only in the deploy that brings a new Schema. Once that Schema is registered, the
+    // application is in use, and refusing to open would cause an outage.
     const refusedUnused = comparison.isRegistered ? [] : unused.filter(({ isSuspect }) => isSuspect)
     const mismatches = [
       ...(stored.history.isDropping ? [beingDropped(this.name)] : []),
@@ -243,7 +256,10 @@ export class Registration {
 
   // Writing ----------------------------------------------------------------------------------------------------------
 
-  /** The history once this process has written. Returns the same object if nothing changes. */
+  /**
+   * Returns the history as it must be once this process has written: with its migrations, and with its schema neither
+   * retired nor dropped. Returns the same object if nothing changes.
+   */
   #historyAfterWrite(history: Records.History, number: number): Records.History {
     const added = this.migrations
       .filter(({ isBack }) => isBack !== true)
@@ -257,11 +273,11 @@ export class Registration {
 
   /**
    * Returns the schema number for new values. Registers the schema and its migrations if they are not stored yet. Two
-   * first writes conflict, once for each schema.
+   * concurrent first writes under one schema conflict, but later writes don't.
    */
   register(tx: TxView, schemas: KnownSchemas): number {
     const { registered } = schemas
-    // A rollback may have removed the cell.
+    // This attempt has registered the schema before. But that operation may have been undone, so the cell is checked.
     if (registered?.tx === tx && tx.get(registered.key) === registered.value) return registered.number
     const comparison = this.#compare(tx)
     const { history, records } = comparison.stored
@@ -287,9 +303,12 @@ export class Registration {
     return number
   }
 
-  /** Whether a schema and the history are not this transaction's own writes. If it fails, they would be gone. */
+  /**
+   * Whether the schema's cell and the history are committed. If they are only writes of this transaction, a failure
+   * would remove them. The schema's number must not be cached then.
+   */
   #isCommitted(tx: TxView, recordKey: Key): boolean {
-    // Waits for a write of this process that is not acknowledged yet.
+    // If a pending commit of this process writes the history, `versionOf` waits for its outcome.
     tx.versionOf(this.#historyKey)
     // The view of a transaction is always an `Attempt`.
     return tx.versionOf(recordKey) > 0 && !(tx as Attempt).determines(this.#historyKey)
@@ -298,8 +317,9 @@ export class Registration {
   // Reading ----------------------------------------------------------------------------------------------------------
 
   /**
-   * For a value that was read at `version`, outside this transaction. Throws `StoreError` (`Undecodable`) if a restore
-   * may have given its number to another schema since. Reads only if the store is in a later epoch.
+   * Checks the schema number of a value that was read earlier, at `version`. A restore since then may have given that
+   * number to another schema, and the value would be decoded wrongly. Throws `StoreError` (`Undecodable`) in that case.
+   * Reads nothing unless the store has begun a new epoch since.
    */
   checkSchemaOf(tx: TxView, value: Value, key: Key, version: Version): void {
     if (epochOf(version) >= (tx as Attempt).engine.epoch) return
@@ -310,8 +330,8 @@ export class Registration {
   }
 
   /**
-   * Returns how to read the values of a schema number. Reads the schemas from the store if this one was registered after
-   * this process opened the collection.
+   * Returns how to read the values of a schema number. If that schema was registered after this process opened the
+   * collection, reads the schemas from the store again.
    */
   reading(tx: TxView, schemas: KnownSchemas, number: number): Reading | undefined {
     if (schemas.readings.has(number)) return schemas.readings.get(number)
@@ -319,7 +339,8 @@ export class Registration {
     const { history, records } = comparison.stored
     const record = records.find((each) => each.number === number)
     if (record === undefined) throw missingSchema(this.name, number)
-    // The collection was dropped or migrated meanwhile. The next write must look again.
+    // This process's own schema has been dropped or retired since it was registered. Forgetting its number makes the
+    // next write register it again.
     if ([...history.dropped, ...history.retired].some((each) => each === schemas.number)) schemas.number = undefined
     const { mismatch, reading } = this.#verdictOn(comparison, record)
     if (mismatch !== undefined) throw mismatch

@@ -1,6 +1,7 @@
 /**
- * Lets an application read the values of a newer one, which may have optional fields that it does not know. It reads
- * them without these fields, and remembers that. So `Collection.encode` can keep the fields or refuse an update.
+ * Lets an application read values that a newer release has written, which may have optional fields that the application
+ * does not know. It reads them without these fields. Writing such a value back would silently lose the fields. So these
+ * reads are remembered, and `Collection.encode` either keeps the fields or refuses the update.
  */
 import { undecodable } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -19,23 +20,24 @@ import { sharedByCopies } from "../backend/copies.ts"
 export type ValueReader = (value: Value, key: Key, codec: Codec<any>) => unknown
 
 /**
- * Makes the reader for the values of a newer schema. There is none if the same bytes may mean another value.
- * `isComplete`: whether it reads every value.
+ * Makes the reader for the values of a newer schema. `read` is `undefined` if the same bytes could mean another value
+ * under this application's Schema. `isComplete` says that `read` accepts every value.
  */
 export const newerReader = (
   stored: Numbered,
   own: Shape,
   refuse: (key: Key) => StoreError
 ): { readonly read: ValueReader | undefined; readonly isComplete: boolean } => {
-  // With a copy, because a cached result would be returned later without a note in `newerReads`.
+  // Decodes a copy of the value. The codec would cache its result in the original. A later read would then return that
+  // result at once, and `newerReads` would not learn of that read.
   const decode: ValueReader = (value, key, codec) => codec.decode(new Value(value.bytes), key)
   const known = withoutNewFields(stored.shape, own)
-  // Otherwise the new fields also change the bytes of the others.
+  // The new fields must not change how the known fields are laid out in the bytes. If they do, no value can be read.
   if (!fits(known, stored.shape)) return { read: undefined, isComplete: false }
   if (fits(known, own)) return { read: decode, isComplete: true }
   if (!fits(own, known)) return { read: undefined, isComplete: false }
-  // A known field has become wider, and the codec may silently drop what it does not expect there. So a value is read
-  // only if encoding the result gives the same bytes again, apart from the new fields.
+  // A known field has become wider in the newer schema, and the codec may silently drop what it does not expect there.
+  // So each value is tested: without its new fields, decoding and encoding it must give the same bytes again.
   const withoutNew = equal(known, stored.shape) ? undefined : transcoderOf(known, stored.number)
   const read: ValueReader = (value, key, codec) => {
     const rest = withoutNew !== undefined && equal(codec.shape, own) ? withoutNew(value, key) : value
@@ -45,7 +47,10 @@ export const newerReader = (
   return { read, isComplete: false }
 }
 
-/** Returns a function that leaves only the fields of `shape` in a value. It returns the value itself if it can't. */
+/**
+ * Returns a function that encodes a value again with only the fields of `shape`. If that fails, the function returns
+ * the value unchanged.
+ */
 const transcoderOf = (shape: Shape, number: number) => {
   let codec: Codec<unknown> | undefined
   return (value: Value, key: Key): Value => {
@@ -58,16 +63,19 @@ const transcoderOf = (shape: Shape, number: number) => {
   }
 }
 
-/** Where an object was decoded from. */
+/** The stored value from which an object was decoded, with its store and codec. */
 export interface Origin {
   readonly store: object
   readonly codec: Codec<any>
   readonly value: Value
 }
 
-/** What this process has read of newer schemas. Shared by all handles, because two may name the same collection. */
+/**
+ * What this process has read of values with newer schemas. All handles share this, because two handles may name the
+ * same collection.
+ */
 class NewerReads {
-  /** Until the first such read, a write looks at nothing else here. */
+  /** Whether this process has read any such value. Until then, writes skip all these checks. */
   isAny = false
   readonly origins = new WeakMap<object, Origin>()
   readonly #keysByAttempt = new WeakMap<object, Set<Key>>()

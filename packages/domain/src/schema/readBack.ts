@@ -96,8 +96,10 @@ const isEveryString = (ast: SchemaAST.AST): boolean =>
   ast._tag === "String" && ast.checks === undefined && ast.encoding === undefined
 
 /**
- * Compares a value with what was read from its bytes. Returns the first difference, or `undefined`. With `isStrict` it
- * also compares the parts that can't lose anything on their own, because another member of a union may have read them.
+ * Compares a value with what was read back from its bytes. Returns the first difference, or `undefined`.
+ *
+ * Parts whose Schema can't lose anything are normally skipped. Inside a union with overlapping members, another member
+ * may have decoded them. So there `isStrict` is set, and all parts are compared.
  */
 export const findLoss = (ast: SchemaAST.AST, written: unknown, read: unknown, isStrict = false): Loss | undefined => {
   if (Object.is(written, read) || isDefect(ast) || !(isStrict || mayLose(ast))) return undefined
@@ -135,7 +137,8 @@ const structLoss = (ast: SchemaAST.Objects, written: Fields, read: Fields, isStr
   const types = new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
   const names = ast.indexSignatures.length === 0 ? types.keys() : new Set([...types.keys(), ...Object.keys(written)])
   return firstLoss(names, (name) => {
-    // A class may have a getter for a field.
+    // An instance of a class may have a getter for a declared field. So such a field is read even if it is no own
+    // property.
     const before = types.has(name) && written[name] !== undefined ? written[name] : fieldOf(written, name)
     const after = types.has(name) && read[name] !== undefined ? read[name] : fieldOf(read, name)
     const type = types.get(name) ?? ast.indexSignatures.find((each) => guardOf(each.type)(before))?.type
@@ -144,7 +147,10 @@ const structLoss = (ast: SchemaAST.Objects, written: Fields, read: Fields, isStr
   })
 }
 
-/** Every member that accepts the value must find it unchanged. */
+/**
+ * It is not known which member of the union has encoded the value. So every member that accepts the value must find it
+ * unchanged.
+ */
 const unionLoss = (ast: SchemaAST.Union, written: unknown, read: unknown, isStrict: boolean): Loss | undefined => {
   for (const member of ast.types) {
     if (!(isStrict || mayLose(member)) || !guardOf(member)(written)) continue
@@ -163,7 +169,7 @@ const declaredLoss = (
   const { typeParameters } = ast
   if (Shape.isClass(ast)) return findLoss(typeParameters[0]!, written, read, isStrict)
   if (Redacted.isRedacted(written) && Redacted.isRedacted(read)) {
-    // The message must not show the secret.
+    // The loss names the whole `Redacted`, not the part inside it, so that the error message can't show the secret.
     return (
       findLoss(typeParameters[0]!, Redacted.value(written), Redacted.value(read), isStrict) && {
         path: [],
@@ -174,7 +180,8 @@ const declaredLoss = (
   }
   const [before, after] = [written, read].map((value) => itemsOf(value, typeParameters.length))
   const loss = { path: [], written, read }
-  // Other types can't lose anything on their own, and only simple ones can be compared.
+  // This declared type is no known container, so its parts can't be compared one by one. A type without parameters is
+  // compared by its equivalence. Errors and other types are assumed to be kept.
   if (before === undefined || after === undefined) {
     return typeParameters.length > 0 || written instanceof Error || equivalenceOf(ast)(written, read) ? undefined : loss
   }
@@ -209,7 +216,8 @@ const jsonLoss = (written: unknown, read: unknown): Loss | undefined => {
     const names = new Set([...Object.keys(written), ...Object.keys(read)])
     return firstLoss(names, (name) => jsonLoss(fieldOf(written, name), fieldOf(read, name)))
   }
-  // Another member of a union may have kept it.
+  // An object of a class, such as a `Date`, is no JSON. But another member of a union may have stored it, and then it
+  // reads back equal.
   const isKept = Predicate.isObject(read) && !isPlain(read) && !isPlain(written) && Equal.equals(written, read)
   return isKept ? undefined : { path: [], written, read }
 }

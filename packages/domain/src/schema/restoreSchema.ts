@@ -28,8 +28,9 @@ export interface RestoredSchema {
 }
 
 /**
- * Which stored checks run. Whoever may write a collection chooses its checks, and a pattern can take hours for a short
- * string. `bounded` leaves out all checks whose time does not follow from the size of a value. That is enough to read.
+ * Which of the stored checks the rebuilt Schema runs. Any user who may write a collection chooses its checks, and a
+ * malicious pattern can take hours for a short string. `bounded` leaves out all checks whose time is not bounded by the
+ * size of a value. That is enough for reading.
  */
 export type Checks = "all" | "bounded"
 
@@ -46,16 +47,19 @@ export const restoreSchema = (shape: Shape, checks: Checks = "all"): RestoredSch
 type Representation = SchemaRepresentation.Representation
 type Keyword = Exclude<Representation, SchemaRepresentation.Reference | SchemaRepresentation.Suspend>
 
-/** How Effect makes its own types and checks again. */
+/** Effect's functions that rebuild its own types and checks from their ids. */
 const revivers = Object.values<unknown>(SchemaRepresentation).filter(
   (each): each is SchemaRepresentation.AnyReviver => typeof each === "object" && each !== null && "revive" in each
 )
 const knownIds = new Set(revivers.map(({ id }) => id))
 
-/** A pattern may backtrack, and the others may compare each element with each. */
+/**
+ * The checks that `bounded` leaves out. A pattern may backtrack, and the other two may compare each element with all
+ * others.
+ */
 const unboundedIds = new Set(["isPattern", "isUnique", "isUniqueKey"].map((name) => `effect/schema/${name}`))
 
-/** A part of the Schema that contains the current one. Recursive Schemas refer to it. */
+/** A part of the Schema that encloses the part being built. A recursive Schema refers back to such a part. */
 interface Ancestor {
   readonly name: string
   isReferenced: boolean
@@ -89,7 +93,8 @@ class Builder {
     switch (shape.t) {
       case "coded": {
         if (isTime(shape)) return this.build({ ...shape.encoded, checks: [...shape.encoded.checks!, timeRange] }, path)
-        // A class without checks accepts what its fields accept. Any other transformation may refuse something.
+        // Only the encoded side of a transformation can be rebuilt. For a class without checks, that accepts the same
+        // values. Any other transformation may refuse some, so the result is not exact.
         const isClass = shape.type.t === "declared" && shape.type.id === "class" && shape.type.checks === undefined
         if (!isClass) this.isExact = false
         return this.build(shape.encoded, path)
@@ -144,7 +149,8 @@ class Builder {
   #elements({ elements, isUniform, rest }: ShapeOf<"array">, path: ReadonlyArray<Ancestor>) {
     const built = rest.map((element) => this.build(element, path))
     if (isUniform !== true) return { elements: elements.map((element) => this.#field(element, path)), rest: built }
-    // The bytes depend on all elements being one Schema object.
+    // `SchemaBinary` uses another layout if all elements are the same Schema object. So all elements refer to one
+    // definition, as they did in the original.
     const $ref = `part${this.#nodes++}`
     this.references[$ref] = built[0]!
     const type: Representation = { _tag: "Reference", $ref }
@@ -152,7 +158,8 @@ class Builder {
   }
 
   #leaf(kind: string, checks: ReadonlyArray<SchemaRepresentation.Check>): Representation {
-    // Only the text of a template is stored, such as `user-${number}`.
+    // Of a template literal, only its text is stored, such as `user-${number}`. It is rebuilt as a plain string, which
+    // accepts more.
     if (!kind.startsWith("template ")) return { _tag: kind, checks } as Keyword
     this.isExact = false
     return { _tag: "String", checks }
@@ -171,13 +178,17 @@ class Builder {
     const checks = texts.filter((text) => text !== width).map(representationOf)
     const known = checks.filter(({ id }) => knownIds.has(id) && (this.#runs === "all" || !unboundedIds.has(id)))
     if (known.length < checks.length) this.isExact = false
-    // The width decides which bytes a number has.
+    // The fixed width of a number is stored among its checks. It decides the number's bytes, so it is restored as an
+    // annotation.
     const annotations = width === undefined ? undefined : { [fixedWidthKey]: width.slice(widthPrefix.length) }
     return known.map((representation) => ({ _tag: "Filter", representation, annotations, aborted: false }))
   }
 }
 
-/** The codec accepts a member twice only if it is one Schema object, which a shape does not say. */
+/**
+ * Removes repeated members from a union. `SchemaBinary` accepts a member twice only if both are the same Schema object,
+ * and rebuilt members never are.
+ */
 const withoutRepeats = (members: ReadonlyArray<Shape>, seen: Set<string>): ReadonlyArray<Shape> =>
   members.flatMap((member) => {
     const text = JSON.stringify(member)
@@ -187,8 +198,8 @@ const withoutRepeats = (members: ReadonlyArray<Shape>, seen: Set<string>): Reado
   })
 
 /**
- * Makes a `DDoc` divide the Schema into the same cells as the original. It keeps a struct with checks in one cell, so
- * each struct that is a cell gets a check that always passes.
+ * Makes a `DDoc` divide the rebuilt Schema into the same cells as the original. A `DDoc` keeps a struct with checks in
+ * one cell, but the original checks may be lost. So each struct that was one cell gets a check that always passes.
  */
 const withCells = (
   root: Representation,
@@ -232,12 +243,12 @@ const isTime = (shape: Extract<Shape, { t: "coded" }>): shape is typeof shape & 
 /** The numbers that are times, in milliseconds since 1970. */
 const timeRange = `effect/schema/isBetween ${JSON.stringify({ minimum: -8.64e15, maximum: 8.64e15 })}`
 
-/** Reads `id` or `id payload`, as the description has it. */
+/** Parses the stored text of a type or check: its id, and after a space its payload, if it has one. */
 const representationOf = (text: string): SchemaRepresentation.RepresentationAnnotation => {
   const space = text.indexOf(" ")
   if (space === -1) return { id: text, payload: null }
   const id = text.slice(0, space)
-  // The descriptions of an application's own checks are no JSON.
+  // Only the payloads of Effect's own checks are JSON. Those of an application's checks are ignored.
   return { id, payload: knownIds.has(id) ? (JSON.parse(text.slice(space + 1)) as Schema.Json) : null }
 }
 

@@ -92,7 +92,7 @@ export const make = <A, R, Id = Store>(
     )
     const { engine }: StoreShape = yield* store
     yield* Effect.forkScoped(
-      // `sandbox`: also after an exception in `read`.
+      // `sandbox` makes the retry also cover a defect, such as an exception in `read`.
       Effect.forever(Effect.retry(Effect.sandbox(refresh), { schedule: backoffs, while: () => !engine.isClosing }))
     )
     const getFromCopy = Operation.make(store, "View.get", (tx) => {
@@ -107,7 +107,7 @@ export const make = <A, R, Id = Store>(
   })
 
 const computedOf = <A>({ attempt, value, version }: QueryResult<A>): ComputedView<A> => ({
-  // All readers share it.
+  // The value is frozen, because all readers of the view share it.
   value: deepFreeze(value),
   version,
   attempt,

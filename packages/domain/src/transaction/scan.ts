@@ -2,8 +2,8 @@
  * Reads whole collections that are too large for one read. The result comes in pages, all as of the version of the
  * first one.
  *
- * Stores keep few old versions or none, so a later page may be read at a newer version. Then the scan undoes the
- * changes since the first page, which it knows from the store's stream of changes.
+ * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. The scan
+ * therefore follows the store's stream of changes, and undoes in each page what has changed since the first.
  */
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -30,8 +30,8 @@ const pageItems = 1024
 export const isTooLarge = ({ reason }: StoreError): boolean => reason._tag === "LimitExceeded"
 
 /**
- * Makes a step that handles up to `limit()` items, at first `most`. If that is too much for the store, it runs again
- * with fewer, and stays at that.
+ * Makes a step that handles up to `limit()` items, at first `most`. If the store refuses the step as too large, it runs
+ * again with a quarter of the items. Later runs of the same effect keep the lower limit.
  */
 export const inSmallSteps = <A>(
   most: number,
@@ -50,8 +50,9 @@ export const inSmallSteps = <A>(
 }
 
 /**
- * How many items to read after a full page that had too few live ones. There may be very many expired items, for example
- * after a pause of all processes. If they are large, a remote store does not return twice as many at once.
+ * Returns how many items to read next, after a full page had too few items that are of use. There may be very many
+ * expired items, for example after all processes were stopped, so the length doubles. It stays the same if the items
+ * are large, because a remote store would refuse a response of twice the size.
  */
 export const nextPageLength = (tx: TxView, page: ReadonlyArray<Item>): number => {
   const bytes = page.reduce((sum, { value }) => sum + value.size, 0)
@@ -156,7 +157,7 @@ class PastContent {
   /** All changes up to here are known. */
   #knownVersion: Version
   #error: StoreError | undefined = undefined
-  /** Everything before this position has been read. `undefined`: everything. */
+  /** The scan has read everything before this position. `undefined` when it has read all ranges. */
   #nextPosition: ScanPosition | undefined
 
   constructor(version: Version, ranges: ReadonlyArray<KeySpan>) {
@@ -174,7 +175,7 @@ class PastContent {
   }
 
   addChange(change: Change): void {
-    // Later changes don't help after a gap.
+    // After a gap, some old contents are unknown. Later changes must not raise `#knownVersion` as if all were known.
     if (this.#error !== undefined) return
     if (change._tag === "Gap") return this.fail(tooSlow)
     if (change._tag === "Commit") {
@@ -201,7 +202,10 @@ class PastContent {
     })
   }
 
-  /** The entries of a page as they were, from this position to `next`. Forgets what is in between. */
+  /**
+   * Returns the entries of a page as they were at the scan's version. The page covers the keys from the given position
+   * up to `next`. Forgets the old contents of these keys, which are no longer needed.
+   */
   entries(
     { ranges, version }: ReadReply,
     { from, range }: ScanPosition,

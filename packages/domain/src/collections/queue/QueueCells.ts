@@ -415,8 +415,9 @@ const withFailure = (tx: TxView, value: Value, failure: string): Value => {
 }
 
 /**
- * In a bounded queue a dead letter occupies capacity until it is deleted. It has no expiry time any more. Otherwise it
- * would expire as soon as it is retried.
+ * Writes an item back after a delivery: as a dead letter if that was its last delivery, else as a delayed or available
+ * item. A dead letter loses its expiry time, or it might expire as soon as it is retried. In a bounded queue, it takes
+ * up capacity until it is removed.
  */
 const requeueOrMakeDead = (
   tx: TxView,

@@ -36,7 +36,10 @@ const onDuplicateOf = ({ at, delay, id, onDuplicate }: AddOptions): OnDuplicate 
   return onDuplicate
 }
 
-/** Adds a job with the id of one that is not done. */
+/**
+ * Adds a job whose id belongs to the job `before`, which is not done. Depending on `onDuplicate` and the state of
+ * `before`, the new job is dropped, replaces `before`, or becomes its *next* job, which starts when `before` is done.
+ */
 const addDuplicate = (
   tx: TxView,
   cells: JobStates,
@@ -47,10 +50,12 @@ const addDuplicate = (
 ): Added["outcome"] => {
   const { cancel, hasNext, state } = before.record
   if ((cells.nextOf(tx, before)?.record.uniqueUntil ?? 0) > tx.nowMillis()) return "kept"
-  // The handler may have read older data. And a value that is newer than the next job must not run before it.
+  // A job that is active or being cancelled can't absorb the new value: its handler may have read older data, or will
+  // not finish. The new job must follow it. The same holds with `keep` if a next job exists already. That job's value
+  // is older than the new value, and must not be the last to run.
   const follows = state === "active" || cancel !== undefined || (hasNext === true && onDuplicate === "keep")
   if (!follows && onDuplicate === "keep") return "kept"
-  // Others may wait for the job that is there, so this could make a cycle.
+  // Other jobs may already wait for `before`. If its replacement waited for children, the jobs could form a cycle.
   if (children !== undefined) {
     const what = follows
       ? "has started, and a job with children cannot follow"
@@ -67,7 +72,7 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
   const { id, record } = newJob(tx, options)
   const onDuplicate = onDuplicateOf(options)
   const children = childrenOf(queue, options)
-  // Nobody else has a new id, so it need not be read.
+  // A generated id can't belong to another job. So it is not read, and a plain `add` has no conflicts.
   const before = options.id === undefined ? undefined : findJob(queue, tx, id)
   if (before?.record.schedule !== undefined)
     throw invalidJobInput(
@@ -77,7 +82,8 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
   if (isPending && children !== undefined) Flows.refuseCycle(tx, { queue: cells.name, id }, children.jobs)
   const isTaken = before?.record.uniqueUntil !== undefined && before.record.uniqueUntil > tx.nowMillis()
   if (isPending) {
-    // All who have added this id wait for the job that runs last.
+    // Every caller who has added this id may wait for the result, and gets that of the job that runs last. So that job
+    // keeps its result for the longest time that any caller has asked for.
     const last = cells.nextOf(tx, before) ?? before
     const keepResult = Math.max(record.keepResult ?? 0, last.record.keepResult ?? 0) || undefined
     const job = { id, value, record: { ...record, keepResult } }
@@ -97,7 +103,10 @@ const addEncoded = <A>(queue: JobQueue<A>, tx: TxView, value: Value, options: Ad
 export const addJob = <A>(queue: JobQueue<A>, tx: TxView, value: A, options: AddOptions = {}): Added =>
   addEncoded(queue, tx, queue.base.encode(tx, value, queue.cells.jobs), options)
 
-/** Fetches the jobs with these ids, their groups and their children together. */
+/**
+ * Fetches the jobs with the given ids, their groups and their children together, instead of in round trips for each
+ * job.
+ */
 const prefetch = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOptions>): void => {
   const { cells } = queue
   const cellsOf = Flows.cellsByQueue()
@@ -116,7 +125,8 @@ const prefetch = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<AddOpti
 export const addJobs = <A>(queue: JobQueue<A>, tx: TxView, jobs: ReadonlyArray<NewJob<A>>): ReadonlyArray<Added> => {
   const { base, cells } = queue
   prefetch(queue, tx, jobs)
-  // All are encoded before anything is written, because a codec may stop this operation.
+  // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values are
+  // encoded before the first write.
   const values = base.convertAll(jobs, ({ value }) => base.encode(tx, value, cells.jobs))
   return jobs.map((job, i) => addEncoded(queue, tx, values[i]!, job))
 }

@@ -10,7 +10,10 @@ import * as JobSchemas from "../types/JobSchemas.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
 import { oneOf, startMillis } from "../stored/newJob.ts"
 
-/** What is left to do. The end is fixed, so jobs that end again and again don't keep the call going. */
+/**
+ * The part of the list that is left to do. `untilMillis` is fixed at the start. Otherwise retried jobs that fail again
+ * at once would keep the call going for ever.
+ */
 interface Rest {
   readonly start: Key
   readonly untilMillis: number
@@ -24,7 +27,8 @@ const forAll = Effect.fnUntraced(function* <A>(
 ): Effect.fn.Return<number, StoreError, any> {
   const all = (tx: TxView): Rest => {
     const list = keysAfter(cells.lists[oneOf("The state", JobSchemas.FinishedState.literals, state)])
-    // The clock of a worker may be ahead.
+    // A worker whose clock is ahead gives its jobs a finishing time in the future. So the end is at least the time of
+    // the last job.
     const [last] = tx.peek({ ...list, reverse: true, limit: 1 })
     return { start: list.start, untilMillis: Math.max(tx.nowMillis(), last ? cells.timeAt(state, last.key) : 0) }
   }
@@ -58,7 +62,7 @@ export const retryAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
 
 export const removeAll = <A>(queue: JobQueue<A>, state: FinishedState) =>
   forAll(queue, "removeAll", state, (tx, jobs) => {
-    // These jobs have left their groups.
+    // Jobs that are done have left their groups already, so only the cells of their parents need a prefetch.
     const children = jobs.flatMap(({ record }) => (record.parents === undefined ? [] : [record]))
     queue.cells.prefetchEnds(tx, children)
     for (const job of jobs) queue.cells.remove(tx, job)

@@ -30,13 +30,14 @@ const resultOf = <A, B>(
   if (record === undefined || (record.state === "used" && record.finished === undefined)) return none("gone", gone)
   if (record.schedule !== undefined) throw invalidJobInput(`The ${job} is a schedule, which has no result`)
   if (!isDone(record)) {
-    // A transaction that waits commits nothing.
+    // A transaction that waits commits nothing. If this transaction has added the job itself, no worker could ever see
+    // that job, and the wait would never end.
     if (!tx.hasWritten(key)) throw retry
     throw invalidJobInput(`The ${job} cannot start before this transaction has committed. Wait for it afterwards`)
   }
   if (record.state === "dead") return none("dead", `is dead. \`retry\` starts it again. ${record.failure}`)
   if (record.state === "cancelled") return none("cancelled", "was cancelled")
-  // Without a Schema for results, their type is `unknown`.
+  // The cast is right: without a Schema for results, their type is `unknown`.
   if (codec === undefined || (codec.isUntyped && record.result === undefined)) return Result.succeed(undefined as B)
   const message = `The ${job} has completed, but its worker stored no result. Give all processes the option \`result\``
   return Result.succeed(Option.getOrThrowWith(codec.decode(id, record), () => undecodable(message, { key: id })))

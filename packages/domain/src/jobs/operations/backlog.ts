@@ -8,16 +8,20 @@ import type { State } from "../types/JobTypes.ts"
 
 export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, number>> => {
   cells.prefetchCounts(tx)
-  // It has an entry for each state.
+  // The cast is right, because the object has an entry for each state.
   return Object.fromEntries(states.map((state) => [state, cells.count(tx, state)])) as Record<State, number>
 }
 
-/** Most priorities whose first job is looked at, with a round trip for each. */
+/**
+ * The waiting list is sorted by priority first, so each priority has its own oldest job. Finding it costs a round trip,
+ * so `oldestAge` looks at so many priorities at most.
+ */
 const maxPriorities = 16
 
 /**
  * Returns for how many milliseconds the oldest job has waited that could start, or 0. A delayed job that is due counts,
- * because it stays delayed while no worker runs. Adds nothing to the read set: workers change these lists all the time.
+ * too, because it stays delayed if no worker runs. Workers change these lists all the time, so the reads stay out of
+ * the read set. Otherwise the transaction would keep conflicting.
  */
 export const oldestAge = (tx: TxView, cells: JobCells): number => {
   const { delayed, waiting } = cells.lists
@@ -29,7 +33,7 @@ export const oldestAge = (tx: TxView, cells: JobCells): number => {
     const [first] = tx.peek({ start, end: prefixEnd(waiting), limit: 1 })
     if (first === undefined) break
     const { next } = decodePart(first.key, waiting.length)
-    // The time follows the priority.
+    // In the key of a waiting job, the time since which it can start follows the priority.
     oldest = Math.min(oldest, Math.floor(decodePart(first.key, next).part as number))
     start = prefixEnd(first.key.slice(0, next))
   }

@@ -38,7 +38,7 @@ const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, JobC
     if (key.startsWith(cells.jobs))
       note(decodePart(key, cells.jobs.length).part, { before: recordOf(before), after: recordOf(after) })
     else if (key.startsWith(cells.failures.prefix) && after !== undefined)
-      // Only `FailureLog` writes these cells.
+      // The cast is right, because only `FailureLog` writes these cells.
       note(decodePart(key, cells.failures.prefix.length).part, { failure: jsonOf(after.value) as StoredFailure })
     else if (key.startsWith(cells.lists.active) && (before === undefined) !== (after === undefined))
       note(cells.idAt("active", key), after === undefined ? { endsRun: true } : { beginsRun: true })
@@ -46,17 +46,21 @@ const changesOf = (cells: JobCells, { changes }: CommitRecord): Map<string, JobC
   return byJob
 }
 
-/** Whether another job with the same id has taken the place of the first. */
+/** Whether `after` is another job than `before`: a job with the same id that has taken its place in this commit. */
 const isReplaced = (before: JobRecord, after: JobRecord, { endsRun, failure }: JobChange): boolean => {
   if (after.added !== before.added) return true
   if (endsRun !== true) return false
   if (before.cancel !== undefined) return after.state !== "cancelled"
-  // A run that does not count leaves its job where it waited.
+  // If a run ends without a failure, as after an interruption, its job waits again with the same time. So a waiting job
+  // with another time must be a new job, unless the old job has failed or was put off.
   const hasMoved = after.state === "waiting" && after.ready !== before.ready
   return (before.hasNext === true && after.hasNext !== true) || (hasMoved && !failure && before.postponed === undefined)
 }
 
-/** How a job has ended that is not in the store any more. */
+/**
+ * Returns the last event of a job that this commit has deleted or replaced. The job's record no longer shows how it
+ * ended, so that is deduced from the other changes of the commit.
+ */
 const lastEvent = ({ cancel }: JobRecord, { endsRun, failure }: JobChange): Described => {
   if (endsRun !== true || cancel === "removed") return { _tag: "Removed" }
   if (cancel === "cancelled") return { _tag: "Cancelled" }
@@ -71,11 +75,11 @@ const entered = ({ failure = "", ready, state }: JobRecord): ReadonlyArray<Descr
   return [{ _tag: tags[state] }]
 }
 
-/** The events of the job's own cell. */
+/** Returns the events that follow from comparing a job's record before and after the commit. */
 const ofRecords = (id: string, change: JobChange): ReadonlyArray<Described> => {
   const { after, before, endsRun } = change
   if (after === undefined) return before === undefined ? [] : [lastEvent(before, change)]
-  // `changesOf` leaves out `used`.
+  // The cast is right, because `changesOf` treats a `used` record as absent.
   const added: Described = { _tag: "Added", state: after.state as Exclude<JobRecord["state"], "used"> }
   if (before === undefined) return [added]
   if (isReplaced(before, after, change)) return endsRun === true ? [lastEvent(before, change), added] : [added]
@@ -89,14 +93,17 @@ const ofRecords = (id: string, change: JobChange): ReadonlyArray<Described> => {
 const eventsOf = (id: string, change: JobChange): ReadonlyArray<Described> => {
   const { beginsRun, endsRun, failure } = change
   const events = [...ofRecords(id, change)]
-  // An import writes failures, too.
+  // An import also writes the cells of failures. Only a failure in a commit that ends a run has just happened.
   if (failure !== undefined && endsRun === true)
     events.unshift({ _tag: "Failed", attempt: failure.attempt, message: failure.message })
   if (beginsRun === true) events.push({ _tag: "Started" })
   return events
 }
 
-/** No commit has more events than changes in these ranges, which `Changes.commits` relies on. */
+/**
+ * Streams the events of a job queue. `Changes.commits` needs a commit to have at most one event for each changed key in
+ * `ranges`. That holds here.
+ */
 export const events = (
   base: Collection<any>,
   cells: JobCells,

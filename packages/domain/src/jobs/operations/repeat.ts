@@ -1,4 +1,7 @@
-/** Sets and lists the schedules of a `DJobs` queue. A schedule is a delayed job, which `JobStates` turns into others. */
+/**
+ * Sets and lists the schedules of a `DJobs` queue. A schedule is stored as a delayed job. When it is due, `JobStates`
+ * adds a real job, and delays the schedule until its next time.
+ */
 import * as Cron from "effect/Cron"
 import type * as Duration from "effect/Duration"
 import * as Result from "effect/Result"
@@ -21,11 +24,11 @@ import {
   unlessEnded
 } from "../stored/StoredSchedule.ts"
 
-/** Five or six fields, which no duration has. */
+/** Matches the text of a cron expression, which has five or six fields. No duration has that many. */
 const cronPattern = /^\s*\S+(\s+\S+){4,5}\s*$/
 
 const intervalOf = (given: Duration.Input): number => {
-  // It can come from callers without types.
+  // The types forbid a cron string here, but a caller without types may pass one. This gives a helpful error.
   if (typeof given === "string" && cronPattern.test(given)) {
     const text = JSON.stringify(given)
     throw invalidJobInput(
@@ -71,7 +74,8 @@ export const setSchedule = <A>(
   const encoded = base.encode(tx, value, cells.jobs)
   const time = old === undefined ? next : timeAfterReplacing(old, before!.record.ready, schedule, next, now)
   const ready = unlessEnded(schedule, time)
-  // Programs set their schedules at each start, so one that has ended is no error.
+  // The schedule has no time left before its end. That is no error, because programs set their schedules at each start,
+  // also long after the end. An earlier schedule with this id is deleted.
   if (ready === undefined) return old && cells.delete(tx, before!)
   const stored = { ...schedule, last: old?.last, skipped: old?.skipped }
   cells.put(tx, before, { id, value: encoded, record: { ...record, state: "delayed", ready, schedule: stored } })

@@ -1,6 +1,7 @@
 /**
- * Tells a process which of its runs were cancelled. Each such run has a cell until it ends. A cancel also writes a signal
- * of the run's session, which is all that the process waits for.
+ * Tells a process which of its runs were cancelled. Each cancelled run has a cell until it ends. Waiting for a range of
+ * such cells would make the process follow all commits of the store. So a cancel also writes a signal for the run's
+ * session. The process waits only for that signal, and then reads the cells.
  */
 import type { Key } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -22,9 +23,12 @@ const isCancelledRun = (job: StoredJob | undefined): job is StoredJob =>
   job?.record.cancel !== undefined && job.record.state === "active"
 
 export class CancelledRuns {
-  /** `(name, null, "cancelled runs", session, run)` */
+  /** Prefix of the cells of cancelled runs: `(name, null, "cancelled runs", session, run)`. */
   readonly #runs: Key
-  /** `(name, null, "cancel", session, signal)`, on the channel of the session's idle workers. */
+  /**
+   * Prefix of the signals: `(name, null, "cancel", session, signal)`. They use the channel of the session's idle
+   * workers, so the process needs no second subscription.
+   */
   readonly #signals: Key
   readonly #idleWorkers: IdleWorkers
 
@@ -42,7 +46,9 @@ export class CancelledRuns {
     return this.#runs + encode([record.session!, runName(id, record.started!)])
   }
 
-  /** Follows a change of a job. `after` is missing if the job is deleted. */
+  /**
+   * Updates these cells for the change of a job from `before` to `after`. `after` is `undefined` if the job is deleted.
+   */
   update(tx: TxView, before: StoredJob | undefined, after: StoredJob | undefined): void {
     if (isCancelledRun(before)) {
       if (!isCancelledRun(after)) tx.delete(this.#keyOf(before))
@@ -52,7 +58,10 @@ export class CancelledRuns {
     }
   }
 
-  /** Waits until the signal of a session has another version than `seen`. 0 is the version before the first cancel. */
+  /**
+   * Waits until the signal of a session has another version than `seen`, and returns the session's cancelled runs.
+   * Before the first cancel, the version is 0.
+   */
   next(tx: TxView, session: string, seen: number): Cancellations {
     const version = tx.versionOf(this.#signalOf(session))
     if (version === seen) throw retry

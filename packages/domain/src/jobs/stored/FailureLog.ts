@@ -1,6 +1,7 @@
 /**
- * Keeps the failed attempts of each job, one in each cell: `(name, null, "failure", id, index)`. The record of a job only
- * counts them (`logged`). So its entries stay small, and whoever deletes the job knows these keys without a read.
+ * Keeps the failed attempts of each job, each in a cell of its own: `(name, null, "failure", id, index)`. The record of
+ * a job has only their number (`logged`). So the record stays small, and a transaction that deletes the job can compute
+ * these keys without a read.
  */
 import * as Schema from "effect/Schema"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
@@ -30,14 +31,17 @@ export const StoredFailure = Schema.Struct({
 
 export type StoredFailure = typeof StoredFailure.Type
 
-/** Whether a job that has logged so many failures has the one with this index, which begins at 1. */
+/** Whether the failure with this index is kept, if its job has `logged` failures in all. Indexes begin at 1. */
 const isKept = (index: number, logged: number): boolean =>
   index <= logged && (index === 1 || index > logged - maxKeptFailures + 1)
 
-/** Shorter texts say nothing. */
+/** A message or cause is never cut to fewer characters, because it would say nothing then. */
 const minTextCharacters = 32
 
-/** Shortens a failure until it has at most `maxBytes`. Otherwise its run could never end. */
+/**
+ * Encodes a failure in at most `maxBytes`, by shortening its texts and at last dropping its typed error. The store
+ * would refuse a larger value, and the commit that ends the run could never succeed.
+ */
 const fitted = (failure: StoredFailure, maxBytes: number): Value => {
   const value = jsonValue(failure)
   const { cause, error: _, message, ...rest } = failure
@@ -71,7 +75,10 @@ export class FailureLog {
     return logged === 0 ? 0 : Math.min(logged, maxKeptFailures) * 2 * this.keyOf(id, logged).length
   }
 
-  /** Deletes the failures that a job does not keep any more, after its count has changed. */
+  /**
+   * Deletes the failures that a job no longer keeps, after its number of logged failures has changed from `before` to
+   * `after`. `after` is `undefined` if the job is deleted.
+   */
   trim(tx: TxView, id: string, before: number | undefined, after: number | undefined): void {
     if (before === undefined || before === after) return
     for (let index = 1; index <= before; index = Math.max(index + 1, before - maxKeptFailures + 2))
@@ -81,7 +88,7 @@ export class FailureLog {
   /** Returns the failures of a job, the first one first. */
   list(tx: TxView, id: string): ReadonlyArray<StoredFailure> {
     const range = { start: this.keyOf(id, 0), end: prefixEnd(this.keyOf(id, Number.MAX_SAFE_INTEGER)) }
-    // Only `set` writes these cells.
+    // The cast is right, because only `set` writes these cells.
     return tx.range(range).map(({ value }) => jsonOf(value) as StoredFailure)
   }
 }

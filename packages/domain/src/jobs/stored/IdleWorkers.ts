@@ -1,9 +1,10 @@
 /**
- * Lets a new job wake one idle worker instead of all. An idle worker leaves a cell in a list, and waits until that cell
- * is gone. Whoever makes a job ready lets the store delete the first cell. This reads nothing, so it never conflicts.
+ * Lets a new job wake one idle worker instead of all. An idle worker puts a cell into a list, and waits until that cell
+ * is gone. A transaction that makes a job ready lets the store delete the first cell of the list. That needs no read,
+ * so it never conflicts.
  *
- * A wake-up must end in a take. A worker that withdraws its cell without taking wakes another one instead, and so does
- * the cleanup after a worker that has died.
+ * Each wake-up must lead to a take, or its job would wait although other workers are idle. So a worker that leaves the
+ * list without taking wakes another worker. So does the cleanup after a worker that has died.
  */
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -15,9 +16,12 @@ const marker = fromCounter(0)
 
 export class IdleWorkers {
   /**
-   * `(name, null, "idle", running, began, since, session, signal)`. The worker with the fewest running jobs comes first,
-   * and of those the oldest. So few jobs keep one process busy, whose code and caches are warm, and the others sleep.
-   * The scheduler is the newest, so it can step in if that process dies.
+   * Prefix of the list: `(name, null, "idle", running, began, since, session, signal)`.
+   *
+   * The worker with the fewest running jobs comes first, and among those the oldest worker. So a trickle of jobs goes
+   * to one process, whose code and caches stay warm, while the others sleep. The scheduler is the newest worker
+   * (`Maintenance.ts`). It is therefore rarely the process that gets the jobs, and can wake another worker if that
+   * process dies.
    */
   readonly list: Key
 
@@ -31,13 +35,14 @@ export class IdleWorkers {
   }
 
   /**
-   * The key that a worker watches. `began` is when it first looked for jobs. `since` must be unique within the session.
+   * Returns the key of a worker's cell in the list. `running` is the number of its running jobs, and `began` is when it
+   * first looked for jobs. `since` is when it joins now, and must be unique within the session.
    */
   keyOf(running: number, began: number, since: number, session: string): Key {
     return this.list + encode([running, began, since]) + this.endOf(session)
   }
 
-  /** The last parts of the signals for a session. They share a channel. */
+  /** Returns the last two parts of the key of each signal for a session. All these signals are on one channel. */
   endOf(session: string): Key {
     return encodePart(session) + signalPart(this.list + session)
   }
@@ -51,7 +56,10 @@ export class IdleWorkers {
     tx.take(this.list, 1)
   }
 
-  /** Removes the workers of a session that has ended. One of them may have got a wake-up, so this passes one on. */
+  /**
+   * Removes the cells of the workers of a session that has ended. One of these workers may have been woken for a job
+   * that it never took, so this wakes another worker.
+   */
   removeSession(tx: TxView, session: string): void {
     const suffix = this.endOf(session)
     for (const { key } of tx.peek({ start: this.list, end: prefixEnd(this.list) })) {

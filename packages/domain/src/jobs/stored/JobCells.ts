@@ -2,13 +2,16 @@
  * Reads and writes the jobs of a `DJobs` queue in the store. The functions are synchronous and run inside a transaction.
  * `JobStates.ts` decides what follows from a change.
  *
- * Each job has two cells. One has its id and its content. The other is an entry in the list of its state, ordered by
- * priority or time. The key of the entry follows from the job's record, so a job can be found both by its id and by its
- * position in a list.
+ * Each job has two cells. The job's *own cell* is under its id, and has its record and its value. Its *entry* is in the
+ * list of its state, which is ordered by priority or time. The key of the entry follows from the record, so a job can
+ * be found both by its id and by its position in a list.
  *
- * The store moves entries from the waiting list to the active one (`take`), without changing the job's own cell. So a
- * job whose cell says `waiting` may be active, and its entry tells. The entries of these two lists have a copy of a
- * small job, so that a worker needs no read. Each change of the job writes its entry, too.
+ * A take must not conflict, so the store itself moves entries from the waiting list to the active list (`take`). The
+ * store can't change the job's own cell in that step. So a job whose record says `waiting` may be active, and only its
+ * entry tells.
+ *
+ * The entries of waiting, active and blocked jobs hold a copy of the job if it is small. A worker thus gets its jobs
+ * with the reply to its take, and needs no read. Each change of a job also writes its entry.
  */
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -28,8 +31,9 @@ import type { Job, State } from "../types/JobTypes.ts"
 import { copyOfJob, type JobContent, decodeJob, type JobRecord, encodeJob, type ListPosition } from "./JobValue.ts"
 
 /**
- * Most bytes of a job's record without its progress and result. An error has up to 6 bytes per character in JSON.
- * Without this room, a job could not start or end.
+ * The room that `add` leaves beside a job's value for its record, in bytes. The record grows when the job starts or
+ * fails. If it then exceeded `valueBytes`, the job could neither start nor end. Progress and result are not included.
+ * An error message needs up to 6 bytes per character in JSON.
  */
 export const maxRecordBytes = 4_096
 
@@ -39,13 +43,19 @@ export const maxTimedJobs = 256
 /** Largest job that is copied into its entry, in bytes. A worker reads a larger one by its id. */
 const maxCopiedBytes = 2_048
 
-/** Most jobs of one take. They stay below `maxTakenBytes`, so a take that finds fewer has emptied the list. */
+/**
+ * Most jobs of one take. With this many copies, a take stays below `maxTakenBytes`. So if a take returns fewer jobs
+ * than it asked for, the waiting list is empty.
+ */
 export const maxTakenJobs = 128
 
-/** The end of the key of an active job's entry. */
+/** Returns what a take appends to the key of an entry: the session and the start time, which identify the run. */
 export const runSuffix = (session: string, started: number): Key => encodePart(session) + encodePart(started)
 
-/** How often a handler has started. Failures and crashes are counted when they end. */
+/**
+ * Returns how many attempts a job has had. `failures` and `crashes` count those that have ended badly. An active or
+ * completed job has one more.
+ */
 export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): number =>
   failures + crashes + (state === "active" || state === "completed" ? 1 : 0)
 
@@ -53,10 +63,13 @@ export const attemptsOf = ({ crashes = 0, failures = 0, state }: JobRecord): num
 export const isDone = ({ state }: JobRecord): boolean =>
   state === "completed" || state === "dead" || state === "cancelled" || state === "used"
 
-/** Whether it is settled what becomes of an active job, however its handler ends. */
+/**
+ * Whether an active job was cancelled, removed or put off during its run. What becomes of the job then no longer
+ * depends on how its handler ends.
+ */
 export const isDecided = ({ cancel, postponed }: JobRecord): boolean => cancel !== undefined || postponed !== undefined
 
-/** Until when the cell of a job that is gone is needed, for its id or for its result. */
+/** Returns until when a job that is gone still needs a `used` record, to keep its id taken or its result readable. */
 export const usedUntil = ({ finished = 0, keepResult = 0, uniqueUntil = 0 }: ListPosition): number =>
   Math.max(uniqueUntil, finished + keepResult)
 
@@ -80,7 +93,7 @@ export interface StoredJob extends JobContent {
   readonly id: string
 }
 
-/** What a process remembers of a take (`ActiveJob.ts`). */
+/** What a process remembers of a job that it has taken (see `ActiveJob.ts`). */
 interface TakenJob {
   readonly id: string
   readonly record: JobRecord
@@ -93,7 +106,7 @@ interface JobPage {
   readonly isMore: boolean
 }
 
-/** Lists in the order of a time. */
+/** The states whose lists are ordered by a time alone. */
 export type TimedState = "delayed" | "completed" | "dead" | "cancelled" | "used"
 
 /** Bytes of a number in a key. */
@@ -103,13 +116,22 @@ const marker = new Value(encodeString("", 0))
 /** Whether the value of an entry is a copy of its job. */
 export const isCopy = (entry: Value): boolean => entry.size > marker.size
 
-/** Whether the entries of a list have a copy of a small job. Their keys have two parts before the id. */
+/**
+ * Whether the entries of a state's list hold a copy of a small job. The keys of these lists also have two parts before
+ * the id, and all others have one.
+ */
 const hasCopy = (state: JobRecord["state"]): boolean => state === "waiting" || state === "active" || state === "blocked"
 
-/** All keys that have more parts after `prefix`. `prefixEnd` would also cover strings that go on with a zero byte. */
+/**
+ * Returns the range of all keys that consist of `prefix` and further parts. `prefixEnd` would be too wide: if the
+ * prefix ends in a string, it would also cover longer strings that continue with a zero byte.
+ */
 export const keysAfter = (prefix: Key) => ({ start: prefix, end: `${prefix}\xff` })
 
-/** A take changes no counter. So waiting and active jobs share one. Active jobs are few, and counted when asked. */
+/**
+ * Returns the state under which a job is counted. The store's take changes no counter, so waiting and active jobs share
+ * one. Active jobs are few, so `count` counts their entries and subtracts them.
+ */
 const counterOf = (state: JobRecord["state"]) => (state === "active" ? "waiting" : state)
 
 /** Names a worker among those of all processes. `slot` is unique within the session. */
@@ -126,17 +148,29 @@ export class JobCells {
   readonly jobs: Key
   /** `(name, false, state)`: the lists. */
   readonly lists: Readonly<Record<JobRecord["state"], Key>>
-  /** `(name, null, "next")`: jobs that were added while the job with their id ran. */
+  /**
+   * Prefix of the *next* jobs: `(name, null, "next", id)`. A next job was added while the job with the same id ran, and
+   * starts when that job is done.
+   */
   readonly next: Key
-  /** `(name, null, "scheduler", signal)`: which worker watches the clock for all (`Maintenance.ts`). */
+  /**
+   * Key of the cell that names the scheduler: `(name, null, "scheduler", signal)`. The scheduler is the one worker that
+   * makes delayed jobs ready (`Maintenance.ts`).
+   */
   readonly scheduler: Key
   readonly idleWorkers: IdleWorkers
   readonly cancelledRuns: CancelledRuns
-  /** `(name, null, "slot", group, slot)`: a cell for each job that counts towards the limit of its group, with that limit. */
+  /**
+   * Prefix of the slots of groups: `(name, null, "slot", group, slot)`. Each job that counts towards the limit of its
+   * group has such a cell, whose value is that limit (`groups.ts`).
+   */
   readonly slots: Key
   /** `(name, null, "children", id, isSettled, index)`: the children of a job (`flows.ts`). */
   readonly children: Key
-  /** `(name, null, "schedule", id)`: a cell for each schedule, because they are few among the delayed jobs. */
+  /**
+   * Prefix of an index of the schedules: `(name, null, "schedule", id)`. Schedules are stored as delayed jobs, and
+   * listing them would otherwise have to read all of these.
+   */
   readonly schedules: Key
   readonly failures: FailureLog
   readonly #counters: Key
@@ -158,7 +192,10 @@ export class JobCells {
 
   // One job ----------------------------------------------------------------------------------------------------------
 
-  /** Returns the job with this id. */
+  /**
+   * Returns the job with this id. If its record says `waiting`, looks at its entry to find out whether the job is
+   * active.
+   */
   getJob(tx: TxView, id: string): StoredJob | undefined {
     const stored = tx.get(this.jobs + encodePart(id))
     if (stored === undefined) return undefined
@@ -169,13 +206,18 @@ export class JobCells {
     return this.#asActive(tx.range(this.runsOf(waitingKey))[0]!.key, job)
   }
 
-  /** Where the entry of a waiting job is after a take. */
+  /**
+   * Returns the range that holds the entry of a waiting job after the store has moved that entry to the active list.
+   */
   private runsOf(waitingKey: Key): Range {
     const start = this.lists.active + waitingKey.slice(this.lists.waiting.length)
     return { start, end: prefixEnd(start), limit: 1 }
   }
 
-  /** Fetches `ranges` and what `getJob` reads of these jobs: one round trip, a second if some wait, a third if some run. */
+  /**
+   * Fetches `ranges`, and all that `getJob` will read of these jobs. That takes one round trip, a second if some
+   * records say `waiting`, and a third if some of those jobs are active.
+   */
   static prefetchJobs(
     tx: TxView,
     jobs: ReadonlyArray<readonly [JobCells, string]>,
@@ -203,13 +245,19 @@ export class JobCells {
     return entry && this.jobOfEntry(tx, "active", { key, value: entry })
   }
 
-  /** The same for a run of this process. It does not decode the key again if the entry is still the one that it took. */
+  /**
+   * Like `activeJob`, for a run of this process. If the entry is still the one that the process has taken, this reuses
+   * the record that was decoded then.
+   */
   activeJobOf(tx: TxView, { entry, id, key, record }: TakenJob): StoredJob | undefined {
     const isSame = entry !== undefined && isCopy(entry.value) && tx.get(key) === entry.value
     return isSame ? { id, value: decodeJob(entry.value).value, record } : this.activeJob(tx, key)
   }
 
-  /** Returns the job of an entry. `undefined` if it is gone, which can't be if the transaction has read the entry. */
+  /**
+   * Returns the job of an entry in the list of `state`. Returns `undefined` if the job is gone. That can only happen if
+   * the entry was not read in this transaction, but comes from the reply to a take.
+   */
   jobOfEntry(tx: TxView, state: JobRecord["state"], { key, value }: Item): StoredJob | undefined {
     const id = this.idAt(state, key)
     const stored = isCopy(value) ? value : tx.get(this.jobs + encodePart(id))
@@ -218,7 +266,7 @@ export class JobCells {
     return state === "active" ? this.#asActive(key, job) : job
   }
 
-  /** Adds the run that the key of an active entry names. */
+  /** Returns a job as active, with the session and the start time that the key of its active entry has. */
   #asActive(key: Key, { id, record, value }: StoredJob): StoredJob {
     const sessionAt = this.lists.active.length + 2 * numberLength + encodePart(id).length
     const { next, part: session } = decodePart(key, sessionAt)
@@ -232,8 +280,8 @@ export class JobCells {
   }
 
   /**
-   * Returns the active entries whose run begins with `run`. Adds nothing to the read set, because other workers change
-   * this list all the time.
+   * Returns the active entries whose `runSuffix` begins with `run`: those of a session, or those of one take. Other
+   * workers change the active list all the time, so this read stays out of the read set.
    */
   activeEntries(tx: TxView, run: Key): ReadonlyArray<Item> {
     const { active } = this.lists
@@ -242,13 +290,16 @@ export class JobCells {
       .filter(({ key }) => key.startsWith(run, decodePart(key, active.length + 2 * numberLength).next))
   }
 
-  /** The key of a job in the list of its state: by priority, time and run, as far as these matter to the state. */
+  /**
+   * Returns the key of a job's entry in the list of its state. Waiting and active jobs are sorted by priority and time,
+   * blocked jobs by group and position, and all others by a time.
+   */
   listKey(id: string, at: ListPosition): Key {
     const { finished, group, position, priority, ready, session, started, state } = at
     const list = this.lists[state]
     const idPart = encodePart(id)
     if (state === "waiting") return list + encodePart(priority) + encodePart(ready) + idPart
-    // Jobs that wait for their children come first, then the wait queue of each group.
+    // In the blocked list, jobs that wait for their children come first. The wait queues of the groups follow.
     if (state === "blocked")
       return list + encode(position === undefined ? [null, ready] : [group!.key, position]) + idPart
     if (state === "active")
@@ -263,7 +314,10 @@ export class JobCells {
     return decodePart(key, at + numberLength).part as string
   }
 
-  /** Replaces a job, and moves its entry, without any effect on other jobs. `before`: the job with this id so far. */
+  /**
+   * Writes a job: its own cell, its entry, and the counters, slots and wake-ups that follow from them. `before` is the
+   * job that has this id so far, if any. Other jobs are not changed: `JobStates` tells groups and parents.
+   */
   replace(tx: TxView, before: StoredJob | undefined, after: StoredJob): void {
     const from = before === undefined ? undefined : this.listKey(before.id, before.record)
     const to = this.listKey(after.id, after.record)
@@ -310,12 +364,15 @@ export class JobCells {
     if (state !== "used") tx.add(this.#counters + encodePart(counterOf(state)), delta)
   }
 
-  /** The key of the number of jobs in a state that is done. */
+  /** Returns the key of the counter of the jobs in a state, such as `completed`. */
   counterKey(state: TimedState): Key {
     return this.#counters + encodePart(state)
   }
 
-  /** Fetches all counts in one round trip. Busy workers would change them between two. */
+  /**
+   * Fetches all counts in one round trip. Busy workers would change them between two round trips, and the transaction
+   * would have to run again.
+   */
   prefetchCounts(tx: TxView): void {
     const counters = new Set(JobSchemas.states.map((state) => this.#counters + encodePart(counterOf(state))))
     tx.prefetch([...counters], [{ start: this.lists.active, end: prefixEnd(this.lists.active) }])
@@ -343,22 +400,24 @@ export class JobCells {
     return entries.map((entry) => this.jobOfEntry(tx, state, entry)!)
   }
 
-  /** Returns the first jobs of a list by time, until a time, as `listBatch` does. */
+  /** Returns the first jobs of a list whose time is at most `millis`, as many as `listBatch` allows. */
   listUntil(tx: TxView, state: TimedState, millis: number, max: number, start = this.lists[state]): JobPage {
     return this.listBatch(tx, state, start, this.#endAfter(state, millis), max)
   }
 
   /**
-   * Returns the first jobs of a part of a list. `isMore`: whether others follow. At most `max`, and no more than
-   * one transaction can write again.
+   * Returns the first jobs in [from, end) of a list, for a transaction that will change them. Returns at most `max`
+   * jobs, and no more than that transaction can write. `isMore` says that more jobs may follow.
    */
   listBatch(tx: TxView, state: TimedState, from: Key, end: Key, max: number): JobPage {
     const jobs: Array<StoredJob> = []
-    // A schedule writes its value twice, and the caller may write other jobs.
+    // The jobs may use a quarter of a request. The rest is a margin: a due schedule writes its value twice, and the
+    // caller may write other jobs, too.
     const maxBytes = limitsOf(tx).requestBytes / 4
     let bytes = 0
     let start = from
-    // Begins with few, because they may be too large for one response of the store.
+    // The first page is small, because the size of the jobs is not known yet. Too many large jobs would not fit into
+    // one response of the store.
     for (let limit = Math.min(16, max); limit > 0; limit = Math.min(2 * limit, max - jobs.length)) {
       const page = this.listJobs(tx, state, { start, end, limit })
       for (const job of page) {
@@ -386,17 +445,20 @@ export class JobCells {
     return Math.floor(decodePart(key, this.lists[state].length).part as number)
   }
 
-  /** The end of a list's part until `millis`. Times within that millisecond have fractions. */
+  /**
+   * Returns the key after all entries of a list whose time is at most `millis`. Times have fractions that order the
+   * jobs of one millisecond, so that key is at the next whole millisecond.
+   */
   #endAfter(state: TimedState, millis: number): Key {
     return this.lists[state] + encodePart(millis + 1)
   }
 
-  /** Returns the worker that watches the clock for all. */
+  /** Returns the worker that is the scheduler now, if there is any. */
   schedulerOf(tx: TxView): WorkerName | undefined {
     const stored = tx.get(this.scheduler)
     return stored && (jsonOf(stored) as WorkerName)
   }
 }
 
-/** A record without its run. */
+/** Returns a record without the fields that belong to one run: its progress, session and start time. */
 export const withoutRun = ({ progress: _1, session: _2, started: _3, ...record }: JobRecord): JobRecord => record

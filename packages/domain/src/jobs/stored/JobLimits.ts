@@ -2,8 +2,8 @@
  * Enforces the limits of a `DJobs` queue over all processes: whether it is paused, how many jobs may be active
  * (`maxActive`), and how many may start within a period (`rateLimit`).
  *
- * The times of the last starts are stored by their numbers, as many as may start within the period. The next job can
- * start when the oldest of them is long enough ago.
+ * For the rate limit, the starts are numbered, and the times of the last `max` starts are stored under their numbers.
+ * The next job may start when the oldest of these times is a whole period ago.
  */
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
@@ -17,18 +17,21 @@ export interface Limits {
   readonly rate: { readonly max: number; readonly perMillis: number } | undefined
 }
 
-/** Clocks differ by less, in milliseconds. A start that is later than this was recorded by a clock that went wrong. */
+/**
+ * The clocks of processes are assumed to differ by less than this, in milliseconds. A recorded start that lies further
+ * in the future comes from a wrong clock. It is ignored, or it would stop the queue until that time.
+ */
 const maxSkewMillis = 60_000
 
 const isAny = ({ maxActive, rate }: Limits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
 
 export class JobLimits {
-  /** The cell with what was set while the queue runs. Every take reads it. */
+  /** Key of the cell with the pause, the hold and the limits of `setLimits` (`controls.ts`). Every take reads it. */
   readonly controls: Key
   readonly #options: Limits
   readonly #activePrefix: Key
   readonly #startTimes: Key
-  /** How many jobs have started. */
+  /** Key of the counter of the starts that were recorded for the rate limit. */
   readonly #startCount: Key
 
   constructor(name: string, active: Key, options: Limits) {
@@ -44,7 +47,10 @@ export class JobLimits {
     return isAny(this.#options)
   }
 
-  /** Returns the limits that hold now. During a pause or a hold, `maxActive` is 0. A wait ends with the hold. */
+  /**
+   * Returns the limits that apply now. During a pause or a hold, `maxActive` is 0. If the transaction waits during a
+   * hold, it wakes when the hold ends.
+   */
   #current(tx: TxView): Limits {
     const stored = tx.get(this.controls)
     const options = this.#options
@@ -66,7 +72,8 @@ export class JobLimits {
   }
 
   /**
-   * Returns how many of `count` jobs can start now. If it is the rate that stops them, a wait ends when the next can.
+   * Returns how many of `count` jobs may start now. If the rate limit stops a job and the transaction then waits, it
+   * wakes when that job may start.
    */
   countStartable(tx: TxView, count: number): number {
     const { maxActive, rate } = this.#current(tx)
@@ -107,7 +114,10 @@ export class JobLimits {
     tx.add(this.#startCount, starts)
   }
 
-  /** Deletes the times of all but the last `max` starts. A higher limit has kept more. */
+  /**
+   * Deletes the times of all but the last `max` starts. Called when a new rate limit is set, because a higher limit
+   * before it has stored more times than the new limit will ever delete.
+   */
   forgetStarts(tx: TxView, max: number): void {
     tx.deleteRange(this.#startTimes, this.#startTimeKey(tx.counter(this.#startCount) - max))
   }

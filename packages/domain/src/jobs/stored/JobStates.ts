@@ -1,6 +1,7 @@
 /**
- * Moves the jobs of a `DJobs` queue between their states. Every change passes through `#enter`, `#end` or `delete`, which
- * tell groups and flows. docs/internals/JOBS.md has a diagram.
+ * Moves the jobs of a `DJobs` queue between their states. A change of one job can affect others: the next job of its
+ * group may start, and so may its parents. So every change of state passes through `#enter`, `#end` or `delete`, which
+ * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  */
 import * as Hash from "effect/Hash"
 import type { Key } from "../../core/keys/Key.ts"
@@ -26,21 +27,30 @@ import { decodeJob, encodeJob, type JobContent, type JobRecord } from "./JobValu
 import { finiteMillis } from "./newJob.ts"
 import { scheduledId, timeAfter, unlessEnded } from "./StoredSchedule.ts"
 
-/** Crashes after which a job is dead. It may be what kills its processes. */
+/** After so many of its processes have died during its runs, a job is dead. The job itself may be what kills them. */
 const maxCrashes = 10
 
-/** Returns a number above 0 and up to 1 that looks random, but follows from `seed`: a transaction may run again. */
+/**
+ * Returns a number above 0 and up to 1 that looks random, but follows from `seed`. An operation may run several times
+ * and must give the same result, so it can't use real randomness.
+ */
 export const fractionOf = (seed: string): number => ((Hash.string(seed) & 0xfffffff) + 1) / 2 ** 28
 
 /**
- * Returns how long a job waits after its process has died, in milliseconds. After the first time it starts again at
- * once. Then the backoff is random, at most 4 seconds, and 4 times as long after each further death, up to 18 hours. So
- * the jobs that died together run at different times, and those that are not the reason are completed.
+ * Returns how long a job waits after its process has died, in milliseconds. After its first crash, a job starts again
+ * at once.
+ *
+ * If one job kills its process, the jobs beside it crash, too. If all of them started again together, they would keep
+ * crashing together. So from the second crash on the backoff is random: at most 4 seconds, and 4 times as long after
+ * each further crash, up to 18 hours. The innocent jobs then run apart from the culprit, and complete.
  */
 const backoffAfterCrash = (crashes: number, seed: string): number =>
   crashes < 2 ? 0 : 1_000 * 4 ** (Math.min(crashes, maxCrashes - 1) - 1) * fractionOf(seed)
 
-/** How late a schedule that allows overlaps may add each of its jobs, in milliseconds. Older times become one job. */
+/**
+ * A schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
+ * milliseconds. All older missed times together give one job.
+ */
 const maxLateMillis = 60_000
 
 /** Shortest and longest wait of a job that this process cannot read, in milliseconds. */
@@ -48,7 +58,7 @@ const unreadableMillis = { min: 1_000, max: 60_000 }
 
 const removed = { state: "removed" }
 
-/** What a job keeps when it starts anew, and what a schedule gives its jobs. */
+/** Returns the options of a job. A job keeps them when it is retried, and a schedule passes them on to its jobs. */
 const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRecord) => ({
   priority,
   group,
@@ -57,7 +67,10 @@ const optionsOf = ({ group, keepResult, maxAttempts, priority, timeout }: JobRec
   keepResult
 })
 
-/** An active job that is done. `result` has the fields of its result, if the queue has a Schema for it. */
+/**
+ * An active job whose handler has succeeded. `result` has the record's fields for the result, if the queue has a Schema
+ * for results.
+ */
 export interface Completion {
   readonly job: StoredJob
   readonly result: Partial<JobRecord> | undefined
@@ -67,8 +80,8 @@ export class JobStates extends JobCells {
   // Every change -----------------------------------------------------------------------------------------------------
 
   /**
-   * Adds a job that a caller has given, in the place of `before`. Throws `StoreError`: `LimitExceeded` if its record would
-   * have no room, and what `Flows.link` throws.
+   * Adds a job that a caller has given, and deletes the job `before` that had its id. Throws `StoreError`:
+   * `LimitExceeded` if the value leaves no room for the record, and what `Flows.link` throws.
    */
   put(
     tx: TxView,
@@ -87,9 +100,11 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Gives a job that is neither active nor done the value and the options of `given`, and drops the next one with its id,
-   * which is older. It keeps its parents and children. Unless it `moves` to the time of `given`, it keeps its time and its
-   * place in its group. Throws `StoreError` (`LimitExceeded`) if its record would have no room.
+   * Replaces the value and the options of a waiting, delayed or blocked job by those of `given`. The job keeps its
+   * parents and children. A next job with its id is dropped, because it is older than `given`.
+   *
+   * If `moves` is set, the job also takes the time of `given`. Otherwise it keeps its time, and its place in its group
+   * if the group stays the same. Throws `StoreError` (`LimitExceeded`) if the value leaves no room for the record.
    */
   update(tx: TxView, job: StoredJob, given: StoredJob & { readonly value: Value }, moves: boolean): void {
     checkRoomToGrow(tx, this.jobs, given.value, maxRecordBytes)
@@ -99,7 +114,8 @@ export class JobStates extends JobCells {
     if (!moves && group?.key === record.group?.key)
       return this.replace(tx, job, { ...given, record: { ...record, state, ready, group, slot, position } })
     const time = moves ? record : { state: state === "delayed" ? state : ("waiting" as const), ready }
-    // It leaves its group before it joins one, which may be the same.
+    // The job leaves its old group before it joins its new group. If both are the same, it would otherwise wait behind
+    // itself.
     Groups.leave(tx, this, job, (leaving) => this.erase(tx, leaving))
     this.#enter(tx, undefined, { ...given, record: { ...record, ...time } })
   }
@@ -109,7 +125,11 @@ export class JobStates extends JobCells {
     this.#enter(tx, undefined, job)
   }
 
-  /** Changes the record of a job. A job that should wait is blocked instead, if its children or its group say so. */
+  /**
+   * Gives a job a new record, usually with another state. Two things can override that state. A job that was cancelled,
+   * removed or put off during its run ends as was decided then. A job that should wait is blocked instead, if a child
+   * is pending or its group is full.
+   */
   move(tx: TxView, job: StoredJob, record: JobRecord): void {
     if (isDecided(job.record) && record.state !== job.record.state) this.#endAsDecided(tx, job)
     else if (isDone(record)) JobStates.#tellParents(tx, this.#end(tx, job, record, true))
@@ -117,12 +137,15 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * `isPending`: whether a child has not ended, if the caller knows. A job without a given id gets another one each time its
-   * operation runs, so a read under that id would never be in memory.
+   * Writes a job that is not done. If the job should wait, but a child is pending or its group is full, blocks it
+   * instead.
+   *
+   * A caller that knows whether a child is pending passes `isPending`. For a new job that is required. A generated id
+   * changes each time the operation runs, so a read under that id would be fetched again and again.
    */
   #enter(tx: TxView, before: StoredJob | undefined, after: StoredJob, isPending?: boolean): void {
     let { record } = after
-    // A job that has run, or has a slot, has passed both tests before.
+    // A job that comes back from a run, or has a slot of its group, has passed these two checks before.
     if (record.state === "waiting" && record.slot === undefined && before?.record.state !== "active") {
       if (record.children !== undefined && (isPending ?? Flows.hasPending(tx, { queue: this.name, id: after.id })))
         record = { ...record, state: "blocked" }
@@ -132,8 +155,9 @@ export class JobStates extends JobCells {
   }
 
   /**
-   * Ends a job. Unless it `isKept`, it is removed at once. The next job with its id takes its place in any case. Returns
-   * what `#tellParents` must get.
+   * Ends a job with its final `record`. The job is deleted instead if it is not to be kept (`isKept`), or if a next job
+   * with its id takes its place. Returns the parents that no longer wait for this job. The caller must pass them to
+   * `#tellParents`.
    */
   #end(tx: TxView, job: StoredJob, record: JobRecord, isKept: boolean): ReadonlyArray<Flows.Settled> {
     const stays = isKept && job.record.hasNext !== true
@@ -146,7 +170,7 @@ export class JobStates extends JobCells {
     return settled
   }
 
-  /** Deletes a job, and the next one with its id. */
+  /** Deletes a job, and the next job with its id. Tells its group and its parents. */
   delete(tx: TxView, job: StoredJob): void {
     const { settled } = Flows.settle(tx, this, job, removed, false)
     if (job.record.hasNext === true) tx.delete(this.next + encodePart(job.id))
@@ -159,7 +183,10 @@ export class JobStates extends JobCells {
     if (job.record.children !== undefined) Flows.forgetChildren(tx, this, job.id)
   }
 
-  /** After a job is gone: the next job with its id takes its place, or else its id and its result may stay for a while. */
+  /**
+   * Called when a job was deleted. If there is a next job with its id, that job takes its place. Otherwise, if the id
+   * must stay taken or the result readable, a `used` record takes its place.
+   */
   #fillPlace(tx: TxView, job: StoredJob, ended = job.record): void {
     const next = this.nextOf(tx, job)
     if (next !== undefined) {
@@ -173,7 +200,10 @@ export class JobStates extends JobCells {
     if (usedUntil(record) > tx.nowMillis()) this.replace(tx, undefined, { id: job.id, value: undefined, record })
   }
 
-  /** Kills the parents whose child has ended without a result, and starts those that wait for no child any more. */
+  /**
+   * Updates the parents of jobs that have ended. A parent becomes dead if a child that it needs has ended without a
+   * result. A parent that has no pending child left can start. A parent may be in another queue.
+   */
   static #tellParents(tx: TxView, settled: ReadonlyArray<Flows.Settled>): void {
     for (const { failure, id, queue } of Flows.parentsToChange(tx, settled)) {
       const states = new JobStates(queue)
@@ -187,7 +217,7 @@ export class JobStates extends JobCells {
     }
   }
 
-  /** Completes active jobs. A parent of several of them is looked at once. */
+  /** Completes active jobs. If several of them have the same parent, that parent is read only once. */
   complete(tx: TxView, completions: ReadonlyArray<Completion>, isKept: boolean): void {
     const finished = tx.nowMillis()
     const settled: Array<Flows.Settled> = []
@@ -229,12 +259,15 @@ export class JobStates extends JobCells {
 
   // Cancelling and putting off ---------------------------------------------------------------------------------------
 
-  /** Cancels a job that is not done, and drops the next one with its id. An active job stays so until its run ends. */
+  /**
+   * Cancels a job that is not done, and drops the next job with its id. An active job is only marked, and stays active
+   * until its run ends.
+   */
   cancel(tx: TxView, job: StoredJob): void {
     this.#stop(tx, job, { ...job.record, cancel: job.record.cancel ?? "cancelled" })
   }
 
-  /** Removes a job for a caller. An active one stays until its run ends. */
+  /** Implements `remove` of the queue. An active job is only marked, and is deleted when its run ends. */
   remove(tx: TxView, job: StoredJob): void {
     if (job.record.state !== "active") return this.delete(tx, job)
     this.#stop(tx, job, { ...job.record, cancel: "removed", uniqueUntil: undefined })
@@ -246,7 +279,10 @@ export class JobStates extends JobCells {
     else this.#endAsDecided(tx, { ...job, record })
   }
 
-  /** Ends a job that is cancelled or removed, or delays one that is put off. Its last run does not count. */
+  /**
+   * Does what was decided for a job: ends it if it was cancelled or removed, or delays it if it was put off. Its last
+   * run does not count as an attempt.
+   */
   #endAsDecided(tx: TxView, job: StoredJob): void {
     const { cancel, postponed, ...record } = withoutRun(job.record)
     const now = tx.nowMillis()
@@ -261,14 +297,14 @@ export class JobStates extends JobCells {
 
   // The next job with an id ------------------------------------------------------------------------------------------
 
-  /** Adds a job that starts when the active one with its id is done. It replaces one that was added before. */
+  /** Stores a next job, which starts when the job `active` with the same id is done. Replaces an earlier next job. */
   putNext(tx: TxView, active: StoredJob, next: JobContent & { readonly value: Value }): void {
     checkRoomToGrow(tx, this.jobs, next.value, maxRecordBytes)
     tx.set(this.next + encodePart(active.id), encodeJob(next))
     if (active.record.hasNext !== true) this.move(tx, active, { ...active.record, hasNext: true })
   }
 
-  /** Returns the job that starts when this one is done. */
+  /** Returns the next job with this job's id, if there is any. */
   nextOf(tx: TxView, { id, record }: StoredJob): StoredJob | undefined {
     if (record.hasNext !== true) return undefined
     const stored = tx.get(this.next + encodePart(id))
@@ -277,7 +313,10 @@ export class JobStates extends JobCells {
 
   // Schedules --------------------------------------------------------------------------------------------------------
 
-  /** Adds the job of a schedule that is due, or skips this time. Then the schedule waits for its next time, or ends. */
+  /**
+   * Handles a schedule that is due. Adds its job, or skips this time if its last job is not done. Then delays the
+   * schedule until its next time, or deletes it if there is none.
+   */
   #runSchedule(tx: TxView, job: StoredJob): void {
     const { ready } = job.record
     const before = job.record.schedule!
@@ -292,13 +331,16 @@ export class JobStates extends JobCells {
     else this.move(tx, job, { ...job.record, ready: next, schedule })
   }
 
-  /** The key of the job that must be done before a schedule adds the next one. */
+  /** Returns the key of a schedule's last job, if that job must be done before the schedule adds another. */
   #lastOf({ id, record: { schedule } }: StoredJob): Key | undefined {
     if (schedule?.last === undefined || schedule.overlap === "allow") return undefined
     return this.jobs + encodePart(scheduledId(id, schedule.last))
   }
 
-  /** Whether a schedule waits for its last job. It does not read that job's entry, which a take would change. */
+  /**
+   * Whether a schedule must skip its time, because its last job is not done. Reads only that job's own cell. Reading
+   * its entry, too, would conflict with the worker that takes the job.
+   */
   #isBusy(tx: TxView, schedule: StoredJob): boolean {
     const last = this.#lastOf(schedule)
     const stored = last === undefined ? undefined : tx.get(last)
@@ -310,7 +352,8 @@ export class JobStates extends JobCells {
     const id = scheduledId(schedule.id, ready)
     const record: JobRecord = { ...optionsOf(schedule.record), state: "waiting", added: tx.nowMillis(), ready }
     const before = this.getJob(tx, id)
-    // `retry` may come at the very time whose job already waits or runs.
+    // The id of a scheduled job contains its time. `retry` of the schedule may come in the very millisecond of a job
+    // that exists. If that job runs, the new job follows it. If it still waits, it serves for both.
     if (before?.record.state === "active") this.putNext(tx, before, { value: schedule.value!, record })
     else if (before === undefined || isDone(before.record)) this.#add(tx, before, { id, value: schedule.value, record })
   }
@@ -324,13 +367,18 @@ export class JobStates extends JobCells {
     for (const [i, job] of jobs.entries()) {
       if (job.record.schedule === undefined) this.move(tx, job, { ...job.record, state: "waiting" })
       else this.#runSchedule(tx, job)
-      // An import delays a cancelled job. Its end changes its parents, which may be among the rest.
+      // A job that was being cancelled during an export is imported as delayed, and ends here. That can change its
+      // parents, which may be among the remaining jobs of this batch. Their records would be outdated, so the batch
+      // stops.
       if (job.record.cancel !== undefined) return { count: i + 1, isMore: true }
     }
     return { count: jobs.length, isMore }
   }
 
-  /** Starts a job that is delayed or done as if it was new. A schedule adds a job, and keeps its time. */
+  /**
+   * Implements `retry`: makes a job that is delayed or done wait again, and resets its attempts. For a schedule, adds a
+   * job now instead. The schedule's next time stays as it is.
+   */
   restart(tx: TxView, job: StoredJob, ready = tx.nowMillis()): void {
     const { added, children, hasNext, logged, parents, schedule, slot, trace, uniqueUntil } = job.record
     const kept = { ...optionsOf(job.record), added, uniqueUntil, hasNext, slot, children, parents, logged, trace }
@@ -340,7 +388,10 @@ export class JobStates extends JobCells {
     if (!isBusy) this.move(tx, job, { ...job.record, schedule: { ...schedule, last: ready, skipped: undefined } })
   }
 
-  /** Delays a job that this process cannot read, by a quarter of the time since it was added, within limits. */
+  /**
+   * Delays a job that this process can't decode, so that another process can take it. The delay is a quarter of the
+   * job's age, within `unreadableMillis`. So a job that no process can read is tried less and less often.
+   */
   delayUnreadable(tx: TxView, job: StoredJob): void {
     const now = tx.nowMillis()
     const { max, min } = unreadableMillis
@@ -348,7 +399,10 @@ export class JobStates extends JobCells {
     this.move(tx, job, { ...withoutRun(job.record), state: "delayed", ready: now + wait })
   }
 
-  /** Ends a run whose handler has failed. The job is retried after a backoff, or dead if there is none. */
+  /**
+   * Ends a run whose handler has failed. The job is retried after `backoffMillis`. If that is `undefined`, the job is
+   * dead.
+   */
   endFailed(tx: TxView, job: StoredJob, reason: Reason, backoffMillis: number | undefined): void {
     const now = tx.nowMillis()
     const { failures = 0, firstFailed = reason.finished } = job.record
@@ -368,21 +422,27 @@ export class JobStates extends JobCells {
     if (isDecided(record)) return
     const failure = { attempt: attemptsOf(record), started: record.started!, session: record.session!, ...reason }
     if (fields.state !== "dead" || record.hasNext !== true) return this.failures.set(tx, id, logged, failure)
-    // The next job with its id has taken its place, and keeps why this one died.
+    // The job has died, and the next job with its id has replaced it. The failure is logged under the new job, because
+    // it would otherwise leave no trace.
     const next = this.getJob(tx, id)
     if (next === undefined) return
     this.replace(tx, next, { ...next, record: { ...next.record, logged: 1 } })
     this.failures.set(tx, id, 1, failure)
   }
 
-  /** Ends a run that does not count, for example after an interruption. The job waits again. */
+  /**
+   * Ends a run that does not count as an attempt, for example after an interruption. The job waits again at its old
+   * position.
+   */
   endInterrupted(tx: TxView, job: StoredJob): void {
     this.move(tx, job, { ...withoutRun(job.record), state: "waiting" })
   }
 
   /**
-   * Ends the runs of a session that has ended, at most `max` of them. Returns how many. A job that has lost many
-   * processes is dead, unless another one that lost many ran beside it. Then nobody knows which of them was the reason.
+   * Ends up to `max` runs of a session that has ended, and returns how many. Each counts as a crash of its job.
+   *
+   * A job with `maxCrashes` crashes is dead, because it probably kills its processes. But if another job with many
+   * crashes ran beside it, either job may be the culprit. Then both are retried.
    */
   endAbandoned(tx: TxView, session: string, max: number): number {
     const keys = this.activeEntries(tx, encodePart(session))
@@ -404,7 +464,8 @@ export class JobStates extends JobCells {
       if (crashes >= maxCrashes && suspects.length === 1) end({ state: "dead", finished: now })
       else end(backoff === 0 ? { state: "waiting" } : { state: "delayed", ready: now + backoff })
     }
-    // An entry that fits no job would be found again for ever.
+    // Normally these entries are gone by now. But a damaged entry that belongs to no job would stay, and the cleanup
+    // would find it again for ever.
     for (const key of keys) tx.delete(key)
     return keys.length
   }

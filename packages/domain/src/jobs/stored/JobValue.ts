@@ -1,7 +1,7 @@
 /**
- * Encodes a job of a `DJobs` queue as one value of the store, and decodes it. The value has the record of the job as
- * JSON, such as its state and its priority, and then what its handler gets. In this process neither is decoded again,
- * and the bytes are made only when needed.
+ * Encodes a job of a `DJobs` queue as one value of the store, and decodes it. That value has the job's *record* as
+ * JSON, with its state, priority and so on, and then the value that its handler gets. A value that this process has
+ * made keeps both as objects. So they are never decoded here, and the bytes are made only when a store needs them.
  *
  * | bytes | content |
  * |---|---|
@@ -19,21 +19,24 @@ import type { StoredSchedule } from "./StoredSchedule.ts"
 
 /** What is stored of a job beside its value. Times are in milliseconds since 1970. */
 export interface JobRecord {
-  /** `used`: the job is done and gone, but its id is still taken, or its result is still kept. Then it has `finished`. */
+  /**
+   * `used` is no state of a job, but what is left of a job that is gone: its id is still taken, or its result is still
+   * kept. Only a record that keeps a result has `finished`.
+   */
   readonly state: State | "used"
   readonly priority: number
   readonly added: number
-  /** Since when it can start, or when it will. */
+  /** Since when the job can start, or when it will be able to. */
   readonly ready: number
-  /** How often a handler has failed (0 unless set), and when first. */
+  /** How often a handler has failed. `undefined` means 0. `firstFailed` is the time of the first failure. */
   readonly failures?: number | undefined
   readonly firstFailed?: number | undefined
-  /** How often its process has died during a run. 0 unless set. */
+  /** How often the job's process has died during a run. `undefined` means 0. */
   readonly crashes?: number | undefined
   readonly failure?: string | undefined
-  /** How many failures it has logged, also before a `retry` (`stored/FailureLog.ts`). */
+  /** How many failures the job has logged, including those before a `retry` (`FailureLog.ts`). */
   readonly logged?: number | undefined
-  /** The span that added it (`worker/observeRun.ts`). */
+  /** The ids of the span that added the job (`worker/observeRun.ts`). */
   readonly trace?: string | undefined
   readonly progress?: Schema.Json | undefined
   readonly result?: Schema.Json | undefined
@@ -46,22 +49,31 @@ export interface JobRecord {
   readonly finished?: number | undefined
   /** How long a run may take, if the job has a limit of its own. */
   readonly timeout?: number | undefined
-  /** What becomes of an active job when its run ends, however it ends. */
+  /**
+   * Set if the job was cancelled or removed while it was active. That takes effect when its run ends, however the run
+   * ends.
+   */
   readonly cancel?: "cancelled" | "removed" | undefined
-  /** The same for a job that its handler has put off: it is delayed until this time. */
+  /** Set if the handler has put the job off. When the run ends, the job is delayed until this time. */
   readonly postponed?: number | undefined
   readonly schedule?: StoredSchedule | undefined
-  /** After how many failures it is dead at the latest. */
+  /** The job is dead after so many failures at the latest. */
   readonly maxAttempts?: number | undefined
-  /** How long its result is kept after it has completed. */
+  /** How long the result is kept after the job has completed, in milliseconds. */
   readonly keepResult?: number | undefined
-  /** Whether a job with this id was added during a run. It has a cell of its own, and starts when this one is done. */
+  /**
+   * Whether another job with this id was added during a run. That next job has a cell of its own, and starts when this
+   * job is done.
+   */
   readonly hasNext?: boolean | undefined
   readonly group?: Group | undefined
-  /** Its slot in its group, or else its position in the group's wait queue. Neither before it could start (`groups.ts`). */
+  /**
+   * The job's slot in its group. A job without a slot has a `position` in the group's wait queue instead. A job that is
+   * still delayed or waits for children has neither (`groups.ts`).
+   */
   readonly slot?: number | undefined
   readonly position?: number | undefined
-  /** How many children it has, and the jobs that wait for it (`flows.ts`). */
+  /** How many children the job has. `parents` are the jobs that wait for this job (`flows.ts`). */
   readonly children?: number | undefined
   readonly parents?: ReadonlyArray<ParentLink> | undefined
 }
@@ -71,7 +83,7 @@ export interface Group {
   readonly concurrency: number
 }
 
-/** A parent of a job, and the index of that job among its children. */
+/** A link from a job to one of its parents. `index` is the job's position among that parent's children. */
 export interface ParentLink extends JobRef {
   readonly index: number
 }
@@ -170,7 +182,10 @@ class JobCopy extends Value {
   }
 }
 
-/** Copies a result of `encodeJob` for the job's entry. Its schema number is 0, so a migration finds each job once. */
+/**
+ * Copies a result of `encodeJob` for the job's entry. `migrate` finds old values by their schema numbers, and must
+ * rewrite each job only once. So the copy has the schema number 0.
+ */
 export const copyOfJob = (job: Value): Value => new JobCopy(job)
 
 /** Returns the content of a job's value. Throws `RangeError` or `SyntaxError` for other bytes. */
@@ -184,7 +199,7 @@ export const decodeJob = (stored: Value): JobContent => {
   const end = start + length
   if (!(end <= bytes.length)) throw new RangeError(`a job of ${bytes.length} bytes ends within its record`)
   const record = JSON.parse(decoder.decode(bytes.subarray(start, end))) as JobRecord
-  // A copy, so that the value doesn't keep the rest alive.
+  // The job's value gets a copy of its bytes. A view would keep the whole response of the store in memory.
   const content = { record, value: end === bytes.length ? undefined : new Value(new Uint8Array(bytes.subarray(end))) }
   stored.codec = jobTag
   stored.decoded = content

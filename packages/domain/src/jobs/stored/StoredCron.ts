@@ -33,7 +33,7 @@ export const storedCron = (cron: Cron.Cron): StoredCron => {
   const zone = Option.getOrUndefined(cron.tz)
   return {
     ...fields,
-    // Effect shows this only by comparison.
+    // A `Cron` doesn't expose this flag. So this compares it with a `Cron` that has the flag.
     and: Cron.Equivalence(cron, Cron.make({ ...fields, tz: zone, and: true })),
     zone: zone === undefined ? undefined : DateTime.zoneToString(zone)
   }

@@ -10,7 +10,7 @@ export const StoredSchedule = Schema.Struct({
   start: Schema.optional(Schema.Finite),
   end: Schema.optional(Schema.Finite),
   overlap: Overlap,
-  /** The time of the job that must be done before the next one is added. */
+  /** The time of the schedule's last job. With `overlap: "skip"`, that job must be done before the next is added. */
   last: Schema.optional(Schema.Finite),
   /** How many times were skipped since the last job. 0 unless set. */
   skipped: Schema.optional(Schema.Int)
@@ -23,7 +23,10 @@ export const scheduledId = (schedule: string, time: number): string => `${schedu
 /** The last time that a `Date` can have. */
 const maxDateMillis = 8.64e15
 
-/** The first time after `millis`, whatever the end is. `undefined` if there is none, as for February 30. */
+/**
+ * Returns the schedule's first time after `millis`, ignoring its end. `undefined` if there is no such time, as for
+ * February 30.
+ */
 export const timeAfter = ({ start, times }: StoredSchedule, millis: number): number | undefined => {
   const after = start === undefined ? millis : Math.max(millis, start - 1)
   if (typeof times === "number") {
@@ -43,8 +46,9 @@ export const unlessEnded = ({ end = maxDateMillis }: StoredSchedule, time: numbe
   time !== undefined && time <= end ? time : undefined
 
 /**
- * The next time of a schedule that replaces one with the same id, as processes do when they start. `ready` is the next time
- * of the old one, and `next` the first time of the new one after `now`.
+ * Returns the next time of the schedule `after`, which replaces the schedule `before` with the same id. Processes set
+ * their schedules again at each start, and that must neither skip a time nor repeat one. `ready` is the next time of
+ * `before`, and `next` is the first time of `after` from `now` on.
  */
 export const timeAfterReplacing = (
   before: StoredSchedule,
@@ -54,11 +58,14 @@ export const timeAfterReplacing = (
   now: number
 ): number => {
   if (ready < (after.start ?? ready)) return next
-  // No worker has seen this time yet. It still gives its job.
+  // The old schedule is overdue, because no worker has run since its time. That time must still get its job.
   if (ready <= now) return ready
   if (JSON.stringify(before.times) !== JSON.stringify(after.times) || before.start !== after.start) return next
-  // `next` may have had its job, from a process whose clock is ahead. Or it comes too late: `Cron.next` leaves out a time
-  // that does not exist on the day on which summer begins, if it is called shortly before. If the time is further away,
-  // the clock was wrong.
+  // The times have not changed, so the stored time is usually kept, even if `next` differs from it:
+  // - `next` may be earlier, and have had its job already, from a process whose clock is ahead.
+  // - `next` may be too late. Shortly before daylight saving time begins, `Cron.next` skips a time that does not exist
+  //   on that day.
+  //
+  // But a stored time that is later than the time after `next` comes from a wrong clock, and is replaced.
   return ready <= (timeAfter(after, next) ?? next) ? ready : next
 }

@@ -1,4 +1,7 @@
-/** Pauses a job queue, and changes its limits. All of it is in one cell, which every take validates (`JobLimits.ts`). */
+/**
+ * Pauses a job queue, and changes its limits. These *controls* are in one cell, which every take has in its read set
+ * (`JobLimits.ts`). So no job starts after a pause has committed.
+ */
 import type { Key } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { signalPart } from "../../core/keys/Signals.ts"
@@ -11,7 +14,7 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import { finiteMillis } from "./newJob.ts"
 import type { Controls, Limits, QueueControls } from "../types/ControlTypes.ts"
 
-/** It is on the scheduler's channel, which workers hear anyway. */
+/** Returns the key of the controls. It is a signal on the scheduler's channel, to which workers listen anyway. */
 export const controlsKey = (name: string): Key => encode([name, null, "controls"]) + signalPart(name)
 
 const none: Controls = Object.freeze({ isPaused: false })
@@ -19,7 +22,7 @@ const none: Controls = Object.freeze({ isPaused: false })
 /** Returns what the cell says, without a hold that has ended. */
 export const controlsOf = (tx: TxView, stored: Value | undefined): Controls => {
   if (stored === undefined) return none
-  // `change` or an import has written it.
+  // The cast is right, because only `change` and imports write this cell.
   const { heldUntilMillis = 0, ...rest } = jsonOf(stored) as Controls
   return heldUntilMillis > tx.nowMillis() ? { ...rest, heldUntilMillis } : rest
 }
@@ -34,17 +37,18 @@ const checked = ({ maxActive, rateLimit }: Limits): Pick<Controls, "maxActive" |
   })
 })
 
-/** `onRate` runs in the transaction that sets a rate limit. */
+/** Makes the methods that change the controls of a queue. `onRate` runs in the transaction that sets a rate limit. */
 export const queueControls = (base: Collection<any>, onRate: (tx: TxView, max: number) => void): QueueControls<any> => {
   const key = controlsKey(base.name)
   const change = (label: string, next: (before: Controls, tx: TxView) => Controls) =>
     base.operation(label, (tx) => {
       const before = controlsOf(tx, tx.get(key))
       const after = next(before, tx)
-      // A write makes the next take of each worker conflict.
+      // Each write of this cell makes the next take of every worker conflict. So nothing is written if nothing changes.
       if (JSON.stringify(after) === JSON.stringify(before)) return
       if (JSON.stringify(after) === JSON.stringify(none)) return tx.delete(key)
-      // So that a queue without jobs is in the catalog, and in exports.
+      // The queue may have no jobs yet. Without a stored schema it would be missing from the catalog, and an export
+      // would lose its pause.
       base.registerSchema(tx)
       tx.set(key, jsonValue(after))
     })

@@ -1,4 +1,7 @@
-/** Converts the `Cause` of a failed run to what the store keeps of it, and that to what callers see. */
+/**
+ * Converts the `Cause` of a failed run to what the store keeps of it, and the stored form to the `Failure` that callers
+ * see.
+ */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Option from "effect/Option"
@@ -8,24 +11,24 @@ import type { Failure } from "../types/JobTypes.ts"
 import type { ResultCodec } from "./reportCodec.ts"
 import type { StoredFailure } from "./FailureLog.ts"
 
-/** Characters kept of the short form of an error. The record of its job has it, too. */
+/** Characters kept of an error's message. The job's record has this message, too, so it must be short. */
 const maxMessageCharacters = 500
 
 /** Most characters of the JSON of a typed error. A longer one is kept only as text. */
 const maxErrorCharacters = 8_000
 
-/** What a worker knows of a failure. The job has the rest. */
+/** What a worker knows of a failure. The other fields come from the job's record. */
 export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 
-/** The first error that fits the Schema. */
+/** Returns the first error of a cause that fits the queue's Schema for errors and is not too long, encoded. */
 const typedError = (codec: ResultCodec<any>, cause: Cause.Cause<unknown>) =>
   cause.reasons
     .filter(Cause.isFailReason)
     .flatMap(({ error }) => Option.toArray(Result.getSuccess(Result.try(() => codec.encode(error)))))
-    // A shape is JSON.
+    // The cast is right, because a `Shape` is JSON.
     .find(({ result }) => JSON.stringify(result).length <= maxErrorCharacters) as StoredFailure["error"]
 
-/** `owner` is the name of this process, if it has one. */
+/** Describes why a run has failed. `owner` is the name of this process, if it has one. */
 export const reasonOf = (
   cause: Cause.Cause<unknown>,
   codec: ResultCodec<any> | undefined,
@@ -45,10 +48,13 @@ export const reasonOf = (
   }
 }
 
-/** An error that the Schema can't read any more must not hide the text of its failure. */
+/**
+ * Converts a stored failure for callers. If the Schema can't read its typed error any more, the error is `None`, and
+ * the texts are still returned.
+ */
 export const failureOf = <F>(id: string, stored: StoredFailure, codec: ResultCodec<F> | undefined): Failure<F> => {
   const { attempt, cause, error, finished, isCrash, message, session, started, worker } = stored
-  // A shape is JSON.
+  // The cast is right, because the stored JSON of `resultShape` is a `Shape`.
   const decode = () => codec?.decode(id, (error ?? {}) as Parameters<ResultCodec<F>["decode"]>[1]) ?? Option.none()
   const typed = Result.getOrElse(Result.try(decode), () => Option.none())
   return {

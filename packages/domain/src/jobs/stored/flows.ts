@@ -1,12 +1,15 @@
 /**
  * Flows: a job waits for other jobs, its *children*, and gets their results.
  *
- * The parent's queue has a cell for each child. It is pending until the child has ended, and then has the outcome, so the
- * child itself may be gone. The record of a child names its parents. A child changes only a pending cell that names it, so
- * a forged record changes nothing in another queue.
+ * The parent's queue has a cell for each child. That cell is *pending* until the child has ended. Then it is *settled*,
+ * and has the child's outcome, so the child itself may be deleted.
  *
- * A child that ends reads the *last* pending cell, to see whether it was the only one. Children mostly end in their order,
- * so they don't conflict. Children exist before their parent, so there are no cycles.
+ * The record of a child names its parents, which may be in other queues. A user who may write the child's queue could
+ * forge such a link. So a child changes only a pending cell that names this child.
+ *
+ * A child that ends must find out whether it was the last. A counter would make all children conflict. Instead the
+ * child reads the *last* pending cell. Children mostly end in their order, so that cell changes rarely. Children exist
+ * before their parent, so there are no cycles.
  */
 import * as Schema from "effect/Schema"
 import type { Range } from "../../core/commits/Commit.ts"
@@ -22,10 +25,10 @@ import type { JobRef } from "../types/JobTypes.ts"
 import type { JobRecord, ParentLink } from "./JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "./newJob.ts"
 
-/** Children of one job. One commit deletes their cells. */
+/** Most children of one job. One commit must be able to delete all their cells. */
 const maxChildren = 10_000
 
-/** Parents of one job. Its record names them. */
+/** Most parents of one job. The job's record names them all. */
 const maxParents = 64
 
 /** What a parent stores of a child. */
@@ -45,7 +48,7 @@ export interface Children {
   readonly onFailure: OnChildFailure
 }
 
-/** A parent with one pending child less. With a `failure`, it must not start. */
+/** A parent of which a child has just ended. If `failure` is set, the parent must not start, and this says why. */
 export interface Settled extends JobRef {
   readonly failure: string | undefined
 }
@@ -55,7 +58,7 @@ type Ending = Pick<JobRecord, "failure" | "result" | "resultShape"> & { readonly
 
 const nameOf = ({ id, queue }: JobRef): string => `job ${JSON.stringify(id)} of ${JSON.stringify(queue)}`
 
-/** The last parent and its prefix. Children of one parent mostly end together. */
+/** Caches the key prefix of the parent that was used last. The children of one parent mostly end together. */
 let last = { queue: "", id: "", prefix: encode(["", null, "children", ""]) }
 
 const childrenOf = ({ id, queue }: JobRef): Key => {
@@ -78,8 +81,9 @@ const byParent = <A extends JobRef>(links: ReadonlyArray<A>): Iterable<ReadonlyA
   Map.groupBy(links, childrenOf).values()
 
 /**
- * What `settle` and `parentsToChange` read, unless a parent's last pending child is among these jobs. After a write of its
- * own, a transaction reads one entry more (`readMerged.ts`).
+ * Returns what `settle` and `parentsToChange` will read when these jobs end, for a prefetch. If a parent's last pending
+ * child is among the jobs, one more read is needed. The limit is 2 instead of 1, because a transaction that has written
+ * in a range asks for one entry more (`readMerged.ts`).
  */
 export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
   const links = records.flatMap(({ parents = [] }) => parents)
@@ -89,7 +93,10 @@ export const readsOfEnds = (records: ReadonlyArray<JobRecord>) => {
   }
 }
 
-/** Returns each parent once that must not start, or has no pending child left after these have ended. */
+/**
+ * Returns the parents whose state must change, each once: those that must not start, and those that have no pending
+ * child left.
+ */
 export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): ReadonlyArray<Settled> => {
   if (settled.length === 0) return settled
   return Array.from(byParent(settled)).flatMap((ended) => {
@@ -98,7 +105,8 @@ export const parentsToChange = (tx: TxView, settled: ReadonlyArray<Settled>): Re
     const parent = ended[0]!
     const [last] = tx.peek(lastPending(parent, 2))
     if (last === undefined || !tx.hasWritten(last.key)) return hasPending(tx, parent) ? [] : [parent]
-    // One read that gets past all these children. It comes with the parent, which may start now.
+    // This transaction has settled the last pending child, and perhaps those before it. One read must get past all of
+    // these to find another pending child. The parent's own cell comes with it, because the parent may start now.
     tx.prefetch([new JobCells(parent.queue).jobs + encodePart(parent.id)], [lastPending(parent, 2 * ended.length + 1)])
     return tx.range(lastPending(parent, ended.length + 1)).length > 0 ? [] : [parent]
   })
@@ -119,7 +127,9 @@ export const list = (tx: TxView, parent: JobRef): ReadonlyArray<StoredChild> => 
     .map(({ value }) => jsonOf(value) as StoredChild)
 }
 
-/** Stores the outcome of a child. Returns why the parent must not start, if so. */
+/**
+ * Stores the outcome of a child in its parent's queue. Returns why the parent must not start, or `undefined` if it may.
+ */
 const record = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Ending): string | undefined => {
   const { failure, result, resultShape, state } = ending
   const outcome = state === "completed" ? { result, resultShape } : { failure }
@@ -128,13 +138,17 @@ const record = (tx: TxView, parent: ParentLink, child: StoredChild, ending: Endi
   return `Its child, ${nameOf(child)}, was ${state === "dead" ? "dead and is gone" : state}. \`retry\` starts it without that result`
 }
 
-/** Whether a parent goes on waiting for a child that has ended. A dead one may be retried, as long as it `stays`. */
+/**
+ * Whether a parent goes on waiting for a child that has ended. A dead child can still be retried, so the parent waits
+ * as long as that child `stays` in the store, unless the child is optional.
+ */
 const isAwaited = ({ isOptional }: StoredChild, { state }: Ending, stays: boolean): boolean =>
   state === "dead" && stays && isOptional !== true
 
 /**
- * Returns the cell by which a parent waits for a job. There is none if the parent was removed, even if its id belongs to
- * another job by now. So a forged link tells nothing about another queue, either.
+ * Returns the pending cell by which the parent `link` waits for a job, if that cell names this job. So the link of a
+ * parent that was removed has no effect, even if its id belongs to another job by now. Nor can a forged link read or
+ * change anything in another queue.
  */
 const pendingCell = (tx: TxView, link: ParentLink, { id, queue }: JobRef): StoredChild | undefined => {
   const stored = tx.get(childKey(link, false, link.index))
@@ -142,7 +156,10 @@ const pendingCell = (tx: TxView, link: ParentLink, { id, queue }: JobRef): Store
   return child?.queue === queue && child.id === id ? child : undefined
 }
 
-/** Tells the parents of a job how it has ended. Returns those that are settled, and those that still wait for it. */
+/**
+ * Records in the parents' cells how a job has ended. Returns the parents that no longer wait for the job as `settled`,
+ * and the links of those that still wait as `parents`.
+ */
 export const settle = (tx: TxView, { name }: JobCells, job: StoredJob, ending: Ending, stays: boolean) => {
   const settled: Array<Settled> = []
   const waiting: Array<ParentLink> = []
@@ -164,9 +181,9 @@ export const cellsByQueue = (): ((queue: string) => JobCells) => {
 }
 
 /**
- * Makes jobs the children of a new one. Returns whether one is pending, and why that job must not start, if so.
- * Throws `StoreError`: `InvalidInput` if a
- * child does not exist, `LimitExceeded`.
+ * Makes existing jobs the children of the new job `id`. Returns whether any child is pending, and as `failure` why the
+ * new job must not start, if a child has already ended without a result. Throws `StoreError`: `InvalidInput` if a child
+ * does not exist, or `LimitExceeded`.
  */
 export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure }: Children) => {
   if (jobs.length > maxChildren)
@@ -204,7 +221,10 @@ export const link = (tx: TxView, cells: JobCells, id: string, { jobs, onFailure 
   return { isPending, failure: failures.find((failure) => failure !== undefined) }
 }
 
-/** The parents of a job besides a new one. Those that were removed are left out once they are in the way. */
+/**
+ * Returns the links that a job keeps when it gets the parent `added`. Links to removed parents do no harm, and finding
+ * them costs reads. So they are dropped only when the job would exceed `maxParents`.
+ */
 const stillWaiting = (
   tx: TxView,
   child: JobRef,
@@ -221,7 +241,10 @@ const stillWaiting = (
 const cycle = (parent: JobRef, child: JobRef) =>
   invalidJobInput(`The ${nameOf(parent)} cannot wait for ${nameOf(child)}, because it would then wait for itself`)
 
-/** Throws `StoreError` (`InvalidInput`) if one of `children` is a job that is not done, or waits for it. */
+/**
+ * Throws `StoreError` (`InvalidInput`) if `job` would wait for itself: one of `children` is that job, or waits for it,
+ * directly or through other jobs.
+ */
 export const refuseCycle = (tx: TxView, job: JobRef, children: ReadonlyArray<JobRef>): void => {
   const cellsOf = cellsByQueue()
   const wanted = new Map(children.map((child) => [childrenOf(child), child]))

@@ -1,6 +1,7 @@
 /**
- * Groups of jobs. At most `concurrency` jobs of a group have a *slot*. Only these are in the waiting list, so a large group
- * takes no more of it than a small one. The others are blocked in the group's wait queue, in the order of their commits.
+ * Limits how many jobs of a group run at once. At most `concurrency` jobs of a group have a *slot*, and only these are
+ * in the waiting list. So workers take jobs without knowing of groups, and a large group can't crowd out a small group.
+ * The other jobs are blocked in the group's wait queue, in the order of their commits.
  *
  * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
  * goes to the end of the waiting list. So groups take turns.
@@ -17,7 +18,10 @@ import type { Group, JobRecord } from "./JobValue.ts"
 import { startMillis } from "./newJob.ts"
 
 const queueOf = (cells: JobCells, key: string): Range => keysAfter(cells.lists.blocked + encodePart(key))
-/** In reverse: a transaction that reads forwards again skips the empty beginning, and so misses what was prefetched. */
+/**
+ * Returns the range of a group's slots. It is read in reverse for the sake of the prefetch. In a second forward read,
+ * the journal would skip the empty beginning of the range. That would be another range than the one that was fetched.
+ */
 const slotsOf = (cells: JobCells, key: string): Range => ({
   ...keysAfter(cells.slots + encodePart(key)),
   reverse: true
@@ -26,7 +30,8 @@ const firstOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, ke
 const lastOf = (cells: JobCells, key: string): Range => ({ ...queueOf(cells, key), limit: 1, reverse: true })
 
 /**
- * What `join` reads, for a prefetch. After a write of its own, a transaction reads one entry more (`readMerged.ts`).
+ * Returns what `join` will read, for a prefetch. The last job is also fetched with a limit of 2, because a transaction
+ * that has written in a range asks for one entry more (`readMerged.ts`).
  */
 export const readsOfJoin = (cells: JobCells, key: string): ReadonlyArray<Range> => [
   lastOf(cells, key),
@@ -38,7 +43,10 @@ export const readsOfJoin = (cells: JobCells, key: string): ReadonlyArray<Range> 
 export const readsOfEnds = (cells: JobCells, records: ReadonlyArray<JobRecord>): ReadonlyArray<Range> =>
   records.flatMap(({ group }) => (group === undefined ? [] : [firstOf(cells, group.key)]))
 
-/** Returns a free slot. The lowest `concurrency` of a job and of those that have a slot counts. */
+/**
+ * Returns the number of a free slot of a group, or `undefined` if the group is full. Jobs of one group may give
+ * different limits. The lowest limit counts, among the new job and the jobs that have a slot.
+ */
 const freeSlot = (tx: TxView, cells: JobCells, { concurrency, key }: Group): number | undefined => {
   const slots = slotsOf(cells, key)
   const taken = tx.range(slots).toReversed()
@@ -47,7 +55,10 @@ const freeSlot = (tx: TxView, cells: JobCells, { concurrency, key }: Group): num
   return gap < 0 ? taken.length : gap
 }
 
-/** Returns the record of a job that could start: with a slot, or blocked behind all others of its group. */
+/**
+ * Lets a job that could start join its group. Returns its record with a slot, or as blocked at the end of the group's
+ * wait queue.
+ */
 export const join = (tx: TxView, cells: JobCells, record: JobRecord): JobRecord => {
   const group = record.group!
   tx.prefetch([], readsOfJoin(cells, group.key))
@@ -60,8 +71,8 @@ export const join = (tx: TxView, cells: JobCells, record: JobRecord): JobRecord 
 }
 
 /**
- * Lets a job leave its slot or the wait queue, and gives slots to the next jobs of its group. `remove` deletes or replaces
- * the cells of the job that it is given.
+ * Takes a job out of its group, and gives the free slots to the next blocked jobs. The caller passes `remove`, which
+ * deletes or replaces the cells of the job. It gets the job as it should be removed, which may be without its slot.
  */
 export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job: StoredJob) => void): void => {
   const { group, position, slot: freed } = job.record
@@ -73,7 +84,8 @@ export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job:
       record: { ...next.record, state: "waiting", ready: startMillis(tx), position: undefined, slot }
     })
   const heir = freed === undefined ? undefined : first()
-  // Between jobs with the same limit, the slot changes hands, and its cell stays as it is.
+  // In the usual case the next job has the same limit, and simply inherits the slot. The slot's cell is then neither
+  // read nor written. `withSlot` hides the change from `replace`, which would delete and set that cell.
   if (freed !== undefined && heir?.record.group!.concurrency === group.concurrency) {
     remove(withSlot(job, undefined))
     return admit(withSlot(heir, freed), freed)

@@ -15,12 +15,12 @@ import type { Group, JobRecord } from "./JobValue.ts"
 import { traceOf } from "../worker/observeRun.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
 
-/** What one engine has added so far. */
+/** What an engine remembers to give its new jobs unique ids and times. */
 interface AddedJobs {
-  /** Unique among all engines. */
+  /** The beginning of the ids that this engine generates. No other engine has the same. */
   readonly prefix: string
   count: number
-  /** The latest time of a transaction that has added or started a job. */
+  /** The latest time that a transaction of this engine had when it added or started a job. */
   millis: number
   /** The last result of `uniqueMillis`. */
   lastMillis: number
@@ -31,28 +31,40 @@ const byEngine = sharedByCopies("addedJobs", () => new WeakMap<object, AddedJobs
 /** Characters of an engine's name that new ids begin with: 72 random bits. */
 const prefixCharacters = 12
 
-/** The smallest difference between two times of the present, in milliseconds: a float64 has 11 bits left for it. */
+/**
+ * The fraction of a millisecond by which the times of two jobs differ at least. A time of this century needs 42 of the
+ * 53 bits of a float64, which leaves 11.
+ */
 const stepMillis = 2 ** -11
 
-/** If the time of a transaction is further behind that of another one, the clock was set back. In milliseconds. */
+/**
+ * A transaction keeps its time while it reads, so it may lag behind others. A lag of more than this many milliseconds
+ * means that the clock was set back.
+ */
 const maxLagMillis = 60_000
 
 /**
- * Characters of an id. The entry of an active job has a longer key than that of a waiting one. If that did not fit, no
- * worker could take the job, nor any behind it.
+ * Most characters of an id. A take makes the key of a job's entry longer. If that key exceeded `keyBytes`, the store
+ * would refuse every take, and the job would block all jobs behind it.
  */
 const maxJobIdCharacters = 1_000
 
-/** Bytes of a key that an id leaves for the rest. This matters on stores with short keys. At most half of the key. */
+/**
+ * Bytes of `keyBytes` that an id must leave for the other parts of an entry's key, but at most half of `keyBytes`. This
+ * matters on stores with short keys.
+ */
 const reservedKeyBytes = 1_024
 
-/** Characters of the key of a group, for the same reason. */
+/** Most characters of the key of a group. It is a part of the keys of entries, too. */
 const maxGroupCharacters = 200
 
-/** Jobs of one group that may run at once. While a group is below its limit, `add` reads a cell for each of them. */
+/**
+ * Most jobs of one group that may run at once. While a group is below its limit, `add` reads the slot of each of these
+ * jobs.
+ */
 const maxGroupConcurrency = 1_000
 
-/** JSON has no infinity. */
+/** Turns an infinite time into the largest number, because records are JSON, which has no infinity. */
 export const finiteMillis = (millis: number): number => Math.min(millis, Number.MAX_VALUE)
 
 /** An error for input that makes no sense. */
@@ -103,16 +115,20 @@ const checkIdLength = (id: string, keyBytes: number): void => {
   if (id.length > maxJobIdCharacters)
     throw jobLimitExceeded("The id of a job has", "characters", "maxJobIdCharacters", maxJobIdCharacters, id.length)
   const maxBytes = Math.max(keyBytes - reservedKeyBytes, keyBytes >> 1)
-  // A character has at most three bytes. In a key, a zero has two.
+  // A character needs at most three bytes in a key, so a short id needn't be measured. A zero byte is escaped, and
+  // needs two.
   if (!(id.length * 3 > maxBytes)) return
   const bytes = new TextEncoder().encode(id.replaceAll("\0", "00")).length
   if (bytes > maxBytes) throw jobLimitExceeded("The id of a job has", "bytes", "maxJobIdBytes", maxBytes, bytes)
 }
 
-/** Throws `StoreError` (`InvalidInput`, `LimitExceeded`). The id is checked again when it is encoded. */
+/**
+ * Makes the id and the record of a new job. Throws `StoreError` (`InvalidInput`, `LimitExceeded`) for a bad option. The
+ * characters of the id are checked later, when the id is encoded.
+ */
 export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: string; readonly record: JobRecord } => {
   const { at, delay, group, id, keepResult, maxAttempts, priority = 0, timeout, uniqueFor } = options
-  // Wrong types can come from callers without types.
+  // `Number.isFinite` also refuses a priority of another type, which a caller without types may pass.
   if (!Number.isFinite(priority))
     throw invalidJobInput(`The priority of a job must be a finite number, not ${priority}`)
   if (id !== undefined) checkIdLength(id, limitsOf(tx).keyBytes)
@@ -121,7 +137,8 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
   let start = delay === undefined ? now : now + millisOf("A delay", delay)
   if (at !== undefined) start = dateMillis("A job cannot start", at)
   const added = addedJobsOf(tx)
-  // Jobs that are added in one millisecond start in their order.
+  // Jobs are sorted by their times. A unique fraction keeps the jobs that are added within one millisecond in their
+  // order.
   const unique = uniqueMillis(added, now)
   const uniqueUntil =
     uniqueFor === undefined ? undefined : finiteMillis(now + millisOf("The time of uniqueFor", uniqueFor))
@@ -143,10 +160,17 @@ export const newJob = (tx: TxView, options: AddOptions = {}): { readonly id: str
   }
 }
 
-/** Returns the time at which a job starts now. No other run of this engine has the same. */
+/**
+ * Returns the start time for a run that begins now. No other call in this engine returns the same time, so the session
+ * and this time identify a take.
+ */
 export const startMillis = (tx: TxView): number => uniqueMillis(addedJobsOf(tx), tx.nowMillis())
 
-/** Returns the present time, a little later at each call. `now` may be old: a transaction keeps it while it reads. */
+/**
+ * Returns `now`, or a slightly later time if that is needed to exceed all earlier results. `now` may be behind these,
+ * because a transaction keeps its time while it reads. If `now` is far behind, the clock was set back, and the series
+ * starts over.
+ */
 const uniqueMillis = (added: AddedJobs, now: number): number => {
   if (now < added.millis - maxLagMillis) added.millis = added.lastMillis = Number.NEGATIVE_INFINITY
   added.millis = Math.max(added.millis, now)

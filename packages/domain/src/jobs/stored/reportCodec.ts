@@ -1,8 +1,9 @@
 /**
  * Converts what a handler reports, its result or its progress, to the JSON in the job's record and back.
  *
- * The Schema of results is not among the queue's stored schemas, so a change of it needs no migration. Each result has
- * the shape of its Schema beside it instead. Otherwise a new Schema could give the same JSON another meaning.
+ * The Schema of results is not among the queue's stored schemas, so changing it needs no migration. But a new Schema
+ * could give old JSON another meaning. So each result is stored with the shape of its Schema, and a read compares that
+ * shape first.
  */
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
@@ -17,7 +18,10 @@ import type { JobRecord } from "./JobValue.ts"
 type StoredResult = Pick<JobRecord, "result" | "resultShape">
 
 export interface ResultCodec<A> {
-  /** Whether this process does not know the Schema (`StoredJson`), nor whether the queue has one. */
+  /**
+   * Whether this is the codec of `StoredJson`. The process then knows neither the queue's Schema for results, nor
+   * whether the queue has one.
+   */
   readonly isUntyped: boolean
   /** Throws `StoreError` (`InvalidInput`) if the value does not fit its Schema, or would not read back. */
   readonly encode: (value: A) => StoredResult
@@ -25,10 +29,16 @@ export interface ResultCodec<A> {
   readonly decode: (id: string, stored: StoredResult) => Option.Option<A>
 }
 
-/** Stands for the Schema of results in a process that does not know it. It reads their JSON as it is, with its marks. */
+/**
+ * Stands for the Schema of results in a process that does not know that Schema, such as the command line. It returns
+ * the stored JSON as it is, including the marks of `JsonCodec`.
+ */
 export const StoredJson = Schema.declare(Schema.is(Schema.Json), { toCodecJson: () => undefined })
 
-/** Both directions copy, because the owner of a value may change it in place. */
+/**
+ * Copies JSON. Encoding and decoding both copy, because a caller could otherwise change a cached record by changing its
+ * own object.
+ */
 const copy = (json: Schema.Json): Schema.Json => JSON.parse(JSON.stringify(json)) as Schema.Json
 
 const converterOf = <A>(schema: Schema.Codec<A, unknown>) => {
@@ -59,7 +69,8 @@ export const resultCodec = <A>(schema: Schema.Codec<A, unknown>, label: string):
     })
   const checkShape = (written: Shape.Shape | undefined): Result.Result<void, string> => {
     if (written === undefined || isUntyped || Shape.equal(written, shape)) return Result.void
-    // Like the bytes of a key, JSON does not depend on how a Schema lays its values out.
+    // `isKey` turns off the rules about the layout of bytes. They apply to `SchemaBinary`, but neither to keys nor to
+    // JSON.
     const found = Result.getOrElse(
       Result.try(() => differences({ ...written, isKey: true }, shape, "result")),
       () => ["its stored description is corrupt"]
@@ -91,6 +102,9 @@ export const encodeProgress = (value: Schema.Json): Schema.Json =>
     invalidInput(`The progress of a job must be JSON: ${why}. Nothing was done`)
   )
 
-/** Throws `StoreError` (`Undecodable`) if an import has stored a wrong mark. */
+/**
+ * Throws `StoreError` (`Undecodable`) if the JSON has an invalid mark of `JsonCodec`. Only an import can have stored
+ * that.
+ */
 export const decodeProgress = (id: string, json: Schema.Json): Schema.Json =>
   Result.getOrThrowWith(progress.fromJson(json), (why) => unreadable("progress", id, why, "Retry or remove the job"))

@@ -6,17 +6,18 @@ import type { Collection } from "../../collections/base/Collection.ts"
 import { JobCells, maxRecordBytes } from "./JobCells.ts"
 import { decodeJob, encodeJob } from "./JobValue.ts"
 
-/** `Collection.prepareRewrite` of a job queue. */
+/** Prepares `migrate`'s rewrite of some jobs, and returns the function that writes them. */
 export const prepareJobRewrite = (base: Collection<any>, tx: TxView, items: ReadonlyArray<Item>): (() => void) => {
   const jobs = base.convertAll(items, ({ key, value: stored }) => {
     const { record, value } = decodeJob(stored)
-    // A job without a value has no schema number, so it is never old.
+    // Only a `used` record has no value. Its schema number is 0, so `migrate` never passes it here.
     const next = base.upgrade(tx, value!, key)
     checkRoomToGrow(tx, key, next, maxRecordBytes)
     return { record, value: next }
   })
   const cells = new JobCells(base.name)
-  // The entry of a job may have a copy of it.
+  // The entry of a job may hold a copy of the old value. So a job is written by `replace`, which also rewrites its
+  // entry. A next job has no entry.
   const listed = items.map(({ key }) =>
     key.startsWith(cells.jobs) ? cells.getJob(tx, decodePart(key, cells.jobs.length).part as string) : undefined
   )

@@ -144,8 +144,19 @@ export interface Run<in out B = unknown, out R = Store> extends JobRef {
    */
   readonly complete: (...result: unknown extends B ? [] : [result: B]) => Effect.Effect<void, JobLost | StoreError, R>
   /**
-   * Puts the job off, without using an attempt. Then end the handler in any way: its result or error is ignored, and the
-   * job runs again `delay` after this call. It stays active until the handler has ended, and `complete` fails with `JobLost`.
+   * Puts the job off, without using an attempt. The job runs again `delay` after this call. End the handler afterwards
+   * in any way: its result or error is ignored.
+   *
+   * **While the handler runs**, the job stays active, and counts for `maxActive` and for its group. So `retry` returns
+   * `false` for it. If you call `postpone` again, the last call counts.
+   *
+   * **When the handler has ended**, or its process has died, the job is delayed. If its time has passed already, it
+   * waits at once. It keeps its slot in its group.
+   *
+   * **If the job is cancelled or removed**, that wins. `postpone` fails with `JobLost` afterwards, and an earlier
+   * `postpone` has no effect.
+   *
+   * **In a race with `complete`**, the first commit wins, and the other call fails with `JobLost`.
    *
    * - Conflicts: changes of this job, such as a cancel.
    * - Cost: reads the job, and writes it and its entry.
@@ -329,25 +340,61 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly counts: Effect.Effect<Readonly<Record<State, number>>, StoreError, R>
   /**
-   * Cancels a job, and one that was added to follow it under its id. Returns `false` if there is none, or it is done. After
-   * `true`, the job ends as `cancelled`, whatever its handler does. A running handler is interrupted in its process, and
-   * the job is active until that has ended. Fails (`InvalidInput`) for a schedule, which `remove` ends.
+   * Cancels a job, and the job that was added to follow it under the same id. Returns `true` if the job ends as
+   * `cancelled`.
+   *
+   * **A waiting, delayed or blocked job** is cancelled at once, and does not start. Its parents become dead, unless
+   * they have `onChildFailure: "continue"`.
+   *
+   * **An active job** has its handler interrupted, in whichever process that runs. The job stays active, with
+   * `isCancelling`, until the handler has ended or its process has died. Then it is cancelled, whatever the handler has
+   * returned.
+   *
+   * **A job that is done**, or does not exist, stays as it is, and the result is `false`. **For a schedule**, this
+   * fails with `InvalidInput`: use `remove`.
+   *
+   * **In a race with the job's completion**, the first commit wins. If that is the completion, this returns `false`,
+   * unless another job has taken the id. If it is the cancel, `run.complete` fails with `JobLost`, so its transaction
+   * stores nothing. What the handler has already done is not undone.
    *
    * - Conflicts: changes of the job.
    * - Cost: 1 to 3 reads, 4 writes.
    */
   readonly cancel: (id: string) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Removes a job or a schedule, and frees its id. Returns whether there was one. A running handler is interrupted as by
-   * `cancel`, and the job is active until that has ended. A job that you add with its id meanwhile starts after that.
+   * Removes a job or a schedule, and frees its id. Also removes the job that was added to follow it under the same id.
+   * Returns whether there was a job.
+   *
+   * **A waiting, delayed or blocked job** is gone at once. Its parents become dead, unless they have
+   * `onChildFailure: "continue"`.
+   *
+   * **An active job** has its handler interrupted, as by `cancel`. The job stays active until the handler has ended,
+   * and is gone then. A job that you add with its id meanwhile starts after that.
+   *
+   * **A job that is done** is gone at once, with its result and its failures. **A schedule** ends, but the jobs that it
+   * has added stay.
+   *
+   * **In a race with the job's completion**, the first commit wins. If that is the completion, this removes the
+   * completed job, or returns `false` if the queue has not kept it. If it is the removal, `run.complete` fails with
+   * `JobLost`, so its transaction stores nothing.
    *
    * - Conflicts: changes of the job.
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
    */
   readonly remove: (id: string) => Effect.Effect<boolean, StoreError, R>
   /**
-   * Starts a delayed, completed, dead or cancelled job as soon as possible, as if it was new. A schedule adds a job now. Returns
-   * `false` if there is no such job.
+   * Starts a job again as soon as possible, and resets its attempts. Returns whether it did.
+   *
+   * **A delayed job** stops waiting for its time or its backoff.
+   *
+   * **A completed, dead or cancelled job** runs again with the same value and options. Its result is dropped, and its
+   * `failures` stay. Like a new job, it is blocked while its group is full or a child is pending.
+   *
+   * **A waiting, blocked or active job** stays as it is, and the result is `false`. So it is for a job that does not
+   * exist. **A schedule** adds a job now, and keeps its next time.
+   *
+   * **In a race with the end of a run**, the first commit wins. If the job is still active, this returns `false`, and
+   * causes no further run. To get one more run in any case, `add` a job with the same id.
    *
    * - Conflicts: changes of the job.
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.

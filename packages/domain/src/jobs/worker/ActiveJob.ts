@@ -8,19 +8,22 @@ import type { JobRecord } from "../stored/JobValue.ts"
 export interface ActiveJob<A> extends LeasedItem {
   readonly id: string
   readonly value: A
-  /** When the run began. */
+  /** When the run began. Together with the session and the id, this identifies the run. */
   readonly started: number
-  /** How long it may take. */
+  /** How long the run may take, in milliseconds. */
   readonly timeoutMillis: number | undefined
   /** The record as it was when the run began. */
   readonly record: JobRecord
-  /** The key of its entry in the active list. */
+  /** The key of the job's entry in the active list. */
   readonly key: Key
-  /** That entry, unless this process has reason to think that it has changed. */
+  /**
+   * That entry as the take has returned it. The commit that completes the job can then check the entry without reading
+   * it. `undefined` if it is not known, or this process may have changed it.
+   */
   entry: Cell | undefined
-  /** Whether the handler has completed it. Its transaction may still fail. */
+  /** Whether the handler has called `run.complete`. The transaction around that call may still have failed. */
   isCompleted: boolean
-  /** Whether the handler has put it off. That transaction may fail, too. */
+  /** Whether the handler has called `run.postpone`. The transaction around that call may still have failed. */
   isPostponed: boolean
 }
 

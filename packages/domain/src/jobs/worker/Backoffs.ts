@@ -1,8 +1,9 @@
 /**
  * Computes how long a failed job waits before its next attempt.
  *
- * The state of a `Schedule` is a closure, so no store can keep it. A process keeps it for the jobs that have failed there,
- * and runs one step for each failure. It first catches up on the failures that it has not seen.
+ * The state of a `Schedule` is a closure, so no store can keep it. A process keeps that state in memory for the jobs
+ * that have failed in this process, and runs one step for each failure. If a job has also failed elsewhere, the process
+ * first runs the steps that it has missed.
  */
 import * as Cause from "effect/Cause"
 import * as Duration from "effect/Duration"
@@ -11,24 +12,28 @@ import * as References from "effect/References"
 import * as Schedule from "effect/Schedule"
 
 /**
- * The default: backoff doubles from one second to one hour. 35 backoffs take a day. Then the job is dead. Counting them
- * is better than measuring a day: if no worker runs for days, the job has not failed more often.
+ * The default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
+ * The schedule counts backoffs instead of measuring a day. Otherwise a job could die with few attempts, only because no
+ * worker ran for days.
  */
 export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
   Schedule.exponential("1 second"),
   Schedule.spaced("1 hour")
 ]).pipe(Schedule.upTo({ times: 35 }))
 
-/** Most steps of a schedule that run after one failure. They take up to a tenth of a second. */
+/** Most steps of a schedule that a process runs to catch up on one job. So many take up to a tenth of a second. */
 const maxSteps = 10_000
 
-/** Most jobs of a queue for which a process keeps the state of the schedule. It forgets those that failed first. */
+/**
+ * Most jobs of a queue for which a process keeps the state of the schedule. Beyond that, it forgets the jobs whose last
+ * failure is oldest.
+ */
 const maxRememberedJobs = 10_000
 
 /** One failure of a job. Times are in milliseconds since 1970. */
 interface Failed {
   readonly id: string
-  /** Tells the run from the others of its job. */
+  /** Identifies the run among all runs of its job. */
   readonly run: string
   readonly error: unknown
   /** How often the job has failed, including this time. */
@@ -37,7 +42,7 @@ interface Failed {
   readonly now: number
 }
 
-/** A schedule after one of its steps. */
+/** The state of a job's schedule after its latest step. */
 interface Stepped extends Omit<Failed, "id" | "error"> {
   readonly step: (now: number, error: unknown) => Effect.Effect<readonly [unknown, Duration.Duration], unknown>
   /** In milliseconds. `undefined`: the schedule has ended. */
@@ -45,8 +50,11 @@ interface Stepped extends Omit<Failed, "id" | "error"> {
 }
 
 /**
- * Runs the steps that follow `last`, or all. Each gets the last error. For the failures that this process has not seen, it
- * assumes that each attempt failed as soon as its backoff was over, and drops what their steps log.
+ * Advances a job's schedule to its latest failure, from the state `last` or from the beginning.
+ *
+ * This process knows nothing of the failures that happened elsewhere. So their steps get the latest error, and times
+ * that assume that each attempt failed as soon as its backoff was over. What these steps log is dropped, because
+ * another process has logged it already.
  */
 const advance = (schedule: Schedule.Schedule<unknown>, failed: Failed, last?: Stepped): Effect.Effect<Stepped> =>
   Effect.gen(function* () {
@@ -81,8 +89,11 @@ export class Backoffs {
   }
 
   /**
-   * Returns the backoff in milliseconds, or `undefined` if the schedule has ended. If the schedule throws an error, logs it
-   * and uses the default schedule. Asking again about a run takes no step, so its transaction may run again.
+   * Returns the backoff after a failure in milliseconds, or `undefined` if the schedule has ended. If the schedule
+   * throws, this logs the error and uses the default schedule.
+   *
+   * The transaction that records the failure may run again. So a second call for the same run returns the same backoff,
+   * and runs no step.
    */
   after(failed: Failed): Effect.Effect<number | undefined> {
     return Effect.suspend(() => {

@@ -1,6 +1,7 @@
 /**
- * Interrupts the handlers of jobs that were cancelled. It asks the store only while a handler has run for a while, so
- * short jobs cost no round trip. Clients of a server use this too, so it imports nothing of the engine.
+ * Interrupts the handlers of jobs that were cancelled. To learn of cancels, the process must wait for a signal in the
+ * store, which costs round trips. Most jobs end before a cancel could reach them. So the process watches only while
+ * some handler has run for a while. Clients of a server use this too, so it imports nothing of the engine.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -9,10 +10,16 @@ import type { Session } from "../../sessions/sessionContext.ts"
 import { inBackground } from "../../transaction/engine/timers.ts"
 import { JobLost } from "../types/JobTypes.ts"
 
-/** A run is watched after once to twice this time, in milliseconds. */
+/**
+ * The runs are looked at in this interval, in milliseconds. So the watch begins when a run has lasted between one and
+ * two intervals.
+ */
 const shortRunMillis = 40
 
-/** How long a watch outlasts its runs, in case more follow, in milliseconds. */
+/**
+ * How long the watch goes on after its runs have ended, in milliseconds. More long runs may follow, and starting it
+ * again costs round trips.
+ */
 const lingerMillis = 2_000
 
 /** Backoff after the store did not answer, in milliseconds. */
@@ -31,7 +38,7 @@ interface WatchedRun {
   readonly id: string
   readonly started: number
   readonly fiber: Fiber.Fiber<unknown, unknown>
-  /** How many looks there had been when it began. */
+  /** The value of `#looks` when the run began. If that has risen since, the run was there when the interval began. */
   readonly looks: number
 }
 
@@ -44,7 +51,7 @@ type AnySession = Pick<Session, "isLost">
 class SessionWatch<S extends AnySession> {
   readonly #session: S
   readonly #next: Next<S>
-  /** The oldest comes first. */
+  /** The runs that have not ended, the oldest first. */
   readonly #runs = new Set<WatchedRun>()
   #cancelled: ReadonlySet<string> = new Set()
   #seen = 0
@@ -64,7 +71,7 @@ class SessionWatch<S extends AnySession> {
     fiber.addObserver(() => this.#runs.delete(run))
     if (!this.#isRunning) {
       this.#isRunning = true
-      // The context of a handler has the store.
+      // The cast is right, because the context of a handler has the store.
       Effect.runForkWith(fiber.context)(this.#whileRuns as Effect.Effect<void>)
     }
     return true
@@ -74,7 +81,7 @@ class SessionWatch<S extends AnySession> {
     return this.#cancelled.size > 0 && this.#cancelled.has(runName(id, started))
   }
 
-  /** Waits, and returns whether a run has lasted all that time. */
+  /** Sleeps for one interval, and returns whether any run has lasted through all of it. */
   #hasLongRun(): Effect.Effect<boolean> {
     const look = ++this.#looks
     return Effect.map(inBackground(Effect.sleep(shortRunMillis)), () => {
@@ -100,7 +107,8 @@ class SessionWatch<S extends AnySession> {
 
   readonly #interruptNext: Effect.Effect<void, never, any> = Effect.suspend(() =>
     Effect.matchCauseEffect(this.#next(this.#session, this.#seen), {
-      // If the error lasts, the session is lost, which interrupts all its handlers.
+      // The error is ignored, and the watch tries again. If the store stays unreachable, the session is lost, and that
+      // interrupts all its handlers anyway.
       onFailure: () => inBackground(Effect.sleep(backoffMillis)),
       onSuccess: ({ runs, version }) =>
         Effect.sync(() => {
@@ -142,7 +150,10 @@ export class CancelWatch<S extends AnySession> {
     return watch
   }
 
-  /** Runs a handler. If its job is cancelled, this interrupts the whole fiber, so the handler needs one of its own. */
+  /**
+   * Runs a handler in the current fiber. A cancel interrupts that whole fiber, so the caller must give each handler its
+   * own.
+   */
   run<A, E, R>(
     { id, session, started }: Cancellable<S>,
     handler: () => Effect.Effect<A, E, R>
@@ -150,7 +161,10 @@ export class CancelWatch<S extends AnySession> {
     return Effect.withFiber((fiber) => (this.#of(session).add(id, started, fiber) ? handler() : Effect.interrupt))
   }
 
-  /** As `run`, for a caller that waits for the handler. Fails with `JobLost` if a cancel has interrupted that. */
+  /**
+   * Like `run`, for a caller that waits for the handler. Runs the handler in its own fiber, and fails with `JobLost` if
+   * a cancel interrupts it.
+   */
   runOrFail<A, E, R>(run: Cancellable<S>, handler: () => Effect.Effect<A, E, R>): Effect.Effect<A, E | JobLost, R> {
     const { id, session, started } = run
     const message = `${this.#label}: job ${JSON.stringify(id)} was cancelled or removed, and its handler was interrupted`

@@ -2,8 +2,9 @@
  * Does what is due in a `DJobs` queue: makes delayed jobs ready, adds the jobs of schedules, and removes jobs that were
  * kept long enough.
  *
- * One worker of all processes, the *scheduler*, does this, so that workers don't race when a job is due. The newest
- * worker takes this role. Another one takes it over if the scheduler stops, dies, or is late.
+ * If every worker did this, all would race for each due job. So one worker of all processes has the role of the
+ * *scheduler*. Each new worker takes that role when it starts. The others stand by, and take over if the scheduler
+ * stops, dies, or is late. Every worker checks this in *rounds*, with a wait in between.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -21,21 +22,29 @@ import { maxTimedJobs, type TimedState, type WorkerName } from "../stored/JobCel
 import type { JobStates } from "../stored/JobStates.ts"
 import type { WorkerPart } from "./runWorker.ts"
 
-/** Least time between two removals of old jobs, in milliseconds. */
+/**
+ * Least time between two removals of old jobs, in milliseconds. So jobs that expire one after the other share a commit.
+ */
 const removalIntervalMillis = 1_000
 
 /** While jobs wait, the scheduler looks for new delayed jobs this often, in milliseconds. */
 const busyIntervalMillis = 250
 
-/** Another worker takes over from a scheduler that is this late and makes no progress, in milliseconds. */
+/**
+ * A worker takes over from the scheduler if the first delayed job is overdue by this many milliseconds, and was also
+ * the first in its previous round.
+ */
 const maxLateMillis = 1_000
 
-/** What a worker does after a round. */
+/** What a round has found, and how the worker waits for the next round. */
 interface NextRound {
   readonly isScheduler: boolean
-  /** Whether jobs wait. Then it doesn't watch the store, which would report every commit of the busy workers. */
+  /**
+   * Whether jobs are waiting. Busy workers then commit all the time, and watching the store would report each of their
+   * commits. So the worker just sleeps until the next round.
+   */
   readonly isBusy: boolean
-  /** The entry of the first delayed job. */
+  /** The key of the first delayed job's entry. If it differs in the next round, the scheduler is making progress. */
   readonly firstDelayed: Key | undefined
   /** The wall time of the round. */
   readonly nowMillis: number
@@ -43,7 +52,7 @@ interface NextRound {
   readonly untilMillis: number
 }
 
-/** Least time between two rounds of `process`, in milliseconds. */
+/** Least time between two runs of `runAtTimes`, in milliseconds. */
 const processIntervalMillis = 60_000
 
 /** Least time between two warnings about a job that cannot be removed, in milliseconds. */
@@ -58,7 +67,7 @@ export class Maintenance {
   /** The states of jobs that are done, and how long they are kept, in milliseconds. */
   readonly #kept: ReadonlyArray<readonly [TimedState, number]>
   readonly #keepCounts: KeepCounts
-  /** When `process` last did this, for each engine. */
+  /** For each engine, when `runAtTimes` last did the scheduler's work. */
   readonly #ranMillis = new WeakMap<object, number>()
   #warnedMillis = Number.NEGATIVE_INFINITY
 
@@ -87,7 +96,10 @@ export class Maintenance {
     return isMore
   }
 
-  /** Runs `first` and does what is due, in one transaction unless that is too large. Returns whether there may be more. */
+  /**
+   * Makes due jobs ready and removes old jobs. Runs `first` before that, in the same transaction. If all this is too
+   * large for one commit, uses a transaction for each step. Returns whether more may be due.
+   */
   #doDue(first?: (tx: TxView) => void): Effect.Effect<boolean, StoreError, any> {
     const start = (tx: TxView, max: number) => (first?.(tx), this.#cells.makeDueJobsReady(tx, max).isMore)
     const removals = this.#kept.map((kept) => (tx: TxView, max: number) => this.#removeOld(tx, kept, max))
@@ -102,13 +114,19 @@ export class Maintenance {
     )
   }
 
-  /** Removes the jobs that are too many. Returns whether there are more. */
+  /**
+   * Removes the oldest jobs beyond `maxCompleted`, `maxDead` and `maxCancelled`. Returns whether more are left to
+   * remove.
+   */
   #removeExcess(): Effect.Effect<boolean, StoreError, any> {
     const each = (limit: KeepCounts[number]) => this.#orWarn(removeExcess(this.#base, this.#cells, limit))
     return Effect.map(Effect.forEach(this.#keepCounts, each), (all) => all.includes(true))
   }
 
-  /** One old job must not stop the workers. */
+  /**
+   * Runs a removal of old jobs. Removing a job rewrites its parents, so even one job can be too large for a commit.
+   * That must not stop the worker, so this logs a warning instead of failing.
+   */
   #orWarn(removal: Effect.Effect<boolean, StoreError, any>): Effect.Effect<boolean, StoreError, any> {
     return Effect.catchIf(removal, isTooLarge, (error) =>
       Effect.flatMap(Clock.currentTimeMillis, (now) => {
@@ -120,7 +138,10 @@ export class Maintenance {
     )
   }
 
-  /** Returns when something is due next. Old jobs are removed together, not before `removalMillis`. */
+  /**
+   * Returns the time at which the scheduler has work next. Removals of old jobs count no earlier than `removalMillis`,
+   * so that several are done together.
+   */
   #nextDue(tx: TxView, removalMillis: number): number {
     let next = this.#cells.nextTimeAfter(tx, "delayed", -1) ?? Number.POSITIVE_INFINITY
     for (const [state, keepMillis] of this.#kept) {
@@ -134,7 +155,10 @@ export class Maintenance {
     return isSame(this.#cells.schedulerOf(tx), name)
   }
 
-  /** Reads the heads of the lists. Workers change them all the time, so a transaction would have to keep up with them. */
+  /**
+   * Reads the scheduler's cell and the first entry of each list. Workers change these all the time, so a transaction
+   * would keep conflicting. The result is only a hint, so this reads the store directly.
+   */
   #look() {
     return Effect.gen({ self: this }, function* () {
       const cells = this.#cells
@@ -158,7 +182,11 @@ export class Maintenance {
     })
   }
 
-  /** One round of a worker. `isNew`: it is the first under this name. `last` is the round before it. */
+  /**
+   * One round of a worker: takes the role of the scheduler if needed, and does the scheduler's work if the worker has
+   * that role. `isNew` says that this is the worker's first round under this name. `last` is the result of its previous
+   * round.
+   */
   #round(
     session: Sessions.Session,
     name: WorkerName,
@@ -169,13 +197,15 @@ export class Maintenance {
       const cells = this.#cells
       const { delayedMillis, dueMillis, firstDelayed, hasIdle, isBusy, scheduler } = yield* this.#look()
       const nowMillis = yield* Clock.currentTimeMillis
-      // A scheduler that works off many overdue jobs is late, but others would only race with it.
+      // A scheduler that works off many overdue jobs is late, but taking over would only make two workers race. So the
+      // scheduler doesn't count as late if the first delayed job has changed since the last round.
       const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
       const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
       const claims = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
       const isScheduler = claims || isSame(scheduler, name)
       const isDue = isScheduler && dueMillis <= nowMillis
-      // The worker that was woken for these jobs may be dead or blocked.
+      // Jobs are waiting although workers are idle. The worker that was woken for these jobs may be dead or blocked, so
+      // this wakes another.
       const wakes = isBusy && hasIdle
       const prepare = (tx: TxView): void => {
         if (claims && Sessions.exists(tx, session)) {
@@ -195,7 +225,10 @@ export class Maintenance {
     })
   }
 
-  /** Waits until the next round. */
+  /**
+   * Waits until the next round. While no jobs are waiting, the wait also ends when the role of the scheduler changes,
+   * and for the scheduler when work is due.
+   */
   #wait({ isBusy, isScheduler, nowMillis, untilMillis }: NextRound, name: WorkerName) {
     if (isBusy || untilMillis <= nowMillis) return Effect.sleep(Math.max(0, untilMillis - nowMillis))
     return this.#base.operation("due", (tx) => {
@@ -207,7 +240,7 @@ export class Maintenance {
     })
   }
 
-  /** Makes the part of a worker that is the scheduler, or stands by. */
+  /** Makes the part of a worker that runs these rounds, as the scheduler or standing by. */
   scheduler(): WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> } {
     const base = this.#base
     let name: WorkerName | undefined
@@ -233,7 +266,10 @@ export class Maintenance {
     }
   }
 
-  /** `process` does this in case no worker runs: once a minute, or at once if more is left to do. */
+  /**
+   * Does the scheduler's work for callers of `process`, whose queue may have no worker at all. Runs at most once a
+   * minute, but again at the next call if work is left.
+   */
   get runAtTimes(): Effect.Effect<void, StoreError, any> {
     return Effect.flatMap(this.#base.store, ({ engine }) =>
       Effect.flatMap(Clock.currentTimeMillis, (now) => {

@@ -1,21 +1,28 @@
 /**
- * One limit of concurrency for the workers of several stores. A worker reserves slots before it takes jobs, so it leaves
- * the jobs that this process can't start to other processes. Workers that wait get their turns in order.
+ * One limit of concurrency for the workers of several stores. A worker must not take jobs that this process can't
+ * start, because other processes could run them. So a worker reserves *slots* before it takes jobs. Workers that wait
+ * for slots get their turns in order.
  */
 import * as Effect from "effect/Effect"
 import * as Semaphore from "effect/Semaphore"
 
-/** A take keeps its slots for at most this long, in milliseconds. So a silent store does not stop the others. */
+/**
+ * A take keeps its reserved slots for at most this long, in milliseconds. Otherwise a store that does not answer would
+ * stop the workers of all other stores.
+ */
 const maxReservedMillis = 250
 
 /** Tells a worker that it may get slots now. */
 type Notify = () => void
 
 export class SharedSlots {
-  /** Slots that neither a handler nor a take has. Below 0 after a take that has outlasted its reservation. */
+  /**
+   * Slots that are neither used by a handler nor reserved for a take. A take that has outlasted its reservation may
+   * still bring jobs, and then this falls below 0.
+   */
   #free: number
   readonly #waiting = new Set<Notify>()
-  /** The jobs of such a take wait here. */
+  /** Enforces the limit when `#free` is below 0. The extra jobs wait here for a running handler to end. */
   readonly #handlers: Semaphore.Semaphore
 
   constructor(count: number) {
@@ -23,7 +30,10 @@ export class SharedSlots {
     this.#handlers = Semaphore.makeUnsafe(count)
   }
 
-  /** Reserves up to `wanted` slots, and returns how many. Call `during` next, or `wait` if there were none. */
+  /**
+   * Reserves up to `wanted` slots, and returns how many. Returns 0 if another worker has waited longer. The caller then
+   * runs its take in `during`, or calls `wait` if it got no slot.
+   */
   reserve(worker: Notify, wanted: number): number {
     const [first = worker] = this.#waiting
     const count = first === worker ? Math.max(0, Math.min(wanted, this.#free)) : 0
@@ -65,7 +75,7 @@ export class SharedSlots {
   #release(count: number): void {
     this.#free += count
     const [first] = this.#waiting
-    // Handlers that end in the same turn share the next take.
+    // The worker is told in a microtask, so that all handlers that end in the same turn free their slots for one take.
     if (first !== undefined && this.#free > 0) queueMicrotask(first)
   }
 }

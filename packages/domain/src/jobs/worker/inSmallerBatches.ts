@@ -1,4 +1,7 @@
-/** Fits work on many jobs into the limits of a store. Nobody knows its size before: a job that goes rewrites its parents. */
+/**
+ * Fits work on many jobs into the limits of a store. The size of such a commit is not known in advance, because a job
+ * that ends or is removed also rewrites its parents. So the work is tried, and tried again with fewer jobs.
+ */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { maxTimedJobs } from "../stored/JobCells.ts"

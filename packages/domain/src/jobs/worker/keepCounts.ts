@@ -1,8 +1,9 @@
 /**
  * Limits how many jobs of a `DJobs` queue are kept after they are done.
  *
- * Each job that ends changes a counter, so a transaction that read it would have to keep up with the workers. One read
- * outside of it finds the jobs that are too many instead. Whatever ends later only makes them older.
+ * Each job that ends changes the counter of its state, so a transaction that read this counter would keep conflicting
+ * with the workers. Instead a read outside any transaction finds the oldest jobs beyond the limit. That result stays
+ * right: jobs that end later only add to the excess.
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -15,7 +16,7 @@ import { keysAfter, maxTimedJobs } from "../stored/JobCells.ts"
 import type { JobStates } from "../stored/JobStates.ts"
 import type { FinishedState } from "../types/JobTypes.ts"
 
-/** The states that have a limit, each with it. */
+/** The states whose number of jobs is limited, each with its limit. */
 export type KeepCounts = ReadonlyArray<readonly [state: FinishedState, max: number]>
 
 /** Removes the oldest jobs beyond the limit of a state, in one transaction. Returns whether more are left. */
@@ -44,6 +45,7 @@ export const removeExcess = Effect.fnUntraced(function* (
       return jobs.length
     })
   )
-  // Not for the few that have ended meanwhile.
+  // Only the excess that the first read saw counts as left. Otherwise the few jobs that end during each removal would
+  // keep the caller going for ever.
   return removed > 0 && removed < Math.min(excess, first.excess)
 })

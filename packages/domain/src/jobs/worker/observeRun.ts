@@ -11,10 +11,13 @@ import * as Metric from "effect/Metric"
 import * as Tracer from "effect/Tracer"
 import { messageOf, shorten } from "../../collections/queue/leases/describeCause.ts"
 
-/** From 1 ms to 4.7 hours. */
+/** The buckets of the histograms, from 1 ms to 4.7 hours. */
 const boundaries = Array.from({ length: 13 }, (_, i) => 4 ** i)
 
-/** `Metric.withAttributes` would make a new Context at each update. */
+/**
+ * Makes the metrics of one queue. The queue's name is an attribute from the start, because `Metric.withAttributes`
+ * would make a new Context at each update.
+ */
 const metricsOf = (queue: string) => ({
   waitMillis: Metric.histogram("weft_job_wait_millis", {
     description: "From when a job could start until it did, in milliseconds",
@@ -36,12 +39,18 @@ const metricsOf = (queue: string) => ({
 /** Characters of an error in the message of a log line. Its `Cause` is logged whole. */
 const maxLoggedCharacters = 1_000
 
-/** The ids of a trace and a span, which must fit into the record of a job. W3C's have 32 and 16 digits. */
+/**
+ * What `traceOf` may store: the id of a trace, the id of a span, and whether it is sampled. The lengths are limited so
+ * that the record of a job stays small. W3C's ids have 32 and 16 digits.
+ */
 const tracePattern = /^[\w-]{1,64} [\w-]{1,64} [01]$/
 
 const isTraced = ({ cache }: Fiber.Fiber<unknown, unknown>) => cache.tracer !== undefined && cache.tracerEnabled
 
-/** Names the span of a fiber, if it is collected here or comes from another process. */
+/**
+ * Returns the ids of a fiber's current span as a string, for the record of a job. Returns `undefined` if there is no
+ * span, or it is a local span that no tracer collects.
+ */
 export const traceOf = (fiber: Fiber.Fiber<unknown, unknown> | undefined): string | undefined => {
   const span = fiber?.cache.span
   if (span === undefined || (span._tag === "Span" && !isTraced(fiber!))) return undefined
@@ -72,7 +81,10 @@ export class RunObserver {
     this.#metrics = metricsOf(queue)
   }
 
-  /** Runs a handler. Its failure does not count if it `isPostponed` by then. */
+  /**
+   * Runs a handler, with metrics and a span. Logs and counts its failure, unless the handler has put its job off
+   * (`isPostponed`).
+   */
   observe<A, E, R>(
     run: ObservedRun,
     handler: () => Effect.Effect<A, E, R>,
@@ -92,7 +104,11 @@ export class RunObserver {
     })
   }
 
-  /** A job may start days later, and a worker runs forever. So each attempt begins a trace of its own. */
+  /**
+   * Runs an attempt in a span that begins a new trace, with a link to the span that added the job. As a child of that
+   * span, the attempt could stretch a trace over days. As a child of the worker's span, it would be in a trace that
+   * never ends.
+   */
   #withSpan<A, E, R>({ attempts, id, trace }: ObservedRun, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> {
     return Effect.withSpan(self, `process ${this.#queue}`, {
       kind: "consumer",
@@ -112,7 +128,7 @@ export class RunObserver {
   failed({ attempts, id }: Pick<ObservedRun, "attempts" | "id">, cause: Cause.Cause<unknown>): Effect.Effect<void> {
     const why = shorten(messageOf(cause), maxLoggedCharacters)
     const message = `Job queue ${JSON.stringify(this.#queue)}: attempt ${attempts} of job ${JSON.stringify(id)} has failed. ${why}`
-    // A logger may throw while it reads an error.
+    // A logger may throw while it formats the cause. The message is then logged without the cause.
     const logged = Effect.catchCause(Effect.logWarning(message, cause), () => Effect.logWarning(message))
     return Effect.andThen(
       Metric.update(this.#metrics.failures, 1),

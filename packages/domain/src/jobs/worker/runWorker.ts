@@ -15,7 +15,10 @@ import type { WorkerOptions } from "../types/JobTypes.ts"
 /** Backoff after the store did not answer, or was busy. */
 export const storeBackoff = "1 second"
 
-/** Limits on how many requests may wait. They say nothing about the request itself. */
+/**
+ * The limits on how many requests may wait. Exceeding them means that the store is busy, not that the request is too
+ * large.
+ */
 const limitsOfWaiting = ["maxQueuedRequests", "maxWaitingBatches", "maxCalls"]
 
 /** Whether the store did not answer or was too busy. All other errors would come again. */
@@ -39,7 +42,7 @@ export interface SharingOptions extends WorkerOptions {
 export interface WorkerPart {
   /** The worker repeats each of these in a fiber of its own. */
   readonly loops: ReadonlyArray<Effect.Effect<unknown, StoreError, any>>
-  /** Runs after they have ended. */
+  /** Runs once, after the loops have ended. */
   readonly stop: Effect.Effect<void, never, any>
 }
 
@@ -51,7 +54,10 @@ interface WorkerSteps {
   readonly options: WorkerOptions | undefined
   /** Makes the part that runs jobs. */
   readonly start: (concurrency: number, running: Running, context: Context.Context<any>) => WorkerPart
-  /** Makes the part that does what is due. `begin` runs before the first job is taken. */
+  /**
+   * Makes the part that makes due jobs ready and removes old jobs (`Maintenance.ts`). Its `begin` runs before the first
+   * job is taken.
+   */
   readonly scheduler: () => WorkerPart & { readonly begin: Effect.Effect<unknown, StoreError, any> }
 }
 
@@ -67,7 +73,7 @@ export const runWorker = ({
   isClosing
 }: WorkerSteps): Effect.Effect<never, StoreError, any> =>
   Effect.gen(function* () {
-    // It throws a `StoreError`.
+    // The cast is right, because `wholeNumber` throws only `StoreError`.
     const concurrency = yield* Effect.try({
       try: () => wholeNumber("The concurrency of a worker", options?.concurrency ?? 1, 1),
       catch: (error) => error as StoreError
@@ -98,7 +104,7 @@ export const runWorker = ({
       unbounded
     )
     const failed = Deferred.makeUnsafe<never, StoreError>()
-    // The loops meet the same error, if it lasts.
+    // An error of `begin` is ignored. If its cause lasts, the loops get the same error, and retry or fail.
     const work = Effect.ensuring(
       Effect.onError(Effect.andThen(Effect.ignore(begin), loops), (cause) => Deferred.failCause(failed, cause)),
       Effect.forEach(parts, ({ stop }) => stop, unbounded)
@@ -107,7 +113,7 @@ export const runWorker = ({
       Effect.gen(function* () {
         const all = yield* Effect.forkChild(work)
         const exit = yield* Effect.exit(restore(Deferred.await(failed)))
-        // Takes no more jobs, and lets the running handlers end.
+        // Stops taking jobs. Running handlers may go on for the grace, and are interrupted after that.
         all.interruptUnsafe()
         yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
         running.isGraceOver = true

@@ -114,7 +114,8 @@ class Rewriter {
     if (ast.typeParameters.length > 0 || idOf(ast) !== undefined) {
       return changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
     }
-    // A type of the user's own may encode to a union.
+    // A declared type of the user's own may encode to a union, which may need marks. So its encoded side is rewritten,
+    // too.
     const linkOf = ast.annotations?.["toCodecJson"] ?? ast.annotations?.["toCodec"]
     const link: SchemaAST.Link | undefined = typeof linkOf === "function" ? linkOf([]) : undefined
     return link === undefined ? ast : copy(ast, { encoding: [this.#link(link)] })
@@ -123,7 +124,8 @@ class Rewriter {
   #union(ast: SchemaAST.Union): AST {
     const given = membersOf(ast, new Set())
     const hasStrings = given.some((member) => !isNumber(member) && formsOf(member).some(isString))
-    // "NaN" is a string too.
+    // NaN and the infinities are written as strings, such as "NaN". If the union also has strings, these numbers become
+    // a member of their own, which gets a mark.
     const members = hasStrings ? given.flatMap(splitNumber) : given
     const ambiguous = ambiguousOf(members, (member) => this.#purpose === "storage" && isDisguised(member))
     const greedy = new Set(members.filter((member, i) => maySwallow(member, members.slice(i + 1))))
@@ -144,7 +146,10 @@ class Rewriter {
   }
 }
 
-/** Splits a number into those that JSON has and the others. */
+/**
+ * Splits a number Schema into two: the numbers that JSON has, and NaN, the infinities and -0. Returns any other Schema
+ * unchanged.
+ */
 const splitNumber = (ast: AST): ReadonlyArray<AST> => {
   if (!isNumber(ast)) return [ast]
   const [ordinary, special] = [isOrdinary, isSpecial].map((check) =>
@@ -157,8 +162,8 @@ const forText = new Rewriter("text")
 const forStorage = new Rewriter("storage")
 
 /**
- * The members that need a mark. Those that JSON has as they are need none, and of the others each one that can't be
- * mistaken for a member without a mark.
+ * Returns the members of a union that need a mark. A member whose values are their own JSON never gets one. Any other
+ * member gets a mark if its JSON could be taken for that of a member without a mark.
  */
 const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysMarked: (member: AST) => boolean): ReadonlySet<AST> => {
   const ambiguous = new Set(members.filter(isAlwaysMarked))
@@ -172,12 +177,15 @@ const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysMarked: (member: AST) 
     else plain.push(...forms)
   }
   if (ambiguous.size === 0) return ambiguous
-  // A record may look like a mark.
+  // Once the union has marks, the JSON of a record could be taken for a mark. Such a member needs a mark itself.
   const looksMarked = (forms: ReadonlyArray<Form>) => overlap(forms, [markForm]) || overlap([markForm], forms)
   return new Set([...ambiguous, ...others.filter((member) => looksMarked(formsOf(member)))])
 }
 
-/** Whether a struct may accept the value of a later member, and drop the fields that it does not know. */
+/**
+ * Whether a member of a union may accept a value that is meant for a later member. A struct would then silently drop
+ * the fields that it does not know.
+ */
 const maySwallow = (member: AST, later: ReadonlyArray<AST>): boolean => {
   if (!["Objects", "Arrays", "Suspend", "Declaration"].includes(member._tag) || isUntyped(member)) return false
   const forms = formsOf(member).filter(({ type }) => type === "object" || type === "array" || type === "any")
@@ -186,7 +194,10 @@ const maySwallow = (member: AST, later: ReadonlyArray<AST>): boolean => {
   return later.some((other) => overlap(formsOf(other), forms) || (acceptsAnyObject && mayBeObject(other)))
 }
 
-/** Accepts only the values of which the Schema keeps everything. */
+/**
+ * Restricts a member of a union to the values that it keeps completely. A value with further fields then goes on to the
+ * later members.
+ */
 const exactly = (ast: AST): AST => {
   const parse = Schema.decodeUnknownOption(Schema.make<Schema.Codec<unknown>>(SchemaAST.toType(ast)), {
     onExcessProperty: "error"
@@ -200,8 +211,8 @@ const exactly = (ast: AST): AST => {
 }
 
 /**
- * Hides the members of a union behind plain JSON. Containers such as `Option` convert the encoded side a second time,
- * and would choose a member again.
+ * Hides the members of a union, so that its encoded side is just JSON. Containers such as `Option` convert the encoded
+ * side a second time. If they saw the members, they would choose one again, perhaps another.
  */
 const opaque = (union: AST): AST => {
   const json = Schema.toCodecJson(Schema.make<Schema.Top>(union)).ast
@@ -219,7 +230,8 @@ const membersOf = (union: SchemaAST.Union, seen: Set<AST>): ReadonlyArray<AST> =
     if (seen.has(ast)) return []
     seen.add(ast)
     if (ast._tag === "Union" && isBare(ast)) return membersOf(ast, seen)
-    // The others stay suspended, because they may contain this union.
+    // A member that has parts stays suspended, because a part may be this very union, and the rewrite would never end.
+    // Only a leaf is unwrapped.
     return [
       ast._tag === "Objects" || ast._tag === "Arrays" || ast.encoding !== undefined || hasParameters(ast) ? member : ast
     ]
@@ -308,13 +320,19 @@ const numberFromJson = SchemaTransformation.transform<number, number | string>({
 const encodedAs = (ast: AST, to: AST, transformation: SchemaAST.Link["transformation"]): AST =>
   copy(ast, { encoding: [new SchemaAST.Link(inPlaceOf(ast, to), transformation)] })
 
-/** Makes `next` the encoded side of a field. An optional field stays optional, and keeps its id. */
+/**
+ * Returns `next` with the context of the node whose encoded side it becomes. So an optional field stays optional, and
+ * keeps its id.
+ */
 const inPlaceOf = ({ context }: AST, next: AST): AST =>
   copy(next, { context: context && copy(context, { constructorDefault: undefined }) })
 
 type Changes<A> = { readonly [K in keyof A]?: unknown }
 
-/** Effect exports no function that changes one property of a node. This is how it does so itself. */
+/**
+ * Copies a node of a Schema's AST with some properties changed. Effect exports no function for that, and does the same
+ * internally.
+ */
 const copy = <A extends object>(node: A, changes: Changes<A>): A =>
   Object.assign(Object.create(Object.getPrototypeOf(node)), node, changes)
 

@@ -27,7 +27,8 @@ export const markForm: Form = { type: "object", fields: new Map([markKey, "value
 /** The forms of the JSON of a Schema. */
 export const formsOf = (ast: SchemaAST.AST): ReadonlyArray<Form> => {
   const forms = formsOfJson(SchemaAST.toEncoded(Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast), new Set())
-  // A union inside may get marks of its own.
+  // If two forms have the same type, the Schema contains a union whose members may get marks. Its JSON can then also
+  // look like a mark.
   const mayHaveMarks = ast._tag !== "Number" && new Set(forms.map(({ type }) => type)).size < forms.length
   return mayHaveMarks && forms.some(({ type }) => type !== "object") ? [...forms, markForm] : forms
 }
@@ -77,7 +78,10 @@ const literalsOf = (ast: SchemaAST.AST): ReadonlyArray<unknown> | undefined => {
   return members.includes(undefined) ? undefined : members.flat()
 }
 
-/** Whether JSON of the form `written` may be accepted as the form `read`. If in doubt, it may. */
+/**
+ * Whether JSON of the form `written` may be accepted as the form `read`. Returns `true` if in doubt, which only costs a
+ * needless mark.
+ */
 export const isMistakenFor = (written: Form, read: Form): boolean => {
   if (written.type === "any" || read.type === "any") return true
   if (written.type !== read.type) return false

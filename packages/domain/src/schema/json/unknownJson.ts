@@ -19,7 +19,7 @@ const [bigints, dates, bytes] = [Schema.BigInt, Schema.Date, Schema.Uint8Array].
 export const isPlain = (value: unknown): boolean =>
   typeof value === "object" && value !== null && [Object.prototype, null].includes(Object.getPrototypeOf(value))
 
-// `fromEntries` also makes an own property of the name "__proto__".
+// `fromEntries` is safe for a field named "__proto__". An assignment would set the object's prototype instead.
 const mapFields = <A>(value: object, f: (field: any) => A): Record<string, A> =>
   Object.fromEntries(Object.entries(value).map(([name, field]) => [name, f(field)]))
 
@@ -57,7 +57,10 @@ const fromJson = (json: Schema.Json): unknown => {
   throw new TypeError(`The mark ${JSON.stringify(name)} is unknown, or does not fit its value`)
 }
 
-/** Returns at once, because callers decode synchronously. */
+/**
+ * Runs a conversion that may throw, and returns its result as an effect that is already complete. Callers decode
+ * synchronously, and could not run any other effect.
+ */
 const attempt = <A>(input: unknown, convert: () => A): Effect.Effect<A, SchemaIssue.Issue> => {
   try {
     return Effect.succeed(convert())

@@ -7,6 +7,9 @@ export const CurrentSqlTransaction = Context.Reference<
   Context.Key<TransactionConnection, TransactionConnection.Service> | undefined
 >("effect/sql/CurrentTransactionService", { defaultValue: () => undefined })
 
-/** For writes that are meant to stay if that transaction rolls back. One that begins later is seen again. */
+/**
+ * Hides the SQL transaction around an effect, so that the effect's writes are allowed to outlast its rollback. A SQL
+ * transaction that the effect begins itself is seen as usual.
+ */
 export const hideSqlTransaction = <R>(context: Context.Context<R>): Context.Context<R> =>
   Context.add(context, CurrentSqlTransaction, undefined)

@@ -1,10 +1,10 @@
 /**
- * Commits an attempt as part of an external transaction: one of the user's, in the database that also holds the store.
- * The engine makes the request, and the owner of the external transaction sends it. It takes effect with that transaction,
- * or not at all.
+ * Commits an attempt as part of an *external transaction*: a SQL transaction of the user, in the database that also
+ * holds the store. The engine makes the commit request, and the owner of the external transaction sends it. The request
+ * takes effect with that transaction, or not at all.
  *
- * The request has an id like any other. So after a lost response the store tells the outcome of both transactions, and
- * rejects a request that is still on its way.
+ * The request has an id like any other. So after a lost response, asking the store for that id gives the outcome of
+ * both transactions. It also rejects a request that is still on its way.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -28,7 +28,10 @@ const unknownConflict: Stale = { keys: [], ranges: [], local: false }
 
 const outcomeBackoffs = Schedule.min([Schedule.exponential("2 millis"), Schedule.spaced("250 millis")])
 
-/** The ids of an engine's external commits. They arrive in any order, so they can't share a client id with its batches. */
+/**
+ * Makes the ids of an engine's external commits. These reach the store in any order. The engine's batches tell the
+ * store to forget all lower sequences, so external commits need a client id of their own.
+ */
 class ExternalIds {
   private readonly client: string
   private readonly window: number
@@ -65,7 +68,7 @@ export class ExternalCommit {
   private readonly ids: ExternalIds
   private prepared: Pick<CommitRequest, "reads" | "ranges" | "writes"> | undefined = undefined
   private result: Exit.Exit<unknown> = Exit.void
-  /** Whether it must not be sent, because it writes what a transaction with priority has read. */
+  /** Whether the request was not sent, because it writes what a transaction with priority has read. */
   isHeldBack = false
   /** Why the attempt must neither commit nor run again. */
   failure: StoreError | undefined = undefined
@@ -79,13 +82,19 @@ export class ExternalCommit {
     idsByEngine.set(engine, this.ids)
   }
 
-  /** Ends the body so that it runs again, as the retry policy allows. For conflicts of the external transaction, too. */
+  /**
+   * Ends the body with a conflict, so that it runs again if the retry policy allows. Also used for deadlocks and
+   * serialization failures of the external transaction.
+   */
   conflict(stale: Stale = unknownConflict): Effect.Effect<never> {
     this.attempt.stale ??= stale
     return restartExit
   }
 
-  /** Ends the attempt with the body's result. Doesn't return if it has to wait, or to run again. */
+  /**
+   * Ends the attempt with the body's result, and builds its commit request. If the attempt must wait or run again, ends
+   * the body with that signal instead.
+   */
   prepare(value: unknown): Effect.Effect<void, StoreError> {
     const { attempt, engine } = this
     if (this.failure !== undefined) return Effect.fail(this.failure)
@@ -93,7 +102,8 @@ export class ExternalCommit {
     if (attempt.isBlocked(Exit.void)) return retryExit
     attempt.active = false
     this.result = Exit.succeed(value)
-    // The request is in no batch, so it can't depend on a commit in flight.
+    // The request is in no batch, so it can't name a pending commit that it has read from. These commits must have
+    // their outcomes first.
     return Effect.flatMap(awaitDependencies(engine, attempt), () => {
       if (attempt.stale !== undefined || attempt.opened !== engine.opened) return this.conflict()
       const pending = new PendingCommit(0, attempt.version, attempt.journal)
@@ -134,7 +144,10 @@ export class ExternalCommit {
     })
   }
 
-  /** An interrupted caller waits for the response, too, but at most for `commitGraceMillis`. */
+  /**
+   * Waits for the response to the commit. If the caller is interrupted, the commit may still take effect. So the wait
+   * goes on, but at most for `commitGraceMillis`.
+   */
   private awaitResponse<E>(sent: Effect.Effect<Reply, E>): Effect.Effect<Exit.Exit<Reply, E>> {
     return Effect.gen({ self: this }, function* () {
       const fiber = yield* Effect.forkChild(sent, { startImmediately: true })
@@ -178,14 +191,21 @@ export class ExternalCommit {
     this.notice(version)
   }
 
-  /** From here on the body can't run again, and a time limit can't say that nothing was written. */
+  /**
+   * Records that the commit took effect, or may have. From here on the body must not run again, and a time limit must
+   * not report that nothing was written.
+   */
   private decide(result: Exit.Exit<unknown, StoreError>): void {
     const { progress } = this.attempt.transaction
     this.attempt.isDecided = true
     if (progress !== undefined) progress.result = result
   }
 
-  /** To the rest of the engine this is a commit of another process, after which it reads no older copy in memory. */
+  /**
+   * Tells the engine of a version that an external commit has made or seen. The engine's read cache and lineage know
+   * nothing of that commit. So they treat it like a commit of another process, and older cached data is not used any
+   * more.
+   */
   private notice(version: Version): void {
     const { engine } = this
     engine.changedVersion = Math.max(engine.changedVersion, version)

@@ -1,6 +1,6 @@
 /**
- * A write inside an external transaction that the engine takes no part in would commit by itself, and stay after the
- * rollback. A store may refuse it (`ExternalTransactions`). These are the exceptions.
+ * A plain Weft write inside the user's SQL transaction would commit by itself, and stay after a rollback. So a store
+ * may refuse such writes (`ExternalTransactions`). This file has the exceptions.
  */
 import * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
@@ -8,11 +8,17 @@ import type { Journal } from "../../core/commits/Journal.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import { hideSqlTransaction } from "./CurrentSqlTransaction.ts"
 
-/** Lets an effect write inside such a transaction. For bookkeeping that should stay after a rollback, as a cache's does. */
+/**
+ * Lets an effect write inside a SQL transaction. For bookkeeping that should stay after a rollback, such as the entries
+ * of a cache.
+ */
 export const independently = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
   Effect.updateContext(self, hideSqlTransaction<R>)
 
-/** Locks, sessions and stored schemas are no data. A lock may well be taken inside any transaction. */
+/**
+ * Whether a journal writes the user's data. Locks, sessions and stored schemas don't count, so a lock can be taken
+ * inside any SQL transaction.
+ */
 export const writesData = (journal: Journal): boolean => journal.writes().some((write) => !isSystemKey(keyOf(write)))
 
 const keyOf = (write: Write) =>

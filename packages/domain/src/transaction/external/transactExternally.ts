@@ -1,6 +1,7 @@
 /**
- * Runs a transaction whose attempts each have an external transaction of their own (`ExternalCommit.ts`). That one has
- * ended when the attempt does. So the engine backs off, and waits after `Tx.retry`, while nothing is open.
+ * Runs a transaction whose attempts each have an external transaction of their own (`ExternalCommit.ts`). The external
+ * transaction ends with its attempt. So no SQL transaction is open while the engine backs off, or waits after
+ * `Tx.retry`.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
@@ -36,7 +37,8 @@ export const transactExternally = (
     })
     return Effect.onExit(restore(transact(body, store, options)), (exit) => {
       if (last?.attempt.isDecided !== true) return Effect.void
-      // An interruption has skipped the engine's own last step.
+      // The commit is decided, but an interruption may have skipped the engine's last step. So this runs the hooks, or
+      // reports the unknown outcome.
       const { transaction } = last.attempt
       if (transaction.committedAt >= 0) return transaction.runHooks()
       return Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause) ? Effect.fail(last.failure) : Effect.void
@@ -60,8 +62,9 @@ export const beginSavepoint = (parent: Attempt, isInside: (fiber: Fiber.Fiber<an
 }
 
 /**
- * Ends the savepoint that `fiber` has begun, if it is still open, and keeps or drops its writes. The engine does not have
- * its body, and can't run that again. So a conflict with another fiber of the transaction fails the whole transaction.
+ * Ends the savepoint that `fiber` has begun, if it is still open, and keeps or drops its writes. A branch normally runs
+ * again after a conflict with another fiber. But the engine does not have the body of a savepoint, so such a conflict
+ * fails the whole transaction.
  */
 export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any>, isKept: boolean): void => {
   const parent = attemptOf(fiber)
@@ -73,7 +76,7 @@ export const endSavepoint = (commit: ExternalCommit, fiber: Fiber.Fiber<any, any
     if (branch.isBlocked(Exit.void)) parent.addWaitingFiber(fiber)
     else if (isKept && branch.stale === undefined) branch.merge()
   } catch (thrown) {
-    // Anything else says that `parent` has ended or must run again.
+    // Any other exception is a signal that `parent` has ended or must run again. `parent` knows that already.
     if (StoreError.is(thrown)) commit.failure ??= thrown
   }
   branch.discard()
