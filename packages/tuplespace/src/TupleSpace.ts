@@ -53,10 +53,8 @@ export type Notice<A> =
  *
  * Conflicts and costs are those of a space in a store. A local space has no conflicts and needs no round trip.
  *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all. A tuple or a template that does not fit
- *   the space is `InvalidInput`.
+ * - Errors: those of all collections. `Store` lists them, and explains conflicts and costs. A tuple or a template that
+ *   does not fit the space is `InvalidInput`.
  */
 export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never> {
   readonly name: string

@@ -33,12 +33,9 @@ export interface Part {
 /**
  * Bytes in a store. Each method is a transaction, or joins the one that it runs in. Offsets count bytes from 0.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store. A cell holds a block of 16 KiB.
+ * A cell holds a block of 16 KiB.
  *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
 export interface DBytes<out R = Store> {
   readonly name: string

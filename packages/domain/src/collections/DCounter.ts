@@ -19,13 +19,8 @@ import type { StoreError } from "../backend/StoreError.ts"
 /**
  * A whole number in a store. Each method is a transaction, or joins the one that it runs in.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store.
- *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all. A number or a result that is no safe
- *   integer is `InvalidInput`.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A number or a result
+ *   that is no safe integer is `InvalidInput`.
  */
 export interface DCounter<out R = Store> {
   readonly name: string

@@ -32,13 +32,8 @@ export { migration, type Migration } from "../schema/SchemaRegistry.ts"
  * reports the outcome. For the same reason an interrupted `getAndSet` can lose the old value. To give each item to one
  * worker, use a `DQueue`.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store.
- *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
- *   decode fails with `Undecodable`, unless the operation says otherwise.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
+ *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DRef<in out A, out R = Store> {
   readonly name: string

@@ -34,12 +34,7 @@ export type { Range } from "../schema/KeyRange.ts"
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store.
- *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
 export interface DSet<in out A, out R = Store> {
   readonly name: string

@@ -31,13 +31,10 @@ import type { Item, TxView } from "../transaction/run/TxView.ts"
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store. With migrations, a write also reads whether the record is converted yet.
+ * With migrations, a write also reads whether the record is converted yet.
  *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
- *   decode fails with `Undecodable`, unless the operation says otherwise.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
+ *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DStruct<in out A extends object, out R = Store> {
   readonly name: string

@@ -151,7 +151,19 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
   }
 }
 
-/** The default store. */
+/**
+ * The default store. The following holds for the operations of all collections, in any store.
+ *
+ * **Errors.** Every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
+ * `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
+ * nothing then. After `CommitUnknown`, it has committed once or not at all. A collection or an operation lists only its
+ * further errors.
+ *
+ * **Conflicts.** Each operation lists the concurrent commits that make its transaction run again.
+ *
+ * **Costs** count cells of the store. A remote store returns all cells in one round trip if the operation knows in
+ * advance which it needs.
+ */
 export class Store extends Context.Service<Store, StoreShape>()("@weft/Store/default") {
   private static readonly statics: StoreStatics<Store> = statics<Store>(() => Store)
 

@@ -42,13 +42,10 @@ export type Part<A, K extends keyof NonNullable<A>> =
 /**
  * An object in a store, or a part of one. Each method is a transaction, or joins the one that it runs in.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store. The first write stores the whole initial object, so it conflicts with all others.
+ * The first write stores the whole initial object, so it conflicts with all others.
  *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
- *   decode fails with `Undecodable`, unless the operation says otherwise.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
+ *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise.
  */
 export interface DDoc<in out A, out R = Store> {
   readonly name: string

@@ -47,14 +47,11 @@ export interface Page<out A> {
  * An interrupted write may or may not have happened. For a time limit, use `Tx.transactWith({ timeout })`, which
  * reports the outcome. An interrupted `remove` or `takeFirst` has removed nothing.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store. With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes.
+ * With indexes, a write also reads the entry, and writes one cell for each index key that comes or goes.
  *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all. A read of a value that this process can't
- *   decode fails with `Undecodable`, unless the operation says otherwise. A write fails with `NotUnique` if another
- *   entry has its key in a unique index.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A read of a value
+ *   that this process can't decode fails with `Undecodable`, unless the operation says otherwise. A write fails with
+ *   `NotUnique` if another entry has its key in a unique index.
  */
 export interface DMap<in out K, in out V, out R = Store> {
   readonly name: string
@@ -312,8 +309,7 @@ export interface IndexOptions<S extends Schema.Constraint, K, V> {
  * the result, and with `SchemaMismatch` if it finds that `of` has changed without a new `version`. If the index is not
  * built yet, the read builds it first. For a user who may only read, it then fails with `Denied`.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store. A read first indexes the entries that processes without this index have changed.
+ * A read first indexes the entries that processes without this index have changed.
  *
  * - Errors: those of `DMap`, and the ones above.
  */

@@ -95,13 +95,8 @@ export interface Undelivered<out A> {
  * If you interrupt a take, a poll or a stream, no item is lost. An item whose commit was in flight goes back to its
  * position.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store.
- *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all. A take of more than 10,000 items is
- *   `InvalidInput`. Takes skip items that this process can't read.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs. A take of more than
+ *   10,000 items is `InvalidInput`. Takes skip items that this process can't read.
  */
 export interface DQueue<in out A, out R = Store> {
   readonly name: string

@@ -59,9 +59,6 @@ export type From = "start" | Stamp | { readonly last: number }
 /**
  * A reader whose position is in the store.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store.
- *
  * - Errors: those of `DTopic`, and `InvalidInput` if the subscription was removed.
  */
 export interface Subscription<out A, out R = Store> {
@@ -108,12 +105,7 @@ export interface Subscription<out A, out R = Store> {
  * No reader skips a message that its process cannot read, perhaps because a newer one published it. The reader fails
  * with `Undecodable` there, and continues once it is upgraded.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store.
- *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
 export interface DTopic<in out A, out R = Store> {
   readonly name: string

@@ -185,12 +185,7 @@ export interface WorkerOptions {
  * A job queue in a store. Each method is a transaction, or joins the one that it runs in. `worker` and `process` can't
  * run inside a transaction.
  *
- * Each operation lists its conflicts: the concurrent commits that make its transaction run again. Costs count cells of
- * the store.
- *
- * - Errors: every operation can fail with `StoreError`. Its reason is `InvalidInput` for a bad argument, or
- *   `Unavailable`, `Overloaded`, `Denied`, `LimitExceeded`, `SchemaMismatch` or `Corrupt`. The transaction has written
- *   nothing then. After `CommitUnknown`, it has committed once or not at all.
+ * - Errors: those of all collections. {@link Store} lists them, and explains conflicts and costs.
  */
 export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown> extends QueueControls<R> {
   readonly name: string
