@@ -17,7 +17,7 @@ import { type Conflict, type Policy, ProgramPolicy } from "./engine/Policy.ts"
 export type { Builder, Conflict, Policy } from "./engine/Policy.ts"
 
 /**
- * Sets the policy of all transactions that have no option `retry`, also of single operations such as `map.update`. Provide
+ * Sets the policy of all transactions that have no option `retry`, also of single operations such as `map.modify`. Provide
  * it to a program, to a part of one, or to the Layer of a store. The program's comes first.
  *
  * A Layer can't add an error to their types. So when this policy ends, a transaction fails with `StoreError`: the reason

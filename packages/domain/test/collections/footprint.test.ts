@@ -1,5 +1,5 @@
 /**
- * Which operations conflict, as docs/internals/COLLECTIONS.md states it. `mine` runs in a transaction, and `theirs`
+ * Which operations conflict, as their docstrings state it. `mine` runs in a transaction, and `theirs`
  * commits before that one does. After a conflict there is a second attempt.
  */
 import * as Effect from "effect/Effect"
