@@ -1,6 +1,6 @@
 /** The view "Data" of the web page. It lists the store's collections, and shows the contents of one as a table. */
 import { useEffect, useRef } from "preact/hooks"
-import type { By, Collection, Part, Row, Rows, Status } from "../src/protocol/AdminAnswers.ts"
+import type { By, Collection, Section, Row, Rows, Status } from "../src/protocol/AdminAnswers.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, duration, isTime, text } from "./format.ts"
@@ -127,7 +127,7 @@ const columnsOf = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): Readonl
     }
   })
 
-const actionsOf = (collection: string, { actions, name: part }: Part): ReadonlyArray<Column<Row>> => {
+const actionsOf = (collection: string, { actions, name: part }: Section): ReadonlyArray<Column<Row>> => {
   const buttons = ({ id }: Row) =>
     actions.map((action) => (
       <Action
@@ -142,7 +142,15 @@ const actionsOf = (collection: string, { actions, name: part }: Part): ReadonlyA
   return actions.length === 0 ? [] : [{ title: "", class: "number actions", cell: buttons }]
 }
 
-const Contents = ({ collection: { kind, name }, here, part }: { collection: Collection; part: Part; here: Params }) => {
+const Contents = ({
+  collection: { kind, name },
+  here,
+  part
+}: {
+  collection: Collection
+  part: Section
+  here: Params
+}) => {
   const { cursor, search } = here
   const question = { collection: name, part: part.name, cursor, search, by: byOf(here.by) }
   const answer = usePoll(question, (admin) => admin["Admin.rows"](question))

@@ -1,7 +1,7 @@
 /** One entry of a map on the web page, with a form to edit it. */
 import type * as Schema from "effect/Schema"
 import { useState } from "preact/hooks"
-import type { Entry, Part } from "../src/protocol/AdminAnswers.ts"
+import type { Entry, Section } from "../src/protocol/AdminAnswers.ts"
 import { call, usePoll } from "./client.ts"
 import { isRecord, isTime, text, time } from "./format.ts"
 import { Action, Alert, Empty, Facts, Loaded, notify, Panel } from "./parts.tsx"
@@ -148,7 +148,7 @@ const Shown = ({ entry }: { readonly entry: Entry }) => {
   )
 }
 
-export const EntryPanel = ({ back, part, ...address }: Address & { readonly part: Part; readonly back: string }) => {
+export const EntryPanel = ({ back, part, ...address }: Address & { readonly part: Section; readonly back: string }) => {
   const answer = usePoll(address, (admin) => admin["Admin.entry"](address))
   return (
     <Panel title={`${address.collection}: ${address.id.replace(/^"(.+)"$/s, "$1")}`} back={back}>

@@ -21,7 +21,7 @@ const toolNames = new Map([
 const nameOf = ({ path, tree }: LockRequest): string =>
   toolNames.has(tree) ? path.join("/") : `${tree === "default" ? "" : `${tree}: `}/${path.join("/")}`
 
-const Part = ({ shown, total }: { readonly shown: number; readonly total: number }) => (
+const CutOffNotice = ({ shown, total }: { readonly shown: number; readonly total: number }) => (
   <Alert tone="warn">{shown < total ? `These are ${count(shown)} of ${count(total)}.` : undefined}</Alert>
 )
 
@@ -32,7 +32,7 @@ export const Locks = () => (
       <Loaded answer={usePoll("locks", (admin) => admin["Admin.locks"]())}>
         {({ requests, total }) => (
           <>
-            <Part shown={requests.length} total={total} />
+            <CutOffNotice shown={requests.length} total={total} />
             <Table
               rows={requests}
               columns={[
@@ -76,7 +76,7 @@ export const Clients = () => (
       <Loaded answer={usePoll("clients", (admin) => admin["Admin.clients"]())}>
         {({ clients, total }) => (
           <>
-            <Part shown={clients.length} total={total} />
+            <CutOffNotice shown={clients.length} total={total} />
             <Table
               rows={clients}
               columns={[

@@ -23,7 +23,7 @@ import type { Compiled, Match, Predicates } from "./core/Template.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
-import { type Limits, limitsOf } from "./internal/limits.ts"
+import { type SpaceLimits, limitsOf } from "./internal/limits.ts"
 import type { Definition, Interest, Leased, LocalTupleSpace, Notice, TupleSpace } from "./TupleSpace.ts"
 
 /** Makes a space in this process. Every call makes a new space, even with the same name. */
@@ -50,7 +50,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   private readonly describe: (value: unknown) => string
   private readonly predicates: Predicates
   private readonly arities: ReadonlySet<number> | undefined
-  private readonly limits: Limits
+  private readonly limits: SpaceLimits
   private readonly listeners = new Set<Listener<T>>()
   private readonly deadLetters: Array<T> = []
   private leased = 0

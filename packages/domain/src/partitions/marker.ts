@@ -8,7 +8,7 @@
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
-import { hasData } from "../admin/backup/Restore.ts"
+import { hasData } from "../admin/backup/Restorer.ts"
 import { refuseDuringRestore } from "../transaction/restoreMarker.ts"
 import { partitionMarker, restoreMarker } from "../core/SystemKeys.ts"
 import { jsonOf, jsonValue } from "../core/values/JsonValue.ts"

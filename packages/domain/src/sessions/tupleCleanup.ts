@@ -6,7 +6,7 @@
  */
 import { deliveriesOf, withDeliveries } from "../core/values/ValueMetadata.ts"
 import { prefixEnd } from "../core/keys/Key.ts"
-import type { Restore } from "../core/sessions/SessionCells.ts"
+import type { RequeueTuple } from "../core/sessions/SessionCells.ts"
 import { Value } from "../core/values/Value.ts"
 import { encodeString } from "../core/values/ValueCodec.ts"
 import { isDeadLetter } from "../core/sessions/TupleRules.ts"
@@ -23,7 +23,7 @@ export const readyValue = new Value(encodeString("ready", 0))
  * Requeues a tuple in flight at its old position. Does nothing if it is no longer in flight. With `counts` this is a
  * return by its taker: after `maxReturns` returns the tuple becomes a dead letter.
  */
-export const requeueTuple = (tx: TxView, cleanup: Restore, counts: boolean): void => {
+export const requeueTuple = (tx: TxView, cleanup: RequeueTuple, counts: boolean): void => {
   const value = tx.get(cleanup.inFlight)
   if (value === undefined) return
   tx.delete(cleanup.inFlight)

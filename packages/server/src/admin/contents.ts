@@ -9,7 +9,7 @@ import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import type * as DQueue from "@weft/domain/DQueue"
 import { InspectTopics, toJsonBy } from "@weft/domain/internal"
-import { Stamp, type Part as KeyPart } from "@weft/domain/Key"
+import { Stamp, type Part } from "@weft/domain/Key"
 import { type By, pageRows, type Row, type Rows } from "../protocol/AdminAnswers.ts"
 import { cut, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { findEntries } from "./maps.ts"
@@ -23,7 +23,7 @@ export interface Query {
 }
 
 /** A part of a collection, such as the entries of a map or the dead letters of a queue. */
-export interface Part {
+export interface Section {
   readonly name: string
   readonly count?: Read<number> | undefined
   readonly rows: (query: Query) => Read<Rows>
@@ -45,14 +45,14 @@ const firstOf = (rows: ReadonlyArray<Row>): Rows => ({
 })
 
 // A stored key Schema encodes to parts, or it would not have been accepted.
-const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec<KeyPart, unknown>, id)
+const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec<Part, unknown>, id)
 
 const isAny = (count: number) => count > 0
 
 /** Returns the parts of a collection, the most important one first. `jobs.ts` shows job queues. */
-export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Part> => {
+export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Section> => {
   const fields = (value: unknown) => fieldsBy(entry)(Result.succeed(value))
-  const single = (value: Read<Row["fields"]>): ReadonlyArray<Part> => [
+  const single = (value: Read<Row["fields"]>): ReadonlyArray<Section> => [
     { name: "value", rows: () => Effect.map(value, (fields) => ({ rows: [{ id: "", cells: {}, fields }] })) }
   ]
   switch (entry.kind) {
@@ -98,7 +98,7 @@ export const partsOf = (entry: Catalog.Entry): ReadonlyArray<Part> => {
 const fieldsThatAreSet = (record: unknown): object =>
   Object.fromEntries(Object.entries(record as object).filter(([, field]) => field !== undefined))
 
-const setPart = (entry: EntryOf<"DSet">): Part => ({
+const setPart = (entry: EntryOf<"DSet">): Section => ({
   name: "elements",
   count: entry.handle.size,
   rows: Effect.fnUntraced(function* ({ cursor }) {
@@ -122,7 +122,10 @@ const newestMessages = (entry: EntryOf<"DTopic">, cursor: string | undefined): R
 const stampOf = (id: string) =>
   Effect.map(fromId(Schema.Tuple([Schema.Int, Schema.Int]), id), ([version, index]) => new Stamp(version, index))
 
-const queueParts = (queue: DQueue.DQueue<unknown>, fields: (value: unknown) => Row["fields"]): ReadonlyArray<Part> => {
+const queueParts = (
+  queue: DQueue.DQueue<unknown>,
+  fields: (value: unknown) => Row["fields"]
+): ReadonlyArray<Section> => {
   const rowOf = ({ deliveries, dueMillis, failure, stamp, value }: DQueue.Undelivered<unknown>): Row => ({
     id: JSON.stringify([stamp.version, stamp.index]),
     cells: {

@@ -18,7 +18,8 @@ import {
   RemoteFailure,
   runWhileLeased,
   type SessionLost,
-  shorten
+  shorten,
+  type Restore
 } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import { type ClientSession, withinGrace } from "../client/ClientSession.ts"
@@ -29,7 +30,6 @@ import { omittable } from "../protocol/Wire.ts"
 import type { ServerCall } from "./Kind.ts"
 
 type Calling<A> = Effect.Effect<A, StoreError, Remote>
-type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 export const LeaseId = Schema.Struct({ series: Name, sequence: Schema.Int })
 

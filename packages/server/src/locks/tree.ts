@@ -35,11 +35,11 @@ import {
 } from "./RemoteHold.ts"
 import { releaseCall, upkeep } from "./sessionTable.ts"
 
-const claimsFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
-type Claims = Schema.Struct.Type<typeof claimsFields>
+const pathFields = { read: Schema.Array(Schema.String), write: Schema.Array(Schema.String) }
+type WirePaths = Schema.Struct.Type<typeof pathFields>
 
 /** `stamp` is that of the lock, `id` that of the change. */
-const changeFields = { ...claimsFields, stamp: RequestStamp, id: RequestId }
+const changeFields = { ...pathFields, stamp: RequestStamp, id: RequestId }
 
 const Status = Schema.Struct({
   path: Schema.String,
@@ -52,7 +52,7 @@ const Status = Schema.Struct({
 const treeTable = (d: TreeDescription) => ({
   acquire: rpc(
     "wait",
-    { ...claimsFields, ...requestFields },
+    { ...pathFields, ...requestFields },
     Schema.Option(Grant),
     (p, { locks }) => locks.tree(d).acquire(p),
     requesting
@@ -89,18 +89,18 @@ class Changes {
   readonly #send: Caller<TreeTable>["send"]
   readonly #turn = Semaphore.makeUnsafe(1)
   /** What the holder relies on. */
-  #claims: Claims
+  #claims: WirePaths
   /** The last downgrade. It goes on if its caller is interrupted. */
   #last: Effect.Effect<unknown> = Effect.void
 
-  constructor(held: RemoteHold, claims: Claims, send: Caller<TreeTable>["send"]) {
+  constructor(held: RemoteHold, claims: WirePaths, send: Caller<TreeTable>["send"]) {
     this.token = held.grant.token
     this.#held = held
     this.#claims = claims
     this.#send = send
   }
 
-  upgrade(more: Claims): Effect.Effect<void, Failure, Remote> {
+  upgrade(more: WirePaths): Effect.Effect<void, Failure, Remote> {
     const { name, queue, requester, session } = this.#held
     return this.#inTurn((fiber, restore) => {
       const id = session.requests.next()
@@ -117,7 +117,7 @@ class Changes {
     })
   }
 
-  downgrade(less: Claims): Effect.Effect<void, Failure, Remote> {
+  downgrade(less: WirePaths): Effect.Effect<void, Failure, Remote> {
     return this.#inTurn((_, restore) => restore(Fiber.join(this.#reduce(less))))
   }
 
@@ -133,7 +133,7 @@ class Changes {
   }
 
   /** Reduces the lock in the background. The same commit ends an upgrade that was `abandoned`. */
-  #reduce(claims: Claims, abandoned?: CallId) {
+  #reduce(claims: WirePaths, abandoned?: CallId) {
     const { name, requester, session } = this.#held
     const id = session.requests.next()
     const sent = this.#send("downgrade", { ...claims, stamp: name.stamp, id, abandoned })

@@ -52,16 +52,16 @@ export const RowAction = Literals(["retry", "remove"])
 export type RowAction = typeof RowAction.Type
 
 /** A part of a collection that can be looked at: the entries of a map, or the dead letters of a queue. */
-export const Part = Struct({
+export const Section = Struct({
   name: Text,
   /** `undefined` if counting would have to read everything. */
   count: optional(Num),
   /** What the caller may do with a row. */
   actions: List(RowAction)
 })
-export type Part = typeof Part.Type
+export type Section = typeof Section.Type
 
-export const Collection = Struct({ name: Text, kind: Text, parts: List(Part), problem: optional(Text) })
+export const Collection = Struct({ name: Text, kind: Text, parts: List(Section), problem: optional(Text) })
 export type Collection = typeof Collection.Type
 
 export const Status = Struct({

@@ -9,7 +9,7 @@ import { buildingValue, entryValue, requeueTuple, readyValue } from "@weft/domai
 import { deliveriesOf, withExpiry } from "@weft/domain/core/values/ValueMetadata"
 import { type Key, prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import {
-  type Restore,
+  type RequeueTuple,
   type Ticket,
   cleanupOf,
   cleanupValue,
@@ -205,7 +205,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     for (const stamp of stamps) this.#readTuple(tx, stamp, "removeExpired")
   }
 
-  #remove(tx: TxView, { key, stamp, tuple }: Found<T>, indexed: IndexedMasks): Pick<Restore, "index" | "masks"> {
+  #remove(tx: TxView, { key, stamp, tuple }: Found<T>, indexed: IndexedMasks): Pick<RequeueTuple, "index" | "masks"> {
     const index = classesOf(tuple, indexed.masks).map((each) => this.keys.entries + each + stamp)
     tx.delete(key)
     for (const entry of index) tx.delete(entry)
@@ -224,7 +224,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
 
   #takeOut(tx: TxView, found: Found<T>, nonce: string, indexed: IndexedMasks): Taken<T> {
     const { index, masks } = this.#remove(tx, found, indexed)
-    const restore: Restore = {
+    const restore: RequeueTuple = {
       kind: "restore",
       nonce,
       inFlight: this.keys.inFlight + found.stamp,
@@ -251,7 +251,7 @@ export class SpaceCells<T extends ReadonlyArray<unknown>> {
     return index
   }
 
-  #putInFlight(tx: TxView, found: Found<T>, nonce: string): Restore {
+  #putInFlight(tx: TxView, found: Found<T>, nonce: string): RequeueTuple {
     const { restore } = this.#takeOut(tx, found, nonce, this.#registry.read(tx, found.tuple.length))
     tx.set(restore.inFlight, found.value)
     return restore

@@ -2,7 +2,7 @@
 import type { Key } from "@weft/domain/core/keys/Key"
 import type { Value } from "@weft/domain/core/values/Value"
 import type { Version } from "@weft/domain/core/commits/Version"
-import type { Restore } from "@weft/domain/core/sessions/SessionCells"
+import type { RequeueTuple } from "@weft/domain/core/sessions/SessionCells"
 import type { Match } from "../core/Template.ts"
 
 /** A tuple as found in the store. */
@@ -17,7 +17,7 @@ export interface Found<T> {
 export interface Taken<T> {
   readonly tuple: T
   readonly value: Value
-  readonly restore: Restore
+  readonly restore: RequeueTuple
 }
 
 /** Progress of building an index. */

@@ -9,6 +9,7 @@ import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
 import { outsideLocks, releaseInBackground, retry, shapeOf, versionedOf, type TxView } from "@weft/domain/extension"
 import { isInTransaction, withoutYield } from "@weft/domain/internal"
+import type { Restore } from "@weft/domain/internal/client"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart, stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Sessions from "@weft/domain/internal/Sessions"
@@ -34,7 +35,6 @@ export interface TakeContext<T extends ReadonlyArray<unknown>> {
 
 type Failure = StoreError
 type StoreEffect<A> = Effect.Effect<A, Failure, any>
-type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 // Takes ----------------------------------------------------------------------------------------------------------------
 

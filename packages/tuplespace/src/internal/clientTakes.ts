@@ -9,7 +9,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
-import { type CleanupAction, cleanupOf, type Restore } from "@weft/domain/core/sessions/SessionCells"
+import { type CleanupAction, cleanupOf, type RequeueTuple } from "@weft/domain/core/sessions/SessionCells"
 import type { TakeEnd } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import { deliveriesOf } from "@weft/domain/core/values/ValueMetadata"
@@ -56,7 +56,7 @@ export const requeue = <T extends Tuple>(cells: SpaceCells<T>, undo: string): St
   cells.base.operation("requeue", (tx) => {
     // Only `removed` makes such strings.
     const all = Option.getOrUndefined(Schema.decodeOption(Undo)(undo)) as
-      | ReadonlyArray<{ readonly bytes: Uint8Array; readonly restore: Restore }>
+      | ReadonlyArray<{ readonly bytes: Uint8Array; readonly restore: RequeueTuple }>
       | undefined
     if (!all?.every(({ restore }) => isOfSpace(cells, restore))) throw ofOtherSpace()
     for (const { bytes, restore } of all) cells.requeue(tx, { restore, value: new Value(bytes) })

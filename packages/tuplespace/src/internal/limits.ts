@@ -4,11 +4,11 @@ import { wholeOption } from "@weft/domain/extension"
 const defaults = { maxReturns: 5, maxWaiters: 100_000, maxTuples: 10_000_000, listenerBuffer: 1024 } as const
 
 /** Limits of a space. */
-export type Limits = { readonly [L in keyof typeof defaults]: number }
+export type SpaceLimits = { readonly [L in keyof typeof defaults]: number }
 
 /** Returns the limits of a space, with defaults for those that are not set. Throws `RangeError` for an invalid one. */
-export const limitsOf = (definition: { readonly [L in keyof Limits]?: number | undefined }): Limits => {
-  const limitOf = (name: keyof Limits) => wholeOption(name, definition[name] ?? defaults[name])
+export const limitsOf = (definition: { readonly [L in keyof SpaceLimits]?: number | undefined }): SpaceLimits => {
+  const limitOf = (name: keyof SpaceLimits) => wholeOption(name, definition[name] ?? defaults[name])
   return {
     maxReturns: limitOf("maxReturns"),
     maxWaiters: limitOf("maxWaiters"),

@@ -25,7 +25,7 @@ export interface Settings extends Pick<Options, "limits" | "recentBytes"> {
 export const makeMachine = (settings: Settings): Machine =>
   new Machine({ ...settings, historyStates: Infinity, historyBytes: Infinity })
 
-const Part = { head: 0, client: 1, commit: 2, cell: 3 } as const
+const RecordKind = { head: 0, client: 1, commit: 2, cell: 3 } as const
 
 const formatNumber = 1
 
@@ -55,16 +55,21 @@ type Write = (to: Writer) => void
 function* parts(settings: Settings, memory: Memory, machine: Machine, at: Version): Generator<Write> {
   const { commits, versionWatermark, clients, version } = memory
   yield (to) =>
-    to.number(Part.head).number(formatNumber).text(JSON.stringify(settings)).number(version).number(versionWatermark)
+    to
+      .number(RecordKind.head)
+      .number(formatNumber)
+      .text(JSON.stringify(settings))
+      .number(version)
+      .number(versionWatermark)
   for (const client of clients) yield (to) => writeClient(to, client)
   const log = new LogWriter()
   for (const commit of commits) {
-    yield (to) => to.number(Part.commit).bytes(log.encode([{ commits: [commit], outcomes: [outcomeOf(commit)] }]))
+    yield (to) => to.number(RecordKind.commit).bytes(log.encode([{ commits: [commit], outcomes: [outcomeOf(commit)] }]))
   }
   for (let start = ""; ;) {
     const entries = machine.rangeAt({ start, end: endOfKeys, limit: cellsPerStep }, at)
     for (const { cell, key } of entries) {
-      yield (to) => to.number(Part.cell).text(key).number(cell.version).value(cell.value)
+      yield (to) => to.number(RecordKind.cell).text(key).number(cell.version).value(cell.value)
     }
     if (entries.length < cellsPerStep) return
     start = `${entries[entries.length - 1]!.key}\0`
@@ -72,7 +77,7 @@ function* parts(settings: Settings, memory: Memory, machine: Machine, at: Versio
 }
 
 const writeClient = (to: Writer, { sequenceWatermark, versionWatermark, marks, name }: ClientState): void => {
-  to.number(Part.client).text(name).number(sequenceWatermark).number(versionWatermark).array(marks.length)
+  to.number(RecordKind.client).text(name).number(sequenceWatermark).number(versionWatermark).array(marks.length)
   for (const mark of marks) to.number(mark)
 }
 
@@ -111,18 +116,18 @@ export class SnapshotRestore implements ChunkRestore {
 
   private readPart(from: Reader): void {
     switch (from.number()) {
-      case Part.head:
+      case RecordKind.head:
         return this.readHead(from)
-      case Part.client: {
+      case RecordKind.client: {
         const client = { name: from.text(), sequenceWatermark: from.number(), versionWatermark: from.number() }
         return void this.clients.push({
           ...client,
           marks: Array.from({ length: from.array() }, () => from.number())
         })
       }
-      case Part.commit:
+      case RecordKind.commit:
         return void this.commits.push(...decodeBatch(from.bytes()!).commits)
-      case Part.cell: {
+      case RecordKind.cell: {
         const key = from.text()
         const version = from.number()
         return this.restored!.machine.cells.setValue(key, undefined, new Value(from.bytes()!), version)

@@ -24,9 +24,9 @@ import type { Description } from "../../schema/SchemaRecords.ts"
 export type Path = ReadonlyArray<string>
 
 /** Returns the codec of the cell at a path, or `undefined` if the Schema has no such part. */
-export type CodecAt = (path: Path) => Part | undefined
+export type CodecAt = (path: Path) => CellSchema | undefined
 
-interface Part {
+interface CellSchema {
   readonly schema: Schema.Constraint
   readonly codec: Codec<unknown>
 }
@@ -40,7 +40,7 @@ export const partsOf = (kind: string, schema: Schema.Constraint): CodecAt => {
       return node?.codec !== undefined || node?.isOptional === true ? node.cell : undefined
     }
   }
-  const partOf = (ast: SchemaAST.AST): Part => {
+  const partOf = (ast: SchemaAST.AST): CellSchema => {
     const part = Schema.make<Schema.Top>(ast)
     return { schema: part, codec: codecOf(part) }
   }
@@ -75,7 +75,7 @@ export class ValueText {
   /** Whether the stored schema refuses all that its application refuses. */
   readonly isExact: boolean
   readonly #partAt: CodecAt
-  readonly #converters = new Map<Part, Converter>()
+  readonly #converters = new Map<CellSchema, Converter>()
 
   constructor({ kind, value }: Description) {
     const restored = Option.liftThrowable(() => {
@@ -86,7 +86,7 @@ export class ValueText {
     this.#partAt = Option.isSome(restored) ? restored.value.partAt : () => undefined
   }
 
-  #converterOf(part: Part): Converter {
+  #converterOf(part: CellSchema): Converter {
     const known = this.#converters.get(part)
     if (known !== undefined) return known
     // A restored Schema needs no services.

@@ -25,7 +25,7 @@ import { outsideTransactions } from "../../transaction/run/outsideTransactions.t
 import { Store } from "../../transaction/Store.ts"
 import { type CheckedFrame, decode, encode, type Frame } from "./backupFormat.ts"
 import { copyStore, fellBehind } from "./copyStore.ts"
-import { isBackedUp, Restore, stagedKey, withoutEpochs } from "./Restore.ts"
+import { isBackedUp, Restorer, stagedKey, withoutEpochs } from "./Restorer.ts"
 import { writeAtomically } from "./writeAtomically.ts"
 
 /** Describes a complete backup. */
@@ -170,7 +170,7 @@ export const restore = <E, R, Id = Store>(
   Effect.gen(function* () {
     const { onProgress = () => Effect.void, replace = false } = options
     const { engine } = yield* storeIn(storeOf(options))
-    const steps = new Restore(storeOf(options), engine)
+    const steps = new Restorer(storeOf(options), engine)
     yield* steps.check(replace)
     const summary = yield* readFrames(backup, (frame) =>
       Effect.andThen(checkLimits(frame, engine.limits), onProgress({ phase: "verify", bytes: frame.endBytes }))

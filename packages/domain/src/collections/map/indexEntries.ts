@@ -148,15 +148,17 @@ const flawsOf = (index: Index, tx: TxView, entries: ReadonlyArray<ReadEntry>): R
     )
   }
   if (!index.isUnique) return flaws
-  const claims = live.flatMap(({ cells, entrySuffix }) => [...cells].map((cell) => ({ cell, entrySuffix })))
-  const ranges = claims.map(({ cell }) => holdersOf(cell))
+  const uniqueCells = live.flatMap(({ cells, entrySuffix }) => [...cells].map((cell) => ({ cell, entrySuffix })))
+  const ranges = uniqueCells.map(({ cell }) => holdersOf(cell))
   tx.prefetch([], ranges)
   tx.prefetch(
-    claims.flatMap(({ cell }, i) => tx.range(ranges[i]!).map(({ key }) => index.base.items + key.slice(cell.length))),
+    uniqueCells.flatMap(({ cell }, i) =>
+      tx.range(ranges[i]!).map(({ key }) => index.base.items + key.slice(cell.length))
+    ),
     []
   )
   const holders = new Map<Key, Key>()
-  for (const { cell, entrySuffix } of claims) {
+  for (const { cell, entrySuffix } of uniqueCells) {
     const other = holders.get(cell) ?? index.otherHolder(tx, cell, entrySuffix)
     holders.set(cell, entrySuffix)
     if (other === undefined) continue

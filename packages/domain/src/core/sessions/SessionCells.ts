@@ -195,7 +195,7 @@ export interface Ticket {
  * A tuple that was handed to a taker. Requeues it with its index entries. After `maxReturns` returns it becomes a dead
  * letter.
  */
-export interface Restore {
+export interface RequeueTuple {
   readonly kind: "restore"
   readonly nonce: string
   /** Key of the tuple while it is taken. */
@@ -221,7 +221,7 @@ export interface Jobs {
   readonly name: string
 }
 
-export type CleanupAction = RequeueItem | MoveBack | Remove | Unlock | Ticket | Restore | Jobs
+export type CleanupAction = RequeueItem | MoveBack | Remove | Unlock | Ticket | RequeueTuple | Jobs
 
 /** Makes the value of an action, which must not change afterwards. */
 export const cleanupValue = (cleanup: CleanupAction): Value => jsonValue(cleanup)

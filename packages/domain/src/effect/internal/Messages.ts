@@ -14,7 +14,7 @@ import type { Store } from "../../transaction/Store.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as Tx from "../../transaction/Tx.ts"
 import * as Requests from "../../core/effect/requests.ts"
-import { Claims, entityKey } from "./Claims.ts"
+import { DeliveredMessages, entityKey } from "./DeliveredMessages.ts"
 import * as Mailbox from "./Mailbox.ts"
 import { removeRange } from "./removeRange.ts"
 import type { ShardLocks } from "./ShardLocks.ts"
@@ -44,7 +44,7 @@ const notStored = (reply: Reply.Encoded, why: string) =>
 
 export class Messages {
   readonly mailbox: Mailbox.Mailbox
-  readonly claims = new Claims()
+  readonly delivered = new DeliveredMessages()
   readonly #locks: ShardLocks
 
   constructor(name: string, locks: ShardLocks) {
@@ -105,7 +105,7 @@ export class Messages {
     })
   }
 
-  /** Finds requests with messages that are not claimed, at least `limit` if there are so many. */
+  /** Finds requests with messages that were not delivered yet, at least `limit` if there are so many. */
   #open(
     shards: ReadonlyArray<string>,
     now: number,
@@ -130,7 +130,7 @@ export class Messages {
         positions = pages.flatMap((page, i) => {
           for (const [[, , id], entry] of page) {
             const isWanted = entities === undefined || entities.has(entityKey(entry))
-            if (isWanted && entry.messageIds.some((message) => !this.claims.has(message, now))) found.push(id)
+            if (isWanted && entry.messageIds.some((message) => !this.delivered.has(message, now))) found.push(id)
           }
           return page.length < requestsPerPage ? [] : [{ shard: positions[i]!.shard, after: page.at(-1)![0] }]
         })
@@ -164,8 +164,8 @@ export class Messages {
   ) {
     return Effect.gen({ self: this }, function* () {
       const all = yield* this.messagesOf(yield* this.#open(shards, now, options), now)
-      const taken = all.filter(({ id }) => !this.claims.has(id, now)).slice(0, options.limit)
-      for (const { id, request } of taken) this.claims.add(id, now, request)
+      const taken = all.filter(({ id }) => !this.delivered.has(id, now)).slice(0, options.limit)
+      for (const { id, request } of taken) this.delivered.add(id, now, request)
       return taken
     })
   }
@@ -187,7 +187,7 @@ export class Messages {
         }
         if (reply._tag === "WithExit") {
           // Any process can restart the request from now on.
-          yield* Tx.onCommit(Effect.sync(() => this.claims.delete(reply.requestId)))
+          yield* Tx.onCommit(Effect.sync(() => this.delivered.delete(reply.requestId)))
           return Requests.withExit(request, stored)
         }
         yield* this.mailbox.chunks.set([id, reply.sequence], stored)

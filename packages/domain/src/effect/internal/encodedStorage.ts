@@ -19,7 +19,7 @@ const isRequest = (envelope: Envelope.Encoded): envelope is Envelope.PartialRequ
 /** `locks` says which shards this process may serve. */
 export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLocks): MessageStorage.Encoded => {
   const messages = new Messages(name, locks)
-  const { claims, mailbox } = messages
+  const { delivered, mailbox } = messages
   const { by } = mailbox.requests
   const run = <A, E>(self: Effect.Effect<A, E, Store>) =>
     Effect.mapError(
@@ -41,7 +41,7 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
     },
     clearReplies: (requestId, options) =>
       Effect.tap(run(messages.clearReplies(requestId, options?.expectedReplyId)), () =>
-        Effect.sync(() => claims.delete(String(requestId)))
+        Effect.sync(() => delivered.delete(String(requestId)))
       ),
     requestIdForPrimaryKey: (primaryKey) =>
       run(
@@ -64,9 +64,9 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
     unprocessedMessages: (shards, now, options) => run(messages.takeMessages(shards, now, options)),
     unprocessedMessagesById: (ids, now) =>
       run(Effect.map(messages.messagesOf(ids, now), (all) => all.filter(({ envelope }) => isRequest(envelope)))),
-    resetRequests: (ids) => Effect.sync(() => ids.forEach((id) => claims.delete(String(id)))),
-    resetAddresses: (addresses) => Effect.sync(() => claims.deleteEntities(addresses)),
-    resetShards: (shards) => Effect.sync(() => claims.deleteShards(shards)),
+    resetRequests: (ids) => Effect.sync(() => ids.forEach((id) => delivered.delete(String(id)))),
+    resetAddresses: (addresses) => Effect.sync(() => delivered.deleteEntities(addresses)),
+    resetShards: (shards) => Effect.sync(() => delivered.deleteShards(shards)),
     clearAddress: ({ entityId, entityType }) =>
       run(Tx.transact(Effect.flatMap(by.entity.get([entityType, entityId]), mailbox.removeAll))),
     deleteProcessed: ({ completedBefore, entityType, limit }) => {

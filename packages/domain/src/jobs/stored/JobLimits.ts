@@ -11,7 +11,7 @@ import { fromCounter, toCounter } from "../../core/values/Value.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { controlsKey, controlsOf } from "./controls.ts"
 
-export interface Limits {
+export interface StartLimits {
   readonly maxActive: number
   /** At most `max` starts within any `perMillis`. */
   readonly rate: { readonly max: number; readonly perMillis: number } | undefined
@@ -23,18 +23,18 @@ export interface Limits {
  */
 const maxSkewMillis = 60_000
 
-const isAny = ({ maxActive, rate }: Limits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
+const isAny = ({ maxActive, rate }: StartLimits): boolean => maxActive < Number.POSITIVE_INFINITY || rate !== undefined
 
 export class JobLimits {
   /** Key of the cell with the pause, the hold and the limits of `setLimits` (`controls.ts`). Every take reads it. */
   readonly controls: Key
-  readonly #options: Limits
+  readonly #options: StartLimits
   readonly #activePrefix: Key
   readonly #startTimes: Key
   /** Key of the counter of the starts that were recorded for the rate limit. */
   readonly #startCount: Key
 
-  constructor(name: string, active: Key, options: Limits) {
+  constructor(name: string, active: Key, options: StartLimits) {
     this.controls = controlsKey(name)
     this.#options = options
     this.#activePrefix = active
@@ -51,7 +51,7 @@ export class JobLimits {
    * Returns the limits that apply now. During a pause or a hold, `maxActive` is 0. If the transaction waits during a
    * hold, it wakes when the hold ends.
    */
-  #current(tx: TxView): Limits {
+  #current(tx: TxView): StartLimits {
     const stored = tx.get(this.controls)
     const options = this.#options
     if (stored === undefined) return options

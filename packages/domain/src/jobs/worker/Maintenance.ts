@@ -201,20 +201,20 @@ export class Maintenance {
       // scheduler doesn't count as late if the first delayed job has changed since the last round.
       const isMoving = !isSame(scheduler, name) && firstDelayed !== last?.firstDelayed
       const lateMillis = (isMoving ? Math.max(delayedMillis, nowMillis) : delayedMillis) + maxLateMillis
-      const claims = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
-      const isScheduler = claims || isSame(scheduler, name)
+      const takesOver = !isSame(scheduler, name) && (isNew || scheduler === undefined || lateMillis <= nowMillis)
+      const isScheduler = takesOver || isSame(scheduler, name)
       const isDue = isScheduler && dueMillis <= nowMillis
       // Jobs are waiting although workers are idle. The worker that was woken for these jobs may be dead or blocked, so
       // this wakes another.
       const wakes = isBusy && hasIdle
       const prepare = (tx: TxView): void => {
-        if (claims && Sessions.exists(tx, session)) {
+        if (takesOver && Sessions.exists(tx, session)) {
           Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#base.name })
           tx.set(cells.scheduler, jsonValue(name))
         }
         if (wakes) cells.idleWorkers.wakeOne(tx)
       }
-      if (!isDue && (claims || wakes)) yield* this.#base.operation("keep", prepare)
+      if (!isDue && (takesOver || wakes)) yield* this.#base.operation("keep", prepare)
       const isMoreDue = isDue && (yield* this.#doDue(prepare))
       const isMore = (isScheduler && (yield* this.#removeExcess())) || isMoreDue
       const until = (millis: number, limit: number) => Math.min(nowMillis + millis, limit)

@@ -22,6 +22,7 @@ import { tooManyWaitersInStore } from "./lockErrors.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
 import type { StoreKey, StoreShape } from "../../transaction/engine/StoreKey.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
+import type { Restore } from "./heldLocks.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
 
 /** Unused reservations are returned after this time, in milliseconds. */
@@ -193,8 +194,6 @@ class WaiterQuota<Id> {
     )
   })
 }
-
-type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 /** Reserves one more block for a session if the limit allows. Returns the session's reservation. */
 const grow = (tx: TxView, queue: Key, session: Sessions.Session, max: number): number => {

@@ -58,7 +58,7 @@ class ExternalIds {
 const idsByEngine = sharedByCopies("externalIds", () => new WeakMap<Engine, ExternalIds>())
 
 /** Makes an effect as interruptible as the caller of the transaction is. */
-export type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
+type Restore = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>
 
 /** The commit of one attempt. Call `prepare` after the body, and then `commit`. */
 export class ExternalCommit {

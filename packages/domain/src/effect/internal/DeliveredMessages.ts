@@ -8,7 +8,7 @@ import type { EntityAddress } from "effect/cluster/EntityAddress"
  * How long a message is not handed out again, in milliseconds. Normally its request is answered or requeued by then.
  * This is for a message that was lost between the store and its entity.
  */
-const claimMillis = 60_000
+const redeliverMillis = 60_000
 
 interface MessageTarget {
   readonly shard: string
@@ -16,36 +16,36 @@ interface MessageTarget {
   readonly entityId: string
 }
 
-export class Claims {
-  readonly #claims = new Map<string, MessageTarget & { readonly sinceMillis: number }>()
+export class DeliveredMessages {
+  readonly #delivered = new Map<string, MessageTarget & { readonly sinceMillis: number }>()
   #sweptMillis = 0
 
   has(messageId: string, now: number): boolean {
-    const claim = this.#claims.get(messageId)
+    const delivery = this.#delivered.get(messageId)
     // The clock may have been set back.
-    return claim !== undefined && Math.abs(now - claim.sinceMillis) < claimMillis
+    return delivery !== undefined && Math.abs(now - delivery.sinceMillis) < redeliverMillis
   }
 
   add(messageId: string, now: number, { entityId, entityType, shard }: MessageTarget): void {
-    if (Math.abs(now - this.#sweptMillis) >= claimMillis) {
+    if (Math.abs(now - this.#sweptMillis) >= redeliverMillis) {
       this.#sweptMillis = now
-      for (const id of this.#claims.keys()) if (!this.has(id, now)) this.#claims.delete(id)
+      for (const id of this.#delivered.keys()) if (!this.has(id, now)) this.#delivered.delete(id)
     }
-    this.#claims.set(messageId, { shard, entityType, entityId, sinceMillis: now })
+    this.#delivered.set(messageId, { shard, entityType, entityId, sinceMillis: now })
   }
 
   delete(messageId: string): void {
-    this.#claims.delete(messageId)
+    this.#delivered.delete(messageId)
   }
 
   deleteShards(shards: ReadonlyArray<string>): void {
     const all = new Set(shards)
-    for (const [id, { shard }] of this.#claims) if (all.has(shard)) this.#claims.delete(id)
+    for (const [id, { shard }] of this.#delivered) if (all.has(shard)) this.#delivered.delete(id)
   }
 
   deleteEntities(addresses: ReadonlyArray<EntityAddress>): void {
     const all = new Set(addresses.map(entityKey))
-    for (const [id, target] of this.#claims) if (all.has(entityKey(target))) this.#claims.delete(id)
+    for (const [id, target] of this.#delivered) if (all.has(entityKey(target))) this.#delivered.delete(id)
   }
 }
 

@@ -75,7 +75,7 @@ export const hasData = (tx: TxView): boolean => {
   return firstCells.some((range) => tx.range(range).length > 0)
 }
 
-export class Restore {
+export class Restorer {
   readonly #store: StoreKey<any>
   readonly #engine: Engine
   /** The version of the marker that this restore has set. */
