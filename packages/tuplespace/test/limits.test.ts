@@ -9,7 +9,11 @@ const tuple = Schema.Tuple([Schema.String])
 it("a limit that is no whole number throws", () => {
   for (const make of [LocalTupleSpace.make, StoreTupleSpace.make]) {
     for (const limit of ["maxReturns", "maxWaiters", "maxTuples", "listenerBuffer"]) {
-      assert.throws(() => make("jobs", { tuple, [limit]: Number.NaN }), `${limit} must be a whole number from 0`)
+      assert.throws(
+        () => make("jobs", { tuple, [limit]: Number.NaN }),
+        RangeError,
+        `${limit} must be a whole number from 0`
+      )
       make("jobs", { tuple, [limit]: 7 })
     }
   }

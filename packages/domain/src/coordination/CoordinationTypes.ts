@@ -224,7 +224,7 @@ export interface Coordination<out R = never> {
   readonly mutex: (name: string, options?: RequestOptions) => AnyLock<R>
   /** Makes a lock for many readers or one writer. Requests are granted in the order of their arrival. */
   readonly readWriteLock: (name: string, options?: RequestOptions) => ReadWriteLock<R>
-  /** Makes a semaphore. `permits` must be a positive safe integer, else every use fails with `InvalidInput`. */
+  /** Makes a semaphore. Throws `RangeError` unless `permits` is a whole number of at least 1. */
   readonly semaphore: (name: string, options: { readonly permits: number }) => Semaphore<R>
   /**
    * Makes a lock from modes and their compatibility functions, such as
@@ -234,13 +234,10 @@ export interface Coordination<out R = never> {
     name: string,
     modes: { readonly [K in M]: Compatible<NoInfer<M>> }
   ) => ModeLock<M, R>
-  /** Makes a latch. `count` must be a safe integer of at least 0. */
+  /** Makes a latch. Throws `RangeError` unless `count` is a whole number of at least 0. */
   readonly latch: (name: string, options: { readonly count: number }) => Latch<R>
-  /** Makes a barrier. `parties` must be a whole number from 1 to 1,000. */
+  /** Makes a barrier. Throws `RangeError` unless `parties` is a whole number from 1 to 1,000. */
   readonly barrier: (name: string, options: { readonly parties: number }) => Barrier<R>
   /** Makes an election. All processes that use this name compete for one lead. */
   readonly election: (name: string) => Election<R>
 }
-
-/** Most parties of a barrier. Each arrival reads all of them. */
-export const maxParties = 1000

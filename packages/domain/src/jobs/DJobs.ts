@@ -25,7 +25,7 @@ import type * as Duration from "effect/Duration"
 import type * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import { millisOf } from "../transaction/run/durations.ts"
+import { millisOption } from "../transaction/run/durations.ts"
 import { wholeOption } from "../transaction/run/numbers.ts"
 import type { Store } from "../transaction/Store.ts"
 import { codecOf, Collection } from "../collections/base/Collection.ts"
@@ -36,7 +36,7 @@ import { JobLimits } from "./stored/JobLimits.ts"
 import { JobsImpl } from "./JobsImpl.ts"
 import type { DJobs } from "./types/JobTypes.ts"
 import { Backoffs, defaultRetry } from "./worker/Backoffs.ts"
-import { timeoutMillisOf } from "./stored/newJob.ts"
+import { finiteMillis } from "./stored/newJob.ts"
 import { resultCodec } from "./stored/reportCodec.ts"
 import { KeyOf } from "../schema/Key.ts"
 import type { Migration } from "../schema/SchemaRegistry.ts"
@@ -124,25 +124,26 @@ export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = u
   const cells = new JobStates(name)
   if (maxActive !== undefined) wholeOption(`maxActive of ${label}`, maxActive, 1)
   if (rateLimit !== undefined) wholeOption(`The max of the rateLimit of ${label}`, rateLimit.max, 1)
-  const rate = rateLimit && { max: rateLimit.max, perMillis: millisOf(`The rateLimit of ${label}`, rateLimit.per) }
+  const rate = rateLimit && { max: rateLimit.max, perMillis: millisOption(`The rateLimit of ${label}`, rateLimit.per) }
   const limits = new JobLimits(name, cells.lists.active, { maxActive: maxActive ?? Number.POSITIVE_INFINITY, rate })
   const keepCounts = keepCountOptions.flatMap(([state, option]) => {
     const max = options[option]
     if (max !== undefined) wholeOption(`${option} of ${label}`, max, 0)
     return max === undefined ? [] : [[state, max] as const]
   })
+  const timeout = options.timeout === undefined ? undefined : millisOption(`The timeout of ${label}`, options.timeout)
+  if (timeout === 0) throw new RangeError(`The timeout of ${label} must be longer than 0 ms`)
   const defaultKeep = options.maxCompleted !== undefined ? Number.POSITIVE_INFINITY : result === undefined ? 0 : "1 day"
   const jobs = new JobsImpl<S["Type"], B>(base, ids, cells, limits, {
     backoffs: new Backoffs(retry),
     error: options.error && resultCodec(options.error, label),
     keepMillis: {
-      completed: millisOf(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
-      dead: millisOf(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
-      cancelled: millisOf(`keepCancelled of ${label}`, options.keepCancelled ?? "1 day")
+      completed: millisOption(`keepCompleted of ${label}`, keepCompleted ?? defaultKeep),
+      dead: millisOption(`keepDead of ${label}`, keepDead ?? Number.POSITIVE_INFINITY),
+      cancelled: millisOption(`keepCancelled of ${label}`, options.keepCancelled ?? "1 day")
     },
     keepCounts,
-    timeoutMillis:
-      options.timeout === undefined ? undefined : timeoutMillisOf(`The timeout of ${label}`, options.timeout),
+    timeoutMillis: timeout && finiteMillis(timeout),
     result: result && resultCodec(result, label)
   })
   return withDescription(jobs, { kind: "DJobs", base, store, value: options.value, result, error: options.error })

@@ -11,6 +11,7 @@ import * as Schema from "effect/Schema"
 import { admit, type Maxima, none, type Use } from "../core/locks/FenceRules.ts"
 import { invalidInput, limitExceeded } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import { wholeOption } from "../transaction/run/numbers.ts"
 
 export type { Maxima, Use } from "../core/locks/FenceRules.ts"
 
@@ -55,6 +56,7 @@ export interface Options {
 
 /** Makes a verifier for any number of named resources. A check costs one map look-up. */
 export const make = ({ maxResources = 1_000_000, seen }: Options = {}): FenceVerifier => {
+  wholeOption("maxResources", maxResources)
   const maxima = new Map<string, Maxima>(seen)
   return {
     admit: (resource, use, token) =>

@@ -35,8 +35,8 @@ export interface ChangesOptions {
 }
 
 /**
- * Something that `snapshot` can read: an effect, or a collection with `entries`, `get` or `values`. Of a topic, it reads
- * the 256 oldest messages.
+ * Something that `snapshot` can read: an effect, or a collection with `entries`, `get` or `values`. A topic can be of
+ * any length, so it is none of these. Pass `topic.values({ limit })`.
  */
 export type Readable<A, R> =
   | Effect.Effect<A, StoreError, R>

@@ -117,7 +117,7 @@ export const archiveLaws: ReadonlyArray<Law> = [
             Effect.flatMap(topic.subscribe(name), ({ take }) => Tx.transact(Effect.map(take, ({ value }) => value)))
           assert.deepEqual([yield* next("first"), yield* next("second")], [1, 2])
           yield* topic.publish(4)
-          assert.deepEqual(yield* topic.values(), [1, 2, 3, 4])
+          assert.deepEqual(yield* topic.values({ limit: 1_000 }), [1, 2, 3, 4])
           assert.equal(yield* next("last"), 4)
         })
       )

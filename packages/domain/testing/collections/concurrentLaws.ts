@@ -141,11 +141,11 @@ export const concurrentLaws: ReadonlyArray<Law> = [
           map.entries({ limit }),
           map.evictExpired(limit),
           set.values({ limit }),
-          queue.values(limit),
+          queue.values({ limit }),
           queue.pollUpTo(limit),
           queue.takeN(limit),
           queue.deadLetters({ limit }),
-          queue.delayed(limit),
+          queue.delayed({ limit }),
           queue.retryDeadLetters(limit),
           Stream.runHead(map.changes({ from: limit })),
           Stream.runHead(Store.changes({ from: limit }))

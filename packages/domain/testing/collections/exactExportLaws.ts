@@ -75,7 +75,7 @@ const holdersOf = (
     holderOf(
       DTopic.make(`${name}-topic`, options),
       (topic, each) => topic.publish(each),
-      (topic) => topic.values()
+      (topic) => topic.values({ limit: 1_000 })
     ),
     holderOf(
       // Migrations don't convert results.

@@ -48,7 +48,7 @@ export const topicLaws: ReadonlyArray<Law> = [
         numbersBetween(0, count)
       )
       assert.deepEqual(rest, all.slice(3))
-      assert.deepEqual(yield* topic.values(), all)
+      assert.deepEqual(yield* topic.values({ limit: 1_000 }), all)
     })
   },
   {
@@ -178,7 +178,7 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
       const publishAndRead = Effect.gen(function* () {
         yield* expired.publishAll([1, 2])
         yield* topic.publishAll([3, 4, 5])
-        return yield* topic.values(2)
+        return yield* topic.values({ limit: 2 })
       })
       assert.deepEqual(yield* Tx.transact(publishAndRead), [3, 4])
     })
@@ -191,10 +191,14 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
       yield* DTopic.make("topic-kept", { value: Schema.Int, timeToLive: "1 second" }).publish(600)
       const passTime = Effect.andThen(TestClock.adjust(100), TestClock.withLive(Effect.sleep("5 millis")))
       for (let i = 0; i < 30; i++) yield* passTime
-      assert.deepEqual(yield* all.values(1_000), numbersBetween(0, 600))
+      assert.deepEqual(yield* all.values({ limit: 1_000 }), numbersBetween(0, 600))
+      // @ts-expect-error: without a limit, it could only return some of the messages.
+      assert.match((yield* Effect.flip(all.values())).message, /InvalidInput/)
+      // @ts-expect-error: the same.
+      assert.match((yield* Effect.flip(Store.snapshot({ all }))).message, /InvalidInput/)
       const [, second] = yield* Stream.runCollect(Stream.take(all.messages({ from: "start" }), 2))
       yield* all.trim(second!.position)
-      assert.deepEqual(yield* all.values(1), [2])
+      assert.deepEqual(yield* all.values({ limit: 1 }), [2])
       yield* all.trim({ last: 1 })
       const items = encode(["topic-kept", true])
       const count = Operation.make(Store, "count", (tx) => tx.range({ start: items, end: prefixEnd(items) }).length)
@@ -215,7 +219,7 @@ export const topicTimeLaws: ReadonlyArray<Law> = [
       const take = Effect.map(Tx.transact(late.take), ({ hasMissed, value }) => [value, hasMissed])
       assert.deepEqual(yield* take, [3, true])
       assert.deepEqual(yield* take, [4, false])
-      assert.deepEqual(yield* topic.values(), [3, 4])
+      assert.deepEqual(yield* topic.values({ limit: 1_000 }), [3, 4])
     })
   }
 ]

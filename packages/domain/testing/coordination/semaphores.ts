@@ -70,8 +70,8 @@ export const semaphoreTests = ({ awaitLock, requestLock, settle, test }: Helpers
 
   test("invalid numbers of permits are rejected", ({ semaphore }) =>
     Effect.gen(function* () {
+      assert.throws(() => semaphore("a", { permits: 0 }), RangeError)
       for (const lock of [
-        semaphore("a", { permits: 0 }).take(),
         semaphore("a", { permits: 2 }).take(3),
         semaphore("a", { permits: 2 }).take(0.5),
         semaphore("a", { permits: 2 }).take(0)

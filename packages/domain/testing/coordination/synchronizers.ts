@@ -59,13 +59,8 @@ const latchTests = ({ settle, test }: Helpers<Coordination>): void => {
   test("a latch of zero is open, and invalid counts are rejected", ({ latch }) =>
     Effect.gen(function* () {
       yield* latch("a", { count: 0 }).await
-      for (const invalid of [
-        latch("b", { count: -1 }).await,
-        latch("b", { count: 1 }).countDown(-1),
-        latch("b", { count: 0.5 }).count
-      ]) {
-        assert.match((yield* Effect.flip(invalid as Effect.Effect<unknown, Error>)).message, /InvalidInput/)
-      }
+      for (const count of [-1, 0.5]) assert.throws(() => latch("b", { count }), RangeError)
+      assert.match((yield* Effect.flip(latch("b", { count: 1 }).countDown(-1))).message, /InvalidInput/)
     }))
 }
 
@@ -138,7 +133,7 @@ const barrierTests = ({ settle, test }: Helpers<Coordination>): void => {
     Effect.gen(function* () {
       assert.deepStrictEqual(yield* barrier("a", { parties: 1 }).await, { generation: 0, index: 0 })
       for (const parties of [0, 1.5, 1001]) {
-        assert.match((yield* Effect.flip(barrier("b", { parties }).await)).message, /InvalidInput/)
+        assert.throws(() => barrier("b", { parties }), RangeError)
       }
     }))
 }

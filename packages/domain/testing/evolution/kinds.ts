@@ -145,7 +145,7 @@ export const otherKinds: ReadonlyArray<Kind> = [
   }),
   kind("DTopic", "sequence", (name, release) => {
     const topic = DTopic.make(name, optionsOf(release))
-    return { collection: topic, write: (_, value) => topic.publish(value), values: topic.values() }
+    return { collection: topic, write: (_, value) => topic.publish(value), values: topic.values({ limit: 1_000 }) }
   }),
   kind("DJobs", "sequence", (name, release) => {
     const jobs = DJobs.make(name, optionsOf(release))

@@ -138,12 +138,15 @@ const queueParts = (
       onSome: fields
     })
   })
-  const waiting = Effect.map(queue.values(limit + 1), (found) =>
+  const waiting = Effect.map(queue.values({ limit: limit + 1 }), (found) =>
     firstOf(found.map((each, i) => ({ id: String(i), cells: { position: i + 1 }, fields: fields(each) })))
   )
   return [
     { name: "waiting", count: queue.size, rows: () => waiting },
-    { name: "delayed", rows: () => Effect.map(queue.delayed(limit + 1), (found) => firstOf(found.map(rowOf))) },
+    {
+      name: "delayed",
+      rows: () => Effect.map(queue.delayed({ limit: limit + 1 }), (found) => firstOf(found.map(rowOf)))
+    },
     {
       name: "dead",
       rows: Effect.fnUntraced(function* ({ cursor }) {

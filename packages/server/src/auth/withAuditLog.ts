@@ -27,7 +27,7 @@ const { base } = Description.of(audit)!
 /** Registers the schema of the records in a store, and returns its number. Removes old records until the scope ends. */
 export const openAudit: Effect.Effect<number, StoreError, Store | Scope.Scope> = Effect.gen(function* () {
   // Reading the oldest record removes those that have expired.
-  yield* Effect.forkScoped(Effect.repeat(Effect.ignore(audit.values(1)), Schedule.spaced("1 hour")))
+  yield* Effect.forkScoped(Effect.repeat(Effect.ignore(audit.values({ limit: 1 })), Schedule.spaced("1 hour")))
   return yield* base.operation("audit", (tx) => base.registerSchema(tx))
 })
 

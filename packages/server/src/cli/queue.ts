@@ -62,7 +62,7 @@ const list = Command.make(
   Effect.fnUntraced(function* ({ dead, json, limit, name, ...options }) {
     const read = Effect.gen(function* () {
       const { handle, toJson } = yield* openQueue(name)
-      if (!dead) return (yield* handle.values(limit)).map((value): Row => ({ value: toJson(value) }))
+      if (!dead) return (yield* handle.values({ limit })).map((value): Row => ({ value: toJson(value) }))
       return (yield* handle.deadLetters({ limit })).map(({ deliveries, failure, value }): Row => ({
         deliveries,
         failure,

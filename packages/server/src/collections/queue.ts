@@ -103,12 +103,12 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     takeBetweenReady: rpc("wait", between, Schema.Void, (p) => Effect.asVoid(h.takeBetween(p.min, p.max))),
     pollUpTo: rpc("take", { max: Schema.Int }, values, (p) => h.pollUpTo(p.max)),
     peek: rpc("read", {}, Schema.Option(value), () => h.peek),
-    values: rpc("read", limitField, values, (p) => h.values(p.limit)),
+    values: rpc("read", limitField, values, (p) => h.values(p)),
     size: rpc("read", {}, Schema.Int, () => h.size),
     isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty),
     isFull: rpc("read", {}, Schema.Boolean, () => h.isFull),
     clear: rpc("write", {}, Schema.Void, () => h.clear),
-    delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p.limit)),
+    delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
     deadLetters: rpc("read", { ...limitField, after: Schema.optionalKey(StampWire) }, undelivered, (p) =>
       h.deadLetters(p)
     ),
@@ -166,7 +166,7 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     poll: Effect.map(send("pollUpTo", { max: 1 }), Array.head),
     pollUpTo: (max) => send("pollUpTo", { max }),
     peek: send("peek", {}),
-    values: (limit) => send("values", limitPayload(limit)),
+    values: (page) => send("values", limitPayload(page?.limit)),
     size: send("size", {}),
     isEmpty: send("isEmpty", {}),
     isFull: send("isFull", {}),
@@ -174,7 +174,7 @@ const queueHandle = <A>({ listen, name, send, store }: Caller<QueueTable<A>>): D
     stream: Stream.fromEffectRepeat(take),
     process: (handler) => handle(({ item }) => handler(item.value, item)),
     takeLeased: Effect.map(scoped(undefined), ({ item }) => item),
-    delayed: (limit) => send("delayed", limitPayload(limit)),
+    delayed: (page) => send("delayed", limitPayload(page?.limit)),
     deadLetters: ({ after, limit } = {}) =>
       send("deadLetters", { ...limitPayload(limit), ...(after === undefined ? {} : { after }) }),
     retryDeadLetters: (which) => send("retryDeadLetters", which === undefined ? {} : { which }),

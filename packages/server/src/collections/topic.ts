@@ -7,7 +7,6 @@ import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
-import { limitField, limitPayload } from "./fields.ts"
 import { type Caller, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
 
 const Last = Schema.Struct({ last: Schema.Int })
@@ -65,7 +64,7 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
     unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
-    values: rpc("read", limitField, Schema.Array(value), (p) => h.values(p.limit)),
+    values: rpc("read", { limit: Schema.Int }, Schema.Array(value), (p) => h.values(p)),
     trim: rpc("write", { to: Schema.Union([StampWire, Last]) }, Schema.Void, (p) => h.trim(p.to))
   }
 }
@@ -106,7 +105,7 @@ const topicHandle = <A>({ listen, name, send }: Caller<TopicTable<A>>): RemoteTo
       ),
     subscribe: (name, options) => Effect.as(send("subscribe", { name, ...options }), subscription(name)),
     subscriptions: send("subscriptions", {}),
-    values: (limit) => send("values", limitPayload(limit)),
+    values: (page) => send("values", page),
     trim: (to) => send("trim", { to })
   }
 }

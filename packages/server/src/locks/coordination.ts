@@ -59,7 +59,7 @@ const barrier = ({ queue, send }: Calls, name: string, parties: number): C.Barri
   const arrive: Ask<C.Passage> = ({ id }) => Effect.asSome(send("arrive", { name, parties, id }))
   return {
     name,
-    parties,
+    parties: lockErrors.countOption("parties", name, parties),
     await: Effect.uninterruptibleMask((restore) =>
       Effect.flatMap(request(own, arrive, { ifFree: false, restore }), (passed) => {
         const [passage, requester] = Option.getOrThrow(passed)
@@ -105,7 +105,7 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
     readWriteLock: (name, options) => ({ name, read: lock(name, true, options), write: lock(name, false, options) }),
     semaphore: (name, { permits }) => ({
       name,
-      permits,
+      permits: lockErrors.countOption("permits", name, permits),
       take: (weight = 1, options) =>
         anyLock(
           queue("modes", `semaphore "${name}"`),
@@ -118,7 +118,7 @@ const coordinationHandle = (calls: Calls): C.Coordination<Remote> => {
     latch: (name, { count }) => ({
       name,
       countDown: (by = 1) => send("countDown", { name, count, by }),
-      count: send("count", { name, count }),
+      count: send("count", { name, count: lockErrors.countOption("count", name, count) }),
       await: send("awaitLatch", { name, count }),
       reset: send("resetLatch", { name, count })
     }),

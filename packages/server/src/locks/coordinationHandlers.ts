@@ -8,7 +8,7 @@ import * as Coordination from "@weft/domain/Coordination"
 import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import { KeyError } from "@weft/domain/core/keys/Key"
 import { ClientLocks, outsideTransactions } from "@weft/domain/internal"
-import { type CoordinationDescription, lockErrors, type Tool } from "@weft/domain/internal/client"
+import { type CoordinationDescription, type Tool } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
@@ -48,6 +48,8 @@ const callsOf =
       try {
         return use(tool)
       } catch (cause) {
+        // A client checks the numbers of its tools itself, but a server can't rely on that.
+        if (cause instanceof RangeError) return Effect.fail(invalidInput(`${cause.message}. Nothing was done`))
         if (!KeyError.is(cause)) throw cause
         return Effect.fail(invalidInput(`The name of a ${kinds[0]} is invalid: ${cause.message}. Nothing was done`))
       }
@@ -69,12 +71,7 @@ const lockHandlers = (description: CoordinationDescription, all: Coordination.Co
       call(["semaphore"], p, true, (own) =>
         grantOf(store, undefined, p, all.semaphore(p.name, own ?? p).take(p.weight, { owner: p.owner }))
       ),
-    available: (p: Semaphore) =>
-      call(["semaphore"], p, false, (own) => {
-        const { permits } = own ?? p
-        const refused = lockErrors.whyInvalidCount(`The permits of the semaphore "${p.name}"`, permits)
-        return refused === "" ? all.semaphore(p.name, { permits }).available : Effect.fail(invalidInput(refused))
-      }),
+    available: (p: Semaphore) => call(["semaphore"], p, false, (own) => all.semaphore(p.name, own ?? p).available),
     lockMode: (
       p: Modes &
         LockRequest & { readonly mode: string; readonly weight: number; readonly answers: ReadonlyArray<Answer> }

@@ -143,7 +143,7 @@ describe("the page", () => {
       yield* mails.add("hello", { id: "m1" })
       const job = { queue: "mails", id: "m1" }
       assert.isTrue(yield* admin["Admin.changeJob"]({ ...job, action: "remove" }))
-      const found = yield* audit.values()
+      const found = yield* audit.values({ limit: 1_000 })
       assert.deepStrictEqual(
         found.map(({ collections, user }) => [user, collections]),
         [[undefined, ["mails"]]]

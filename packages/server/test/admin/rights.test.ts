@@ -80,7 +80,7 @@ it.live("a user sees and changes on the page only what its rights allow", () =>
     yield* Effect.all(changes(ada, version))
     assert.strictEqual((yield* ada["Admin.locks"]()).total, 1)
     assert.deepStrictEqual(
-      (yield* audit.values()).map(({ user }) => user),
+      (yield* audit.values({ limit: 1_000 })).map(({ user }) => user),
       ["ada", "ada", "ada", "ada"]
     )
     yield* rights.remove("ada")

@@ -183,7 +183,7 @@ it("the audit log names every collection of a commit, also if only a Schema chan
         expect(yield* commit([{ ...request(), writes: [{ _tag: "Delete", key }] }])).toMatchObject([
           { _tag: "Committed" }
         ])
-      const records = (yield* audit.values().pipe(as(admin))).filter(({ user }) => user === "shop")
+      const records = (yield* audit.values({ limit: 1_000 }).pipe(as(admin))).filter(({ user }) => user === "shop")
       expect(records.slice(-3).map(({ collections }) => collections.toSorted())).toEqual([
         names.toSorted(),
         ["shop-0"],
@@ -224,7 +224,7 @@ it("the audit log has what the server changes when a user's session ends", () =>
       yield* rights.remove("shop").pipe(as(admin))
       yield* until(Effect.map(mapOf("shop-stock").has("tea"), (has) => !has)).pipe(as(admin))
       // The cleanup may come before the removal of the rights, or after it.
-      expect(yield* audit.values().pipe(as(admin))).toContainEqual(
+      expect(yield* audit.values({ limit: 1_000 }).pipe(as(admin))).toContainEqual(
         expect.objectContaining({ collections: ["shop-stock"], cleanupOf: ["shop"] })
       )
     })

@@ -278,7 +278,7 @@ it("the audit has every change of a collection, with the user who made it", () =
       yield* as("admin", rights.set("ada", { read: [], write: ["orders"] }))
       yield* as("ada", Effect.andThen(orders.offer("one"), orders.take))
       yield* as("admin", Tx.transact(Effect.andThen(prices.set("tea", 3), total.increment)))
-      const found = yield* as("admin", audit.values())
+      const found = yield* as("admin", audit.values({ limit: 1_000 }))
       const made = found.map(({ collections, user }) => [user, collections.toSorted()])
       expect(made).toEqual([
         [undefined, ["weft.rights"]],
@@ -302,7 +302,7 @@ it("the audit also tells of a range that begins or ends in another collection", 
       ] as const
       for (const [i, [start, end]] of ranges.entries())
         yield* Effect.provide(commit(i, { _tag: "DeleteRange", start, end }), backend)
-      const [, ...found] = yield* as("admin", audit.values())
+      const [, ...found] = yield* as("admin", audit.values({ limit: 1_000 }))
       expect(found.map(({ collections }) => collections)).toEqual([["stock-a"], ["*"], ["*"]])
     })
   ))

@@ -112,6 +112,6 @@ withBackup("only an administrator can back up and restore a server, and its audi
     expect(yield* weft(admin, "restore", backup)).toMatchObject(failsWith("add --replace"))
     expect(yield* weft(admin, "restore", backup, "--replace")).toMatchObject({ exitCode: 0 })
     expect(yield* as(admin, users.keys())).toEqual(["ada", "bob"])
-    expect((yield* as(admin, Rights.audit.values())).map(({ user }) => user)).toContain("eve")
+    expect((yield* as(admin, Rights.audit.values({ limit: 1_000 }))).map(({ user }) => user)).toContain("eve")
   })
 )

@@ -1,10 +1,11 @@
 /** Invalid arguments of remote handles and servers. */
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
+import * as RpcClient from "effect/rpc/RpcClient"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { expect, it } from "vitest"
-import { DMap, DQueue, Store, type StoreError } from "@weft/domain"
+import { Coordination, DMap, DQueue, Store, type StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import { fromCounter } from "@weft/domain/core/values/Value"
@@ -35,6 +36,21 @@ it("a value, a limit or a version that does not fit is InvalidInput, and nothing
       }
       expect(yield* ages.size).toBe(0)
     }).pipe(Effect.provide(Collections.layerRemote(collections).pipe(Layer.provide(protocol(port)))))
+  }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise))
+
+it("a bad number of a coordination tool throws in a client, and is InvalidInput if a foreign client sends it", () =>
+  Effect.gen(function* () {
+    const members = { tools: Coordination.make() }
+    expect(() => Collections.remote(members).tools.semaphore("a", { permits: 0 })).toThrow(RangeError)
+    const port = yield* serve(Collections.rpcs(members), Collections.layerHandlers(members))
+    const client = yield* Effect.provide(RpcClient.make(Collections.rpcs(members)), yield* Layer.build(protocol(port)))
+    for (const call of [
+      client["tools.available"]({ name: "a", permits: 0 }),
+      client["tools.count"]({ name: "a", count: -1 }),
+      client["tools.waiting"]({ name: "a", parties: 1001 })
+    ]) {
+      expect(String(yield* Effect.flip(call))).toMatch(/InvalidInput.*must be a whole number/)
+    }
   }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise))
 
 it("a server refuses keys and numbers that only a foreign client sends, because they could harm the store", () =>

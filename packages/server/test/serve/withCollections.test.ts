@@ -129,7 +129,7 @@ it("a function needs its own right and no other, and the audit log names its cal
       yield* allow({ functions: ["book"] })
       expect(yield* book).toBe(1n)
       expect((yield* Effect.flip(Effect.provideContext(remote.accounts.size, user))).reason._tag).toBe("Denied")
-      const records = yield* Effect.provideContext(Rights.audit.values(), admin)
+      const records = yield* Effect.provideContext(Rights.audit.values({ limit: 1_000 }), admin)
       expect(JSON.stringify(records.filter(({ user }) => user === "ada"))).toContain("accounts")
     })
   ))

@@ -35,7 +35,7 @@ import { Registration } from "../../schema/SchemaRegistry.ts"
 import { Store } from "../../transaction/Store.ts"
 import { unavailable, undecodable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
-import { millisOf } from "../../transaction/run/durations.ts"
+import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import { typeId } from "../../core/typeId.ts"
 import { sharedByCopies } from "../../backend/copies.ts"
 
@@ -136,7 +136,7 @@ export class Collection<A> {
     this.meta = encode([name, null])
     this.sizeKey = this.meta + encodePart("size")
     this.codec = options.value
-    this.timeToLiveMillis = timeToLiveMillisOf(options.timeToLive ?? Number.POSITIVE_INFINITY)
+    this.timeToLiveMillis = millisOption(`timeToLive of ${JSON.stringify(name)}`, options.timeToLive ?? Infinity)
     this.#codecEffects = options.value?.mayNeedEffect === true ? new CodecEffects() : undefined
     this.registration = new Registration({
       name,
@@ -413,7 +413,7 @@ export class Collection<A> {
    * time to live is not a duration.
    */
   expiry(tx: TxView, timeToLive: Duration.Input | undefined): number | undefined {
-    const millis = timeToLive === undefined ? this.timeToLiveMillis : timeToLiveMillisOf(timeToLive)
+    const millis = timeToLive === undefined ? this.timeToLiveMillis : millisOf("A time to live", timeToLive)
     return millis === Number.POSITIVE_INFINITY ? undefined : tx.nowMillis() + millis
   }
 
@@ -475,8 +475,6 @@ const notMigrated = (key: Key, migrates: "onWhole" | "onRewrite"): StoreError =>
   const message = `The value of ${format(key)} was written by an old process. It is unchanged. ${advice}`
   return undecodable(message, { key: format(key) })
 }
-
-const timeToLiveMillisOf = (timeToLive: Duration.Input): number => millisOf("A time to live", timeToLive)
 
 /** Makes the codec for a collection's values. */
 export const codecOf = <S extends Schema.Constraint>(schema: S, isSynchronous = false): Codec<S["Type"]> =>

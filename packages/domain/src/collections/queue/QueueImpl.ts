@@ -278,7 +278,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     return this.base.operation("peek", (tx) => Arr.head(this.#peekValues(tx, 1)))
   }
 
-  readonly values = (limit?: number) => {
+  readonly values = ({ limit }: { readonly limit?: number | undefined } = {}) => {
     return this.base.operation("values", (tx) =>
       this.#peekValues(tx, limit === undefined ? Number.POSITIVE_INFINITY : wholeNumber("The limit", limit))
     )
@@ -382,7 +382,7 @@ export class QueueImpl<A> implements DPriorityQueue<A, any> {
     })
   }
 
-  readonly delayed = (limit = defaultPageItems) => {
+  readonly delayed = ({ limit = defaultPageItems }: { readonly limit?: number | undefined } = {}) => {
     return this.base.operation("delayed", (tx) => {
       const { delayed } = this.cells
       const range = { start: this.cells.dueEnd(tx), end: prefixEnd(delayed), limit: checkLimit(limit) }

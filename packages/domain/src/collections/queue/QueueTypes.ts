@@ -185,7 +185,7 @@ export interface DQueue<in out A, out R = Store> {
    * - Conflicts: takers. If it finds fewer than `limit` items, also offers.
    * - Cost: 2 ranges, with all their items in memory.
    */
-  readonly values: (limit?: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  readonly values: (page?: { readonly limit?: number | undefined }) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /**
    * Returns the number of waiting items. It includes delayed and expired items, but not those being processed. An item
    * counts until its take has ended, although `values` and `peek` may miss it a round trip earlier.
@@ -253,7 +253,9 @@ export interface DQueue<in out A, out R = Store> {
    * - Conflicts: writers of such items, up to the last one returned.
    * - Cost: 1 range.
    */
-  readonly delayed: (limit?: number) => Effect.Effect<ReadonlyArray<Undelivered<A>>, StoreError, R>
+  readonly delayed: (page?: {
+    readonly limit?: number | undefined
+  }) => Effect.Effect<ReadonlyArray<Undelivered<A>>, StoreError, R>
   /**
    * Returns up to `limit` (256) dead letters, oldest first. These items failed `maxDeliveries` times. For the next
    * page, pass the last stamp as `after`.

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import type { Range } from "../../core/commits/Commit.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
-import { millisOf } from "../../transaction/run/durations.ts"
+import { millisOf, millisOption } from "../../transaction/run/durations.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
 import { codecOf, Collection } from "../base/Collection.ts"
 import { withDescription } from "../base/Description.ts"
@@ -52,6 +52,11 @@ const observeHandlers = (base: Collection<any>, cells: QueueCells) =>
     (isAny) => (isAny ? Effect.as(Sessions.observe(base.store), undefined) : Effect.undefined)
   )
 
+/** A caller without types can misspell a word, which would silently act as another one. */
+const checkWord = (what: string, given: string, words: ReadonlyArray<string>): void => {
+  if (!words.includes(given)) throw new RangeError(`${what} must be "${words.join('" or "')}", not "${given}"`)
+}
+
 /** Makes a queue. `first` says which priority a priority queue takes first, and is `undefined` for a plain queue. */
 export const makeQueue = <S extends Schema.Constraint>(
   name: string,
@@ -60,8 +65,12 @@ export const makeQueue = <S extends Schema.Constraint>(
   first?: "lowest" | "highest"
 ): QueueImpl<S["Type"]> => {
   const { capacity, maxDeliveries = 10, redeliverAfter = doubledBackoffMillis, strategy = "suspend" } = options
-  if (capacity !== undefined) wholeOption(`The capacity of queue ${JSON.stringify(name)}`, capacity, 1)
-  wholeOption(`maxDeliveries of queue ${JSON.stringify(name)}`, maxDeliveries, 1)
+  const label = `queue ${JSON.stringify(name)}`
+  if (capacity !== undefined) wholeOption(`The capacity of ${label}`, capacity, 1)
+  wholeOption(`maxDeliveries of ${label}`, maxDeliveries, 1)
+  if (typeof redeliverAfter !== "function") millisOption(`redeliverAfter of ${label}`, redeliverAfter)
+  checkWord(`The strategy of ${label}`, strategy, ["suspend", "dropping", ...(kind === "DQueue" ? ["sliding"] : [])])
+  if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
   const base = new Collection<S["Type"]>({
     ...options,
     name,

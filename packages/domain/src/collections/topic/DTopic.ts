@@ -150,12 +150,12 @@ export interface DTopic<in out A, out R = Store> {
    */
   readonly subscriptions: Effect.Effect<ReadonlyArray<string>, StoreError, R>
   /**
-   * Returns up to `limit` (256) of the oldest messages.
+   * Returns up to `limit` of the oldest messages. To read all, use `messages({ from: "start" })`.
    *
    * - Conflicts: writers up to the last message returned. With fewer than `limit`, also publishers.
    * - Cost: 1 range.
    */
-  readonly values: (limit?: number) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
+  readonly values: (page: { readonly limit: number }) => Effect.Effect<ReadonlyArray<A>, StoreError, R>
   /**
    * Removes old messages, whether or not they were read: all up to a position, included, or all but the newest `last`.
    * You need it only for messages that were published to stay for ever. Outside a transaction it removes them in steps.
@@ -531,10 +531,13 @@ class Impl<A> implements DTopic<A, any> {
     )
   }
 
-  readonly values = (limit = maxPageMessages) => {
+  readonly values = (page?: { readonly limit: number }) => {
     return this.#base.operation("values", (tx) => {
+      // A caller without types may leave out the limit, or pass the topic to `Store.snapshot`.
+      if (page === undefined)
+        throw invalidInput(`A topic can't be read as a whole. Use values({ limit }) of ${JSON.stringify(this.name)}`)
       const { items } = this.#base
-      const range = { start: items, end: prefixEnd(items), limit: wholeNumber("The limit", limit) }
+      const range = { start: items, end: prefixEnd(items), limit: wholeNumber("The limit", page.limit) }
       const live = liveItems(this.#base, tx, range)
       return this.#base.convertAll(live, ({ key, value }) => this.#base.decode(tx, value, key))
     })

@@ -3,7 +3,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
-import { type Barrier, type Election, type Latch, type Passage, maxParties, type Term } from "../CoordinationTypes.ts"
+import { type Barrier, type Election, type Latch, type Passage, type Term } from "../CoordinationTypes.ts"
 import * as Cells from "../../core/locks/CoordinationCells.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { stampOf } from "../../core/locks/LockCells.ts"
@@ -31,30 +31,24 @@ import { retry, type TxView } from "../../transaction/run/TxView.ts"
 
 type Failure = Lock.LockError | StoreError
 
-const failIfInvalid = (message: string): Effect.Effect<void, StoreError> =>
-  message === "" ? Effect.void : Effect.fail(invalidInput(message))
-
 export class StoreLatch<Id> implements Latch<Id> {
   readonly name: string
   readonly count: Effect.Effect<number, StoreError, Id>
   readonly await: Effect.Effect<void, StoreError, Id>
   readonly reset: Effect.Effect<void, StoreError, Id>
   private readonly store: StoreKey<Id>
-  private readonly checkCount: Effect.Effect<void, StoreError>
   private readonly initialCount: number
 
   constructor(name: string, count: number, store: StoreKey<Id>) {
     this.name = name
-    this.initialCount = count
+    this.initialCount = lockErrors.countOption("count", name, count)
     this.store = store
-    this.checkCount = failIfInvalid(lockErrors.whyInvalidCount(`The count of the latch "${name}"`, count, undefined, 0))
     const key = Cells.latchKey(name)
     const remaining = (tx: TxView): number => Math.max(0, count - tx.counter(key))
-    this.count = Effect.andThen(this.checkCount, Operation.make(store, `latch.${name}.count`, remaining))
-    const waitForZero = Operation.make(store, `latch.${name}.await`, (tx) => {
+    this.count = Operation.make(store, `latch.${name}.count`, remaining)
+    this.await = Operation.make(store, `latch.${name}.await`, (tx) => {
       if (remaining(tx) > 0) throw retry
     })
-    this.await = Effect.andThen(this.checkCount, waitForZero)
     this.reset = Operation.make(store, `latch.${name}.reset`, (tx) => tx.delete(key))
   }
 
@@ -64,7 +58,7 @@ export class StoreLatch<Id> implements Latch<Id> {
     // More steps than the latch has would only make the sum overflow.
     const steps = Math.min(by, this.initialCount)
     const addSteps = Operation.make(this.store, `latch.${this.name}.countDown`, (tx) => tx.add(key, steps))
-    return Effect.andThen(Effect.andThen(this.checkCount, failIfInvalid(refused)), addSteps)
+    return refused === "" ? addSteps : Effect.fail(invalidInput(refused))
   }
 }
 
@@ -77,7 +71,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
 
   constructor(name: string, parties: number, store: StoreKey<Id>) {
     this.name = name
-    this.parties = parties
+    this.parties = lockErrors.countOption("parties", name, parties)
     this.prefix = Cells.barrierPrefix(name)
     const label = `barrier.${name}`
     const start = Cells.arrivalPrefix(this.prefix)
@@ -113,8 +107,7 @@ export class StoreBarrier<Id> implements Barrier<Id> {
           else modeOps.release(tx, records + stamp)
         }
       )
-    const invalidParties = lockErrors.whyInvalidCount(`The parties of the barrier "${name}"`, parties, maxParties)
-    this.await = Effect.andThen(failIfInvalid(invalidParties), Effect.uninterruptibleMask(arrive))
+    this.await = Effect.uninterruptibleMask(arrive)
   }
 
   /** Arrives. The last party releases the others in the same commit, so none is left behind. */

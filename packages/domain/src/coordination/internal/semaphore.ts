@@ -16,19 +16,19 @@ export const makeSemaphore = <Id>(
   permits: number,
   options: { readonly store: StoreKey<Id>; readonly maxWaiters: number }
 ): Semaphore<Id> => {
+  lockErrors.countOption("permits", name, permits)
   const lock = new StoreModeLock(name, "semaphore", permitModes(permits), {
     ...options,
     definition: `${permits} permits`,
     // Another process may define the semaphore with another number of permits.
     modesOf: (definition) => permitModes(Number.parseInt(definition, 10))
   })
-  const invalidPermits = lockErrors.whyInvalidCount(`The permits of the semaphore "${name}"`, permits)
   return {
     name,
     permits,
     take: (weight = 1, options) => {
       const what = `The weight taken from the semaphore "${name}"`
-      const invalidWeight = invalidPermits === "" ? lockErrors.whyInvalidCount(what, weight, permits) : invalidPermits
+      const invalidWeight = lockErrors.whyInvalidCount(what, weight, permits)
       return invalidWeight === ""
         ? lock.lock("permit", { ...options, weight })
         : lockErrors.alwaysFailing(invalidInput(invalidWeight))

@@ -83,7 +83,7 @@ export const jobLimitExceeded = (
 }
 
 /** Throws `StoreError` (`InvalidInput`) unless the time is longer than 0. */
-export const timeoutMillisOf = (subject: string, timeout: Duration.Input): number => {
+const timeoutMillisOf = (subject: string, timeout: Duration.Input): number => {
   const millis = millisOf(subject, timeout)
   if (millis <= 0) throw invalidJobInput(`${subject} must be longer than 0 ms, not ${millis}`)
   return finiteMillis(millis)

@@ -11,6 +11,7 @@ import * as Lock from "../LockTree.ts"
 import { invalidInput, limitExceeded } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inMillis } from "../../transaction/run/durations.ts"
+import { wholeOption } from "../../transaction/run/numbers.ts"
 
 /** `what` is the name of the lock, such as `lock tree "desk"`. */
 export const lost = (what: string): Lock.LockError =>
@@ -97,11 +98,22 @@ const waiterLimitError = (limit: string, what: string, max: number): StoreError 
     { limit: "maxWaiters", max, actual: max + 1 }
   )
 
-/** Returns why a number is no valid weight, permits or parties, or "" if it is valid. */
-export const whyInvalidCount = (what: string, value: number, max = Number.MAX_SAFE_INTEGER, min = 1): string =>
-  Number.isSafeInteger(value) && value >= min && value <= max
+/** The least and the greatest value of the number that each of these tools is made with. */
+const countRanges: Record<"permits" | "count" | "parties", [number, number?]> = {
+  permits: [1],
+  count: [0],
+  parties: [1, 1000]
+}
+
+/** Returns the number that a semaphore, latch or barrier is made with. Throws `RangeError` if it is out of range. */
+export const countOption = (option: keyof typeof countRanges, name: string, value: number): number =>
+  wholeOption(`The ${option} of "${name}"`, value, ...countRanges[option])
+
+/** Returns why a number is no valid weight or step, or "" if it is valid. */
+export const whyInvalidCount = (what: string, value: number, max = Number.MAX_SAFE_INTEGER): string =>
+  Number.isSafeInteger(value) && value >= 1 && value <= max
     ? ""
-    : `${what} must be a whole number from ${min} to ${max}, not ${value}. Nothing was taken`
+    : `${what} must be a whole number from 1 to ${max}, not ${value}. Nothing was taken`
 
 /** Returns the error for an unknown mode or an invalid weight. */
 export const invalidModeRequest = (

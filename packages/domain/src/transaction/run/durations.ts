@@ -9,11 +9,24 @@ import type { StoreError } from "../../backend/StoreError.ts"
  * date. Throws `StoreError` (`InvalidInput`) for NaN and for other values. `what` names it in the message.
  */
 export const millisOf = (what: string, input: Duration.Input): number => {
-  if (hasNaN(input)) throw invalidDuration(what, input)
+  const millis = signedMillis(input)
+  if (Number.isNaN(millis)) throw invalidInput(`${refusal(what, input)}. Nothing was done`)
+  return Math.max(0, millis)
+}
+
+/** Returns the milliseconds of an option of `make`. Throws `RangeError` if it is no duration, or is negative. */
+export const millisOption = (what: string, input: Duration.Input): number => {
+  const millis = signedMillis(input)
+  if (!(millis >= 0)) throw new RangeError(refusal(what, input))
+  return millis
+}
+
+/** Returns NaN for a value that is no duration. */
+const signedMillis = (input: Duration.Input): number => {
   try {
-    return Math.max(0, Duration.toMillis(Duration.fromInputUnsafe(input)))
+    return hasNaN(input) ? Number.NaN : Duration.toMillis(Duration.fromInputUnsafe(input))
   } catch {
-    throw invalidDuration(what, input)
+    return Number.NaN
   }
 }
 
@@ -27,7 +40,5 @@ const hasNaN = (input: unknown): boolean =>
   Number.isNaN(input) ||
   (typeof input === "object" && input !== null && !Duration.isDuration(input) && Object.values(input).some(hasNaN))
 
-const invalidDuration = (what: string, input: unknown): StoreError => {
-  const given = Duration.isDuration(input) || typeof input !== "object" ? String(input) : JSON.stringify(input)
-  return invalidInput(`${what} cannot be ${given}. Nothing was done`)
-}
+const refusal = (what: string, input: unknown): string =>
+  `${what} cannot be ${Duration.isDuration(input) || typeof input !== "object" ? String(input) : JSON.stringify(input)}`

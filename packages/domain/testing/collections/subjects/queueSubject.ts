@@ -178,7 +178,7 @@ const drawTakeStep = (queue: Queue, m: Model, random: Prng.Prng, draw: number, c
         ? { text: "clear", effect: queue.clear, model: (m) => void (m.entries = []) }
         : {
             text: `values(${count + 1})`,
-            effect: queue.values(count + 1),
+            effect: queue.values({ limit: count + 1 }),
             model: (m, now) => visibleValues(m, now).slice(0, count + 1)
           }
     default:

@@ -125,13 +125,13 @@ export const topicSubject: Subject<Topic, Model> = {
       ? publishStep(topic, random)
       : {
           text: "values()",
-          effect: topic.values(10_000),
+          effect: topic.values({ limit: 10_000 }),
           model: valuesOf
         },
   stepOutsideTransaction: subscriptionStep,
   readEverything: (topic) => ({
     text: "everything",
-    effect: Effect.all([topic.values(10_000), topic.subscriptions]),
+    effect: Effect.all([topic.values({ limit: 10_000 }), topic.subscriptions]),
     model: (m, now) => [valuesOf(m, now), m.subscriptions.map(([name]) => name).sort()]
   })
 }
