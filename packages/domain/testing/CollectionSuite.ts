@@ -44,6 +44,7 @@ import { migrationLaws } from "./collections/migrationLaws.ts"
 import { newFieldLaws } from "./collections/newFieldLaws.ts"
 import { timeLaws } from "./collections/timeLaws.ts"
 import { check, type Subject } from "./collections/subjects/Subject.ts"
+import { idleLaws } from "./collections/idleLaws.ts"
 import { indexLaws } from "./collections/indexLaws.ts"
 import { followLaws } from "./collections/followLaws.ts"
 import { liveLaws, liveTimeLaws } from "./collections/liveLaws.ts"
@@ -110,6 +111,9 @@ export const suite = <E>(name: string, options: Options<E>): void => {
     it("values keep their meaning in generated histories of Schema changes", { timeout }, async () => {
       await Effect.runPromise(checkHistories({ layer: options.layer, histories: 12 }))
     })
+    for (const law of idleLaws) {
+      it(law.name, { timeout }, () => Effect.runPromise(Effect.provide(law.run, options.layer())))
+    }
     it(closingLaw.name, { timeout }, () => Effect.runPromise(closingLaw.run(() => Store.layer(options.layer()))))
     for (const law of [
       ...archiveLaws,

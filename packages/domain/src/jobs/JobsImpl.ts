@@ -403,21 +403,15 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
       options,
       scheduler: () => this.#maintenance.scheduler(),
       start: (concurrency, running, context) => {
-        const handlers = this.#handlers
         const slots = options?.slots
         const run = (job: ActiveJob<A>) => this.#cancels.run(job, () => this.#handle(job, handler))
         const handle = slots === undefined ? run : (job: ActiveJob<A>) => slots.run(Effect.suspend(() => run(job)))
-        // A limit must be read before a take, so these workers take as `process` does.
-        if (this.#limits.hasOptions && slots === undefined) {
-          const loops = Array.from({ length: concurrency }, () => handlers.handleNext(handle, this.#endRun, running))
-          return { loops, stop: Effect.void }
-        }
         const { next, stop } = new Dispatcher<A, B>(
           {
             base: this.#base,
             cells: this.#cells,
             limits: this.#limits,
-            handlers,
+            handlers: this.#handlers,
             slots,
             handler: handle,
             open: (tx, entries, session) => this.#open(tx, entries, session),

@@ -42,11 +42,6 @@ export class JobLimits {
     this.#startCount = encode([name, null, "starts"])
   }
 
-  /** Whether the options of the queue have a limit. */
-  get hasOptions(): boolean {
-    return isAny(this.#options)
-  }
-
   /**
    * Returns the limits that apply now. During a pause or a hold, `maxActive` is 0. If the transaction waits during a
    * hold, it wakes when the hold ends.

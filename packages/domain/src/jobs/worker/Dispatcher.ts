@@ -1,5 +1,5 @@
 /**
- * Takes jobs for one worker of a queue whose options have no limit, and starts their handlers. Each round is one commit: it completes
+ * Takes jobs for one worker, and starts their handlers. Each round is one commit: it completes
  * the jobs whose handlers have succeeded, and lets the store choose the next ones. It reads nothing that other workers
  * write, so workers don't conflict.
  *
@@ -18,6 +18,7 @@ import type { Cell, Entry } from "../../core/commits/Commit.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import { releaseInBackground } from "../../transaction/run/eventually.ts"
+import { OnWait } from "../../transaction/run/OnWait.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
 import { versionedOf } from "../../transaction/run/withVersion.ts"
 import type { Collection } from "../../collections/base/Collection.ts"
@@ -303,12 +304,12 @@ export class Dispatcher<A, B> {
   #awaitWakeUp(session: Sessions.Session, key: Key): void {
     let hasWaited = false
     const woken = this.#queue.base.operation("worker.idle", (tx) => {
-      // The only change of this cell is its deletion, so a second read would only delay the job.
-      if (hasWaited || tx.get(key) === undefined) return
-      hasWaited = true
-      throw retry
+      // The only change of this cell is its deletion, so a second read after the wait would only delay the job.
+      if (!hasWaited && tx.get(key) !== undefined) throw retry
     })
-    this.#idleUntil(session, woken)
+    // An operation may run several times before it waits. So the engine says when the wait begins.
+    const onWait = () => void (hasWaited = true)
+    this.#idleUntil(session, Effect.provideService(woken, OnWait, onWait))
   }
 
   #awaitLimits(session: Sessions.Session): void {

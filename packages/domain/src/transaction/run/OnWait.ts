@@ -1,4 +1,4 @@
-/** Lets a server notice that a transaction waits by `Tx.retry`, and so no longer loads the store. */
+/** Lets the caller of a transaction notice that it waits by `Tx.retry`. A server then no longer counts it as load. */
 import * as Context from "effect/Context"
 
 /** Called each time before a transaction of the fiber waits for a change. */

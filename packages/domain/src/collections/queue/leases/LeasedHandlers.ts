@@ -9,7 +9,6 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { releaseInBackground } from "../../../transaction/run/eventually.ts"
@@ -207,29 +206,6 @@ export class LeasedHandlers<H extends LeasedItem> {
       )
       return next
     })
-  }
-
-  /**
-   * Takes an item and runs `handler`, for a worker that repeats this. The end of the run is not awaited, so that it
-   * shares a commit with the next take. If you interrupt this, the handler continues. `running` has the fibers of all
-   * handlers.
-   */
-  handleNext<B, E, R>(
-    handler: (held: H) => Effect.Effect<B, E, R>,
-    end: EndDelivery<H, B, E>,
-    running: Set<Fiber.Fiber<unknown, unknown>>
-  ): Effect.Effect<void, StoreError, any> {
-    return Effect.uninterruptibleMask((restore) =>
-      Effect.gen({ self: this }, function* () {
-        const held = yield* restore(this.take)
-        const exit = yield* Effect.flatMap(Effect.exit(runWhileLeased(held, handler, running)), (exit) =>
-          failIfInterruptedByItself(held, exit, restore)
-        )
-        // The worker waits for this when it ends.
-        const ending = Effect.ignore(this.end(held, exit, end))
-        yield* Effect.forkChild(ending, { startImmediately: true, uninterruptible: true })
-      })
-    )
   }
 
   /**
