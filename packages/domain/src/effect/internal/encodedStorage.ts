@@ -74,7 +74,7 @@ export const encodedStorage = (store: Store.Shape, name: string, locks: ShardLoc
       const old = by.answered.entries({ prefix: [entityType], until: [entityType, completedBefore], limit })
       return run(Tx.transact(Effect.flatMap(old, (all) => Effect.as(mailbox.removeAll(all), all.length))))
     },
-    // `WeftCluster` replaces it.
+    // `withTransactions.ts` replaces this.
     withTransaction: (effect) => effect
   }
 }

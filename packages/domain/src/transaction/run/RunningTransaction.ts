@@ -34,6 +34,8 @@ export interface TransactOptions {
   readonly locked?: true | undefined
   /** Only for `transactExternally`. */
   readonly external?: ExternalOptions | undefined
+  /** Wraps each wait for a change. */
+  readonly aroundWait?: (wait: Effect.Effect<void, unknown>) => Effect.Effect<void, unknown>
 }
 
 interface Branch {

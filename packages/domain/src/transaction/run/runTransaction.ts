@@ -347,7 +347,7 @@ const waitThenStartAgain = (transaction: RunningTransaction, attempt: Attempt, s
   const changed = turn ?? waitForChange(engine, attempt)
   const announced = Effect.withFiber((fiber) => {
     fiber.getRef(OnWait)?.()
-    return changed
+    return transaction.options.aroundWait?.(changed) ?? changed
   })
   return Effect.flatMap(announced, () => {
     transaction.endWait()

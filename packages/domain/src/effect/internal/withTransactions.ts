@@ -1,0 +1,122 @@
+/**
+ * Runs the handlers with `ClusterSchema.WithTransaction` as transactions of a store.
+ *
+ * Effect saves a handler's response inside the transaction. An activity of a workflow turns each failure, defect and
+ * suspension into a successful response, so its transaction would commit what the activity has half done. Here the
+ * handler runs in a nested transaction, which is undone if the response says that the activity has not succeeded. The
+ * outer transaction then saves the response again.
+ */
+import * as Cause from "effect/Cause"
+import type * as MessageStorage from "effect/cluster/MessageStorage"
+import type * as Reply from "effect/cluster/Reply"
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Workflow from "effect/workflow/Workflow"
+import { StoreError } from "../../backend/StoreError.ts"
+import { isSignal } from "../../transaction/engine/signals.ts"
+import { independently } from "../../transaction/external/strayWrites.ts"
+import { transact } from "../../transaction/run/runTransaction.ts"
+import { Store } from "../../transaction/Store.ts"
+import * as Tx from "../../transaction/Tx.ts"
+
+type Storage = MessageStorage.MessageStorage["Service"]
+type Step = Effect.Effect<unknown, unknown>
+
+/** Effect keeps here what it does after the commit of a transaction. */
+const AfterCommit = Context.Reference<Array<Step> | undefined>(
+  "effect/cluster/MessageStorage/TransactionNotifications",
+  { defaultValue: () => undefined }
+)
+
+/** What one run of a handler has saved in the storage. */
+interface Saved {
+  /** The calls that saved its messages to other entities. */
+  readonly messages: Array<Step>
+  /** Set if its response is the result of an activity that has not succeeded. */
+  undone?: { readonly cause: Cause.Cause<unknown> | undefined; readonly saveReply: Step }
+}
+
+const CurrentSaved = Context.Reference<Saved | undefined>("@weft/domain/WeftCluster/Saved", {
+  defaultValue: () => undefined
+})
+
+/** Returns why an activity has not succeeded, if the response says so. An activity that only suspends has no cause. */
+const setbackOf = (reply: Reply.Reply<any>): Pick<NonNullable<Saved["undone"]>, "cause"> | undefined => {
+  const result: unknown = reply._tag === "WithExit" && Exit.isSuccess(reply.exit) ? reply.exit.value : undefined
+  if (!Workflow.isResult(result)) return undefined
+  if (result._tag === "Suspended") return { cause: result.cause }
+  return Exit.isFailure(result.exit) ? { cause: result.exit.cause } : undefined
+}
+
+/**
+ * One attempt. Each has a scope and a list `later` of its own. Otherwise a caller could get the response of an attempt
+ * that was not committed.
+ */
+const attemptOf = Effect.fnUntraced(function* <A, E, R>(handler: Effect.Effect<A, E, R>) {
+  const saved: Saved = { messages: [] }
+  let later: Array<Step> = []
+  let value: A
+  const run = Effect.scoped(handler).pipe(
+    Effect.provideService(CurrentSaved, saved),
+    Effect.provideService(AfterCommit, later),
+    Effect.flatMap((result) => ((value = result), saved.undone === undefined ? Effect.void : Effect.fail(saved)))
+  )
+  yield* Effect.catchIf(
+    Tx.transact(run),
+    (error) => error === saved,
+    () => Effect.void
+  )
+  if (saved.undone !== undefined) {
+    const { cause, saveReply } = saved.undone
+    // The activity has caught the signal by which Weft ends an attempt. That signal is no result, so it is raised again.
+    if (cause !== undefined && isSignal(cause)) return yield* Effect.failCause(cause)
+    // An activity that suspends waits for a timer or a child workflow, so the messages that start these must stay.
+    const steps = cause === undefined ? [...saved.messages, saveReply] : [saveReply]
+    yield* Effect.provideService(Effect.orDie(Effect.all(steps)), AfterCommit, (later = []))
+  }
+  return { value: value!, later }
+})
+
+/**
+ * Effect makes a handler's transaction uninterruptible, so a wait for a change would keep the runner from shutting down.
+ * After a plain interruption, Effect would store the signal that began the wait as the response. After a defect, Effect
+ * leaves the request for the next run of the entity.
+ */
+const aroundWait = (wait: Effect.Effect<void, unknown>) =>
+  Effect.catchCauseIf(Effect.interruptible(wait), Cause.hasInterruptsOnly, () =>
+    Effect.die(new Error("A handler was interrupted while it waited for a change. Nothing was written. It runs again"))
+  )
+
+/** Returns the storage with a `withTransaction` that runs transactions of the store. */
+export const withTransactions = (storage: Storage, store: Store.Shape): Storage => {
+  const noted = <A, E>(save: Effect.Effect<A, E>) =>
+    CurrentSaved.use((saved) => Effect.tap(save, () => Effect.sync(() => saved?.messages.push(save))))
+  return {
+    ...storage,
+    saveRequest: (message) => noted(storage.saveRequest(message)),
+    saveEnvelope: (message) => noted(storage.saveEnvelope(message)),
+    saveReply: (reply) =>
+      CurrentSaved.use((saved) => {
+        const [saveReply, setback] = [storage.saveReply(reply), setbackOf(reply.reply)]
+        if (saved !== undefined && setback !== undefined) saved.undone = { ...setback, saveReply }
+        return saveReply
+      }),
+    withTransaction: <A, E, R>(handler: Effect.Effect<A, E, R>) =>
+      AfterCommit.use((outer) => {
+        const committed = transact(attemptOf(handler), Store, { aroundWait }).pipe(
+          independently,
+          Effect.provideService(Store, store),
+          Effect.catchIf(StoreError.is, Effect.die)
+        )
+        // It needs what the handler needs but the scope, and fails as the handler does.
+        return Effect.flatMap(
+          committed as Effect.Effect<{ value: A; later: Array<Step> }, E, R>,
+          ({ later, value }) => {
+            const done = Effect.orDie(Effect.all(later, { discard: true }))
+            return Effect.as(outer === undefined ? done : Effect.sync(() => void outer.push(...later)), value)
+          }
+        )
+      })
+  }
+}

@@ -1,0 +1,133 @@
+/** Activities of workflows that are transactions, on a cluster of one process. */
+import { assert, describe, it } from "@effect/vitest"
+import { Effect, Fiber, Layer, Option, Schema } from "effect"
+import { ClusterSchema, ClusterWorkflowEngine, RunnerHealth, Runners, Sharding, ShardingConfig } from "effect/cluster"
+import { Activity, DurableClock, Workflow, type WorkflowEngine } from "effect/workflow"
+import { DQueue, DRef, Store } from "@weft/domain"
+import * as WeftCluster from "@weft/domain/effect/WeftCluster"
+import { outsideTransactions } from "@weft/domain/internal"
+import * as MemoryBackend from "@weft/domain/MemoryBackend"
+import { withoutSyncMethods } from "@weft/domain/testing/CollectionSuite"
+
+const balance = DRef.make("balance", { value: Schema.Int, initial: 100 })
+const approvals = DQueue.make("approvals", { value: Schema.Int })
+
+const Transfer = Workflow.make("Transfer", {
+  payload: { id: Schema.String },
+  success: Schema.Int,
+  error: Schema.String,
+  idempotencyKey: ({ id }) => id
+})
+const Patient = Transfer.annotate(Workflow.SuspendOnFailure, true)
+
+type Step<A = number> = Effect.Effect<
+  A,
+  string,
+  Store | WorkflowEngine.WorkflowEngine | WorkflowEngine.WorkflowInstance
+>
+
+/** An activity that takes 30 from the balance, and then runs `rest`. */
+const withdrawThen = (rest: Step) =>
+  Activity.make({
+    name: "withdraw",
+    success: Schema.Int,
+    error: Schema.String,
+    execute: Effect.andThen(Effect.orDie(balance.update((cents) => cents - 30)), rest)
+  }).annotate(ClusterSchema.WithTransaction, true)
+
+const start = Transfer.execute({ id: "one" })
+
+const waitUntil = <E, R>(condition: Effect.Effect<boolean, E, R>) =>
+  Effect.repeat(Effect.delay(condition, 2), { until: (isMet) => isMet })
+
+const isWaiting = Store.useSync(({ engine }) => engine.stats.waits > 0)
+
+describe.each([
+  ["in memory", () => MemoryBackend.layer()],
+  ["on a store that answers later", () => withoutSyncMethods(MemoryBackend.layer())]
+])("a transactional activity %s", (_, backend) => {
+  const store = Store.layer(backend())
+  const cluster = (body: Step, workflow = Transfer) =>
+    workflow
+      .toLayer(() => body)
+      .pipe(
+        Layer.provideMerge(ClusterWorkflowEngine.layer),
+        Layer.provide(Layer.provideMerge(Sharding.layer, Runners.layerNoop)),
+        Layer.provide(RunnerHealth.layerNoop),
+        Layer.provide(WeftCluster.layer()),
+        Layer.provide(
+          ShardingConfig.layer({ entityMessagePollInterval: 50, entityTerminationTimeout: 50, shardsPerGroup: 4 })
+        ),
+        Layer.provideMerge(store)
+      )
+
+  it.live("that fails writes nothing, and only the try that succeeds counts", () => {
+    let tries = 0
+    const third = Effect.suspend(() => (++tries < 3 ? Effect.fail("closed") : Effect.succeed(tries)))
+    return Effect.gen(function* () {
+      assert.deepStrictEqual([yield* start, yield* balance.get], [3, 70])
+    }).pipe(Effect.provide(cluster(Activity.retry(withdrawThen(third), { times: 2 }))))
+  })
+
+  it.live.each([
+    ["an error", Effect.fail("closed")],
+    ["a defect", Effect.die("closed")]
+  ] as const)("that ends with %s has that as its result, and writes nothing", ([, end]) =>
+    Effect.gen(function* () {
+      assert.include(String(yield* Effect.exit(start)), "closed")
+      assert.strictEqual(yield* balance.get, 100)
+    }).pipe(Effect.provide(cluster(withdrawThen(end))))
+  )
+
+  it.live("that fails and suspends its workflow writes nothing", () =>
+    Effect.gen(function* () {
+      const id = yield* Patient.execute({ id: "one" }, { discard: true })
+      yield* waitUntil(Effect.map(Patient.poll(id), Option.isSome))
+      assert.strictEqual(yield* balance.get, 100)
+    }).pipe(Effect.provide(cluster(withdrawThen(Effect.fail("closed")), Patient)))
+  )
+
+  it.live("that sleeps durably is woken, and its writes count once", () => {
+    const sleep = DurableClock.sleep({ name: "pause", duration: 20, inMemoryThreshold: 0 })
+    return Effect.gen(function* () {
+      assert.deepStrictEqual([yield* start, yield* balance.get], [1, 70])
+    }).pipe(Effect.provide(cluster(withdrawThen(Effect.as(sleep, 1)))))
+  })
+
+  describe.each([
+    ["", Transfer],
+    [", in a workflow that suspends on failures", Patient]
+  ])("is not ended by Weft%s", (_, workflow) => {
+    it.live("if it waits for a change", () =>
+      Effect.gen(function* () {
+        const result = yield* Effect.forkChild(start)
+        yield* Effect.raceFirst(waitUntil(isWaiting), Fiber.join(result))
+        assert.strictEqual(yield* balance.get, 100)
+        yield* approvals.offer(7)
+        assert.deepStrictEqual([yield* Fiber.join(result), yield* balance.get], [7, 70])
+      }).pipe(Effect.provide(cluster(withdrawThen(Effect.orDie(approvals.take)), workflow)))
+    )
+
+    it.live("if it loses to another transaction, also before it fails", () => {
+      let runs = 0
+      const overtaken = Effect.gen(function* () {
+        if (runs++ > 0) return runs
+        yield* Effect.orDie(outsideTransactions(balance.set(200)))
+        return yield* Effect.fail("decided on an old balance")
+      })
+      return Effect.gen(function* () {
+        assert.deepStrictEqual([yield* start, yield* balance.get], [2, 170])
+      }).pipe(Effect.provide(cluster(withdrawThen(overtaken), workflow)))
+    })
+  })
+
+  it.live("that waits for a change lets its runner shut down, and goes on in the next runner", () => {
+    const runner = () => cluster(withdrawThen(Effect.orDie(approvals.take)))
+    return Effect.gen(function* () {
+      const begin = Effect.andThen(Transfer.execute({ id: "one" }, { discard: true }), waitUntil(isWaiting))
+      yield* Effect.provide(begin, runner())
+      yield* approvals.offer(7)
+      assert.deepStrictEqual([yield* Effect.provide(start, runner()), yield* balance.get], [7, 70])
+    }).pipe(Effect.provide(store))
+  })
+})
