@@ -1,7 +1,7 @@
 /**
  * The store that collections live in. To run a program on another backend, give `Store.layer` another backend Layer.
  *
- * `Store.layer` is a function, memoised by the backend's Layer. It can't be a constant: Effect shares Layers by
+ * `Store.layer` is a function, memoised by the backend's Layer and the options. It can't be a constant: Effect shares Layers by
  * reference, so a constant that needs a `Backend` would give one tenant's store to another tenant.
  */
 import * as Context from "effect/Context"
@@ -14,7 +14,7 @@ import type { Version } from "../core/commits/Version.ts"
 import { startOf } from "./engine/ChangeFeed.ts"
 import * as Engine from "./engine/Engine.ts"
 import { transact } from "./run/runTransaction.ts"
-import type { EngineOptions } from "./engine/StoreClient.ts"
+import { type EngineOptions, withDefaults } from "./engine/StoreClient.ts"
 import { type StoreKey, type StoreShape, storeIn } from "./engine/StoreKey.ts"
 import * as MemoryBackend from "../backend/MemoryBackend.ts"
 import type { Needs } from "./Needs.ts"
@@ -70,8 +70,11 @@ type ReadableServices<C> =
  */
 export interface StoreStatics<Id> {
   /**
-   * Opens a store on a backend. The same backend Layer gives the same store Layer, so everything below one
-   * `Effect.provide` shares one store. Two calls of `Effect.provide` beside each other open two.
+   * Opens a store on a backend. The same backend Layer with equal options gives the same store Layer, so everything
+   * below one `Effect.provide` shares one store. With other options it gives a second store on the same data, which works
+   * as that of another process does. Two calls of `Effect.provide` beside each other open two stores.
+   *
+   * Throws `RangeError` for an unknown option, and for a value that is no whole number.
    *
    * - Errors: those of the backend's Layer.
    * - Cost: opens the backend. Collections are opened at their first operation.
@@ -209,25 +212,24 @@ const readAll = (readable: unknown): Effect.Effect<unknown, StoreError, any> => 
   return Effect.isEffect(get) ? (get as Effect.Effect<unknown, StoreError, any>) : values!()
 }
 
-const layersByKey = sharedByCopies("storeLayers", () => new Map<string, WeakMap<object, Layer.Layer<any, any, any>>>())
+/** The Layers of each backend Layer, by the key of their store and their options. */
+const layers = sharedByCopies("storeLayers", () => new WeakMap<object, Map<string, Layer.Layer<any, any, any>>>())
 
-/** One Layer per store key and backend Layer. Later calls get the options of the first one. */
 const layerFor = <Id, E, R>(
   key: StoreKey<Id>,
   backend: Layer.Layer<Backend, E, R>,
-  options?: StoreOptions
+  given?: StoreOptions
 ): Layer.Layer<Id, E, R> => {
-  let byBackend = layersByKey.get(key.key)
-  if (byBackend === undefined) layersByKey.set(key.key, (byBackend = new WeakMap()))
-  let layer = byBackend.get(backend)
-  if (layer === undefined) {
-    layer = Layer.provide(Layer.effect(key as Context.Service<Id, StoreShape>, makeShape(options)), backend)
-    byBackend.set(backend, layer)
-  }
-  return layer
+  const options = withDefaults(given)
+  const id = [key.key, ...Object.values(options)].join()
+  const known = layers.get(backend) ?? new Map<string, Layer.Layer<any, any, any>>()
+  if (!known.has(id))
+    known.set(id, Layer.provide(Layer.effect(key as Context.Service<Id, StoreShape>, makeShape(options)), backend))
+  layers.set(backend, known)
+  return known.get(id)!
 }
 
-const makeShape = (options: StoreOptions | undefined) =>
+const makeShape = (options: EngineOptions) =>
   Effect.gen(function* () {
     const backend = yield* Backend
     const engine = yield* Engine.make(backend, options)

@@ -56,6 +56,24 @@ for (const [name, backend] of Object.entries(backends)) {
       expect(Store.layer(shared)).toBe(Store.layer(shared))
     })
 
+    it("each call has its own options, and stores with other options share the data", async () => {
+      const shared = backend()
+      const [plain, small] = [Store.layer(shared), Store.layer(shared, { maxQueuedRequests: 2, keyHoldMillis: 9 })]
+      expect(Store.layer(shared, { keyHoldMillis: 9, maxQueuedRequests: 2 })).toBe(small)
+      expect(Store.layer(shared, { maxQueuedRequests: undefined as never })).toBe(plain)
+      const look = Effect.all([Store.useSync(({ engine }) => engine.options.maxQueuedRequests), raw.get("a")])
+      const both = Effect.all([Effect.andThen(raw.set("a", 1), look), Effect.provide(look, small)])
+      expect(await Effect.runPromise(Effect.provide(both, plain))).toEqual([
+        [65_536, 1],
+        [2, 1]
+      ])
+    })
+
+    it("an unknown or invalid option is refused", () => {
+      for (const options of [{ maxQueued: 2 }, { maxQueuedRequests: 0 }, { keyHoldMillis: Number.NaN }])
+        expect(() => Store.layer(backend(), options)).toThrow(RangeError)
+    })
+
     it("what is provided beside each other has stores of its own, even if the Layer is the same", async () => {
       const store = Store.layer(backend())
       const count = Effect.flatMap(raw.get("n"), (n) => Effect.as(raw.set("n", n + 1), n + 1))

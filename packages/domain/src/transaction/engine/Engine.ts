@@ -18,7 +18,7 @@ import { ChangeFeed } from "./ChangeFeed.ts"
 import { LocalPriority } from "./LocalPriority.ts"
 import { GroupCommit } from "./GroupCommit.ts"
 import { SyncReader } from "./SyncReader.ts"
-import { defaultOptions, type EngineOptions, StoreClient } from "./StoreClient.ts"
+import { type EngineOptions, StoreClient } from "./StoreClient.ts"
 import { SharedPriority } from "./SharedPriority.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { KeyQueues } from "./KeyQueues.ts"
@@ -139,17 +139,14 @@ export class Engine extends StoreClient {
 }
 
 /** Opens an engine in the current scope. It doesn't contact the store before the first operation. */
-export const make = (
-  backend: Backend["Service"],
-  options: Partial<EngineOptions> = {}
-): Effect.Effect<Engine, never, Scope.Scope> =>
+export const make = (backend: Backend["Service"], options: EngineOptions): Effect.Effect<Engine, never, Scope.Scope> =>
   Effect.gen(function* () {
     // Throws for a backend of another version. The type of the Layer has no place for an error of its own.
     backendVersions.get(backend)
     const scope = yield* Effect.scope
     const context = yield* Effect.context<never>()
     const clientId = yield* yield* SessionNames
-    const engine = new Engine(backend, { ...defaultOptions, ...options }, scope, context, clientId)
+    const engine = new Engine(backend, options, scope, context, clientId)
     // This finalizer is registered first, so it runs after all others.
     yield* Effect.addFinalizer(() => engine.close)
     const { sync } = backend

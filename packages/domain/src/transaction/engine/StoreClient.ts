@@ -13,6 +13,7 @@ import type { Limits } from "../../core/commits/Limits.ts"
 import { epochOf, type Version } from "../../core/commits/Version.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { type ContendedTransactions, contendedOn } from "./ContendedTransactions.ts"
+import { wholeOption } from "../run/numbers.ts"
 import { EngineMetrics, type EngineStats, makeStats } from "./EngineMetrics.ts"
 import { ProgramPolicy, withDefaultPolicy } from "./Policy.ts"
 import { weftVersion } from "../../backend/copies.ts"
@@ -31,12 +32,23 @@ export interface EngineOptions {
   readonly maxQueuedRequests: number
 }
 
-export const defaultOptions: EngineOptions = {
+const defaultOptions: EngineOptions = {
   keyHoldMillis: 5,
   commitGraceMillis: 5_000,
   priorityHoldMillis: 1_000,
   priorityLeaseMillis: 1_000,
   maxQueuedRequests: 65_536
+}
+
+/** Returns all options, in a fixed order. Throws `RangeError` for an unknown or invalid one. */
+export const withDefaults = (given: Partial<EngineOptions> = {}): EngineOptions => {
+  const options: Record<string, number> = { ...defaultOptions }
+  for (const [name, value] of Object.entries(given)) {
+    if (!Object.hasOwn(options, name))
+      throw new RangeError(`A store has no option ${JSON.stringify(name)}. It has ${Object.keys(options).join(", ")}`)
+    options[name] = wholeOption(name, value ?? options[name], name === "maxQueuedRequests" ? 1 : 0)
+  }
+  return { ...defaultOptions, ...options }
 }
 
 /** An open store, as the parts of its engine use it. */
@@ -66,7 +78,6 @@ export class StoreClient {
   readonly clock: Clock.Clock
   /** The version of the copy of Weft that has opened the store. */
   readonly weftVersion: string = weftVersion
-  /** Identifies this engine in commit ids. */
   /** The `client` of the ids of its commits. */
   readonly clientId: string
   /** Sequence of the newest commit id. */
