@@ -11,8 +11,9 @@ import type * as Effect from "effect/Effect"
 import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import type { Part } from "../core/keys/Key.ts"
+import { KeyError, type Part } from "../core/keys/Key.ts"
 import * as KeyCodec from "../core/keys/KeyCodec.ts"
+import { pathSteps } from "../core/locks/pathSteps.ts"
 import type { NodePath } from "../core/locks/LockRules.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { typeId } from "../core/typeId.ts"
@@ -211,9 +212,16 @@ export const Holding = Context.Reference<ReadonlyArray<object>>("@weft/domain/Lo
 /** Schema of a path. It must encode to a string, which is split at `/`, or to a tuple of key parts. */
 export type PathSchema<P> = Schema.Codec<P, string | ReadonlyArray<Part>>
 
-/** Returns the parts of a path. Empty steps are dropped, so `"/a/b"`, `"a/b"` and `["a", "b"]` are one path. */
-export const parts = (path: string | ReadonlyArray<Part>): ReadonlyArray<Part> =>
-  typeof path === "string" ? path.split("/").filter((step) => step !== "") : path
+/**
+ * Returns the parts of a path. `"/a/b"`, `"a/./b/"`, `"/a/c/../b"` and `["a", "b"]` are one path. Throws `KeyError` if a
+ * string leaves the root, or if an array has the part `.` or `..`.
+ */
+export const parts = (path: string | ReadonlyArray<Part>): ReadonlyArray<Part> => {
+  const steps = typeof path === "string" ? pathSteps(path) : path
+  if (!steps.includes(".") && !steps.includes("..")) return steps
+  const why = typeof path === "string" ? `${JSON.stringify(path)} leaves the root` : `"." and ".." can't be names`
+  throw new KeyError("BadPart", why)
+}
 
 /** Returns the node keys from the root down to the path. Throws `KeyError` for an invalid part. */
 export const chain = (path: string | ReadonlyArray<Part>): NodePath => {

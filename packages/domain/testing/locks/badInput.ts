@@ -2,6 +2,7 @@
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
+import * as Option from "effect/Option"
 import { assert, describe } from "vitest"
 import type * as Lock from "../../src/locks/LockTree.ts"
 import type { Helpers, Options } from "./testHelpers.ts"
@@ -22,7 +23,11 @@ export const badInputTests = (
           {},
           { read: [[Number.NaN]] },
           { write: [["a", undefined as never]] },
-          { read: [["a", {} as never]] }
+          { read: [["a", {} as never]] },
+          { write: ["../a"] },
+          { write: ["/a/../../a"] },
+          { write: [[".", "a"]] },
+          { write: [["b", "..", "a"]] }
         ]) {
           for (const call of [
             tree.request(claims).withLock(Effect.void),
@@ -34,6 +39,17 @@ export const badInputTests = (
           }
         }
         assert.strictEqual((yield* tree.status).length, 2)
+        yield* holder.end
+      }))
+
+    test("all spellings of a path are one lock", (tree) =>
+      Effect.gen(function* () {
+        const holder = yield* requestLock(tree.write("/a/./c/../b"))
+        yield* awaitLock(holder)
+        const isFree = (path: Lock.Path) => Effect.map(tree.write(path).withLockIfFree(Effect.void), Option.isSome)
+        const same = ["/a/b", ["a", "b"], "a//b/", "./a/b", "/a/b/.", "/c/../a/b", "/a/b/c/..", "/a/c/..", "."]
+        const others = ["/a/c", "/a/b/../c", "/a/.b", "/a/..b", "/a/..."]
+        assert.deepStrictEqual(yield* Effect.filter([...same, ...others], isFree), others)
         yield* holder.end
       }))
 

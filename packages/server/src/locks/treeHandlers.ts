@@ -5,7 +5,8 @@ import { type Key, KeyError, type Part } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { decode } from "@weft/domain/core/keys/KeyDecode"
 import { ClientLocks } from "@weft/domain/internal"
-import { mapClaims, parts, type TreeDescription } from "@weft/domain/internal/client"
+import { mapClaims, type TreeDescription } from "@weft/domain/internal/client"
+import { pathSteps } from "@weft/domain/core/locks/pathSteps"
 import { denied, limitExceeded } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
@@ -76,7 +77,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription) => {
     if (user === undefined) return () => true
     const rights = Option.getOrUndefined(yield* rightsOf(user))
     const mayLock = (path: ReadonlyArray<Part>) => rights !== undefined && covers(rights, needOf(path))
-    if (rights?.locks?.some(({ path }) => mayLock(parts(path)))) return mayLock
+    if (rights?.locks?.some(({ path }) => mayLock(pathSteps(path)))) return mayLock
     return yield* denied(missingRight(user, needOf([])))
   })
 

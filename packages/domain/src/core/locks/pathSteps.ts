@@ -1,0 +1,14 @@
+/** Splits the text of a lock's path, so that all spellings of one path have the same steps. */
+
+/**
+ * Returns the steps from the root. As in a file system, empty steps and `.` are dropped, and `..` removes the step before
+ * it. A `..` that would leave the root stays in the result, and no lock can have such a path.
+ */
+export const pathSteps = (path: string): ReadonlyArray<string> => {
+  const steps: Array<string> = []
+  for (const step of path.split("/")) {
+    if (step === ".." && steps.length > 0 && steps.at(-1) !== "..") steps.pop()
+    else if (step !== "" && step !== ".") steps.push(step)
+  }
+  return steps
+}
