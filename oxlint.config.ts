@@ -4,6 +4,7 @@ import { defineConfig, type OxlintOverride } from "oxlint"
 interface Ban {
   readonly regex: string
   readonly message: string
+  readonly importNames?: Array<string>
   readonly allowImportNames?: Array<string>
 }
 
@@ -56,11 +57,19 @@ const otherPackage: Ban = {
 }
 const tests: Ban = { regex: "^(\\.\\./)+test/", message: "Published code must not import test/." }
 const testing: Ban = { regex: "^(\\.\\./)+testing/", message: "src/ must not import testing/." }
-const inSource = (home: string): Array<Ban> => [dependenciesOf(home), otherPackage, tests, testing]
+const unstableHash = "Effect's hash may change, so nothing that is stored or sent may depend on it. Use murmur3."
+const inSource = (home: string): Array<Ban> => [
+  dependenciesOf(home),
+  otherPackage,
+  tests,
+  testing,
+  { regex: "^effect/Hash$", message: unstableHash },
+  { regex: "^effect$", importNames: ["Hash"], message: unstableHash }
+]
 
 /** Effect's modules with only values and types. Nothing in them runs, waits, reads a clock or draws random numbers. */
 const plainData =
-  "Array BigDecimal BigInt Boolean Brand Chunk Data Encoding Equal Equivalence Function Hash HashMap HashSet Iterable Match Number Option Order Ordering Pipeable Predicate Record Redacted Result Schema SchemaAST SchemaIssue String Struct Tuple Types".split(
+  "Array BigDecimal BigInt Boolean Brand Chunk Data Encoding Equal Equivalence Function HashMap HashSet Iterable Match Number Option Order Ordering Pipeable Predicate Record Redacted Result Schema SchemaAST SchemaIssue String Struct Tuple Types".split(
     " "
   )
 const pure = "core/ is pure: it imports only other cores and Effect's data types."

@@ -126,15 +126,13 @@ export interface PartitionsClass<in out Self, Id extends string, in out E, in ou
 
 const maxCount = 1024
 
-const utf8 = new TextEncoder()
-
 /**
  * Returns the partition of a key: MurmurHash3 (x86, 32 bits, seed 0, unsigned) of its text in UTF-8, modulo `count`. This
  * will never change. Throws `StoreError` (`InvalidInput`) for a key of another type, and for a number that is no safe integer.
  */
 export const indexOf = (key: PartitionKey, count: number): number => {
   if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key))
-    return murmur3(utf8.encode(String(key))) % count
+    return murmur3(String(key)) % count
   const message = `The key of a partition must be a string, a whole number or a bigint, but is ${typeof key === "number" ? key : typeof key}. Nothing was read or written`
   throw invalidInput(message)
 }

@@ -13,6 +13,7 @@ import {
   stampBytes,
   stampLength
 } from "../../src/core/keys/KeyCodec.ts"
+import { signalPart } from "../../src/core/keys/Signals.ts"
 import * as Prng from "../../testing/Prng.ts"
 import { decode, decodePart, format, hex } from "../../src/core/keys/KeyDecode.ts"
 
@@ -258,3 +259,6 @@ describe("keys", () => {
     expect(format("\x20oops")).toBe("0x206f6f7073")
   })
 })
+
+it("the channel of a signal is the MurmurHash3 of its subject, because keys in stores contain it", () =>
+  expect(signalPart("hello")).toBe(encodePart("signal:248bfa47")))

@@ -16,7 +16,7 @@ it("the hash is MurmurHash3, and the partitions of keys never change", () => {
     ...published,
     "The quick brown fox jumps over the lazy dog": 0x2e4ff723
   }))
-    assert.strictEqual(murmur3(new TextEncoder().encode(text)), hash, text)
+    assert.strictEqual(murmur3(text), hash, text)
   const keys = ["acme", "hello", "Zürich 🙂", "42", 42, 42n, -7]
   assert.deepStrictEqual(
     [16, 1000].map((count) => keys.map((key) => Partitions.indexOf(key, count))),

@@ -4,7 +4,6 @@
  * A *generation* is the cells of an index for one definition. Processes with different definitions use different
  * generations, side by side. No process changes the index cells of a generation that it does not use.
  */
-import * as Hash from "effect/Hash"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import {
   cellKinds,
@@ -15,6 +14,7 @@ import {
 } from "../../core/commits/Generations.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
 import * as Lineage from "../../core/values/Lineage.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
@@ -136,7 +136,7 @@ export class IndexRecords {
     const list = this.list(tx)
     // The id is a hash of the definition, not a counter. After a drop, a counter could give the same id to another
     // definition. Running processes and cursors that still have the id would then use the wrong index.
-    let id = Hash.string(JSON.stringify([this.#base.name, own])) >>> 0
+    let id = murmur3(JSON.stringify([this.#base.name, own]))
     while (this.stateOf(tx, id) !== undefined) id++
     const added: Generation = { id, name: own.name, version: own.version, isUnique: own.isUnique, state: "building" }
     tx.set(this.listKey, jsonValue([...list, added]))

@@ -2,9 +2,9 @@
  * A *signal* is a key whose last part names a channel. A store may report the changes of such keys by channel
  * (`Backend.signals`). A process that waits only for signals then hears nothing of all other commits.
  */
-import * as Hash from "effect/Hash"
 import type { Key } from "./Key.ts"
 import { encodePart } from "./KeyCodec.ts"
+import { murmur3 } from "./murmur3.ts"
 
 const digits = 8
 
@@ -16,7 +16,7 @@ export const signalBytes = signalMarker.length + digits + 1
 
 /** Returns the last part for the signals of a subject. Two subjects rarely share a channel, which costs only messages. */
 export const signalPart = (subject: string): Key =>
-  `${signalMarker}${(Hash.string(subject) >>> 0).toString(16).padStart(digits, "0")}\0`
+  `${signalMarker}${murmur3(subject).toString(16).padStart(digits, "0")}\0`
 
 /** Returns the channel of a key, or `undefined` if it is no signal. */
 export const channelOf = (key: Key): string | undefined => {

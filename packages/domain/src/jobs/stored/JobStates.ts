@@ -3,8 +3,8 @@
  * group may start, and so may its parents. So every change of state passes through `#enter`, `#end` or `delete`, which
  * tell groups (`groups.ts`) and parents (`flows.ts`). docs/internals/JOBS.md has a diagram of the states.
  */
-import * as Hash from "effect/Hash"
 import type { Key } from "../../core/keys/Key.ts"
+import { murmur3 } from "../../core/keys/murmur3.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { checkRoomToGrow } from "../../transaction/run/refusals.ts"
@@ -34,7 +34,7 @@ const maxCrashes = 10
  * Returns a number above 0 and up to 1 that looks random, but follows from `seed`. An operation may run several times
  * and must give the same result, so it can't use real randomness.
  */
-export const fractionOf = (seed: string): number => ((Hash.string(seed) & 0xfffffff) + 1) / 2 ** 28
+export const fractionOf = (seed: string): number => (murmur3(seed) + 1) / 2 ** 32
 
 /**
  * Returns how long a job waits after its process has died, in milliseconds. After its first crash, a job starts again
