@@ -30,6 +30,7 @@ export const suiteOptions = ({
   storeLayer = Store.layer,
   workers
 }: Place): TupleSpaceSuite.Options => ({
+  backend: () => open(address()),
   seriesLength: 40,
   steps,
   make: (definition) => {

@@ -102,8 +102,7 @@ class StoreTupleSpace<T extends ReadonlyArray<unknown>, Ps extends Predicates, I
     this.arities = aritiesOf(definition.tuple)
     this.base = new Collection<T>({
       name,
-      // A process without the predicates couldn't match for others.
-      kind: `TupleSpace(${Object.keys(this.predicates).sort().join(",")})`,
+      kind: "TupleSpace",
       store: definition.store ?? Store,
       // The constraint of `make` allows only tuples `T`.
       value: codecOf(byLength(definition.tuple)) as Codec<T>,

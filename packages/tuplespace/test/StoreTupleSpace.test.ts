@@ -22,6 +22,7 @@ for (const [name, backend] of [
   ["a store that answers later", later]
 ] as const) {
   TupleSpaceSuite.suite(`a tuple space in ${name}`, {
+    backend,
     seriesLength: 200,
     steps: 400,
     make: (definition) =>

@@ -14,6 +14,7 @@ import { interruptionTests } from "./tuples/interruption.ts"
 import { makeHelpers, type Options } from "./tuples/testHelpers.ts"
 import { portedTests, workerTests } from "./tuples/portedTests.ts"
 import { lindaRuleTests } from "./tuples/lindaRules.ts"
+import { storeLaws } from "./tuples/storeLaws.ts"
 
 export type { SuiteSpace } from "./tuples/suiteSpace.ts"
 export type { TestedSpace, Options, SuiteDefinition } from "./tuples/testHelpers.ts"
@@ -28,6 +29,7 @@ export const suite = (name: string, options: Options): void => {
     extensionTests(helpers)
     limitTests(helpers)
     interruptionTests(helpers)
+    if (options.backend !== undefined) storeLaws(options.backend)
   })
 }
 

@@ -69,7 +69,7 @@ export type Entry = Handle & {
 /** A collection that cannot be opened: its Schema has a type of the application's own, or is corrupted. */
 export interface Unreadable {
   readonly kind: "unreadable"
-  /** The kind as it is stored, such as `TupleSpace()`. Empty if it is corrupted. */
+  /** The kind as it is stored, such as `TupleSpace`. Empty if it is corrupted. */
   readonly storedKind: string
   readonly name: string
   readonly reason: string
@@ -239,7 +239,7 @@ const handleOf = (name: string, kind: string, { key, value = Schema.Unknown }: S
     case "DTopic":
       return { kind, handle: DTopic.make(name, { value }) }
     default:
-      if (kind.startsWith("TupleSpace")) throw new TypeError("it is a tuple space")
+      if (kind === "TupleSpace") throw new TypeError("it is a tuple space")
       throw new TypeError(`a newer version of Weft made it: it is a ${kind}`)
   }
 }

@@ -48,7 +48,7 @@ const inOthers = (kind: string, [section, ...rest]: ReadonlyArray<string>): stri
   const [first, second] = rest
   if (["DCounter", "DRef", "DBytes"].includes(kind)) return "its value"
   if (kind === "DTopic") return second !== undefined && section !== "true" ? `subscriber ${second}` : "messages"
-  if (!["DMap", "DSet", "DStruct", "DDoc"].includes(kind)) return kind.startsWith("TupleSpace") ? "tuples" : "items"
+  if (!["DMap", "DSet", "DStruct", "DDoc"].includes(kind)) return kind === "TupleSpace" ? "tuples" : "items"
   if (section === "true") return first === undefined ? "a range of keys" : rest.join(", ")
   if (section === "false") return "expiry times"
   if (second !== undefined && ["by", "todo", "flaw", "build"].includes(first!)) return `index ${second}`

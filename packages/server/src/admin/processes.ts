@@ -70,8 +70,7 @@ export const clients = Effect.fnUntraced(function* ({ user }: Viewer, limit: num
   return { clients: yield* Effect.forEach(all.slice(0, limit), clientOf, { concurrency: 16 }), total: all.length }
 })
 
-/** The stored kind of a tuple space also has the names of its predicates. */
-export const isSpace = (storedKind: string): boolean => storedKind.startsWith("TupleSpace(")
+export const isSpace = (storedKind: string): boolean => storedKind === "TupleSpace"
 
 export const spaces = (viewer: Viewer): Read<ReadonlyArray<Space>> =>
   Effect.flatMap(InspectCollections.kinds, (kinds) =>

@@ -31,7 +31,7 @@ const names = Argument.String("name").pipe(
 type Named = { readonly name: string }
 
 const isTupleSpace = (entry: Catalog.Entry | Catalog.Unreadable): boolean =>
-  entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace")
+  entry.kind === "unreadable" && entry.storedKind === "TupleSpace"
 
 const onlyInBackups = (spaces: ReadonlyArray<Named>): string =>
   `An export has no tuple spaces. Only \`weft backup\` copies ${spaces.map(({ name }) => name).join(", ")}.`

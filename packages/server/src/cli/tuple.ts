@@ -11,11 +11,11 @@ import { fromText, name, parse, readable, toJson } from "./collections.ts"
 import { NothingThere, onStore, refuse, showStoreError, target } from "./common.ts"
 import { printLine } from "./output.ts"
 
-/** Opens a space whose templates need no predicates of its applications. */
+/** Opens a space by its stored Schema, without the predicates of its applications. */
 const open = Effect.fnUntraced(function* (name: string) {
   const entries = yield* readable
   const spaces = entries.flatMap((entry) =>
-    entry.kind === "unreadable" && entry.storedKind.startsWith("TupleSpace()") ? [entry] : []
+    entry.kind === "unreadable" && entry.storedKind === "TupleSpace" ? [entry] : []
   )
   const found = spaces.find((space) => space.name === name)
   if (found?.value === undefined) {

@@ -9,7 +9,14 @@ import { type CleanupAction, ownPrefix } from "@weft/domain/core/sessions/Sessio
 import type { TakeCleanup } from "@weft/domain/core/sessions/TupleRules"
 import { Value } from "@weft/domain/core/values/Value"
 import * as Bytes from "@weft/domain/core/values/ValueCodec"
-import { compile, fieldToText, type Compiled, type PredicateFailed, type Predicates } from "../core/Template.ts"
+import {
+  compile,
+  fieldToText,
+  type Compiled,
+  InvalidField,
+  type PredicateFailed,
+  type Predicates
+} from "../core/Template.ts"
 import { fromData, type TemplateData, toData } from "../core/TemplateData.ts"
 import { stampOf } from "./SpaceKeys.ts"
 
@@ -131,8 +138,8 @@ export class Templates {
       this.foreignTemplates.set(record, compiled)
       return compiled
     } catch (error) {
-      // Only a newer version of Weft knows what this template has.
-      if (error instanceof RangeError) return undefined
+      // The template is from another version of Weft, or names a predicate that only another version of the application has.
+      if (error instanceof RangeError || error instanceof InvalidField) return undefined
       throw error
     }
   }

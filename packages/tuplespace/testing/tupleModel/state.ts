@@ -170,7 +170,7 @@ export interface SpaceSetup {
 
 const base = new Collection<Tuple>({
   name: "s",
-  kind: "TupleSpace()",
+  kind: "TupleSpace",
   value: codecOf(Schema.Tuple([Schema.String, Schema.Number])) as Codec<Tuple>
 })
 

@@ -1,7 +1,8 @@
 /** Options and helpers for the tests of tuple spaces. Each test gets a new, empty space. */
 import { it } from "@effect/vitest"
 import { Clock, Effect } from "effect"
-import type { Scope } from "effect"
+import type { Layer, Scope } from "effect"
+import type { Backend } from "@weft/domain/Backend"
 import { MomentStep } from "@weft/domain/testing/internal/Interruptions"
 import { withUnboundMethods } from "@weft/domain/testing/internal/withUnboundMethods"
 import { until } from "@weft/domain/testing/until"
@@ -32,6 +33,8 @@ export interface TestedSpace {
 
 export interface Options {
   readonly make: (definition: SuiteDefinition) => Effect.Effect<TestedSpace, unknown, Scope.Scope>
+  /** For spaces in a store: returns a new, empty store at each call. */
+  readonly backend?: (() => Layer.Layer<Backend, unknown>) | undefined
   /** Number of waiting takes in the test of long series, and number of steps of a random program. */
   readonly seriesLength?: number | undefined
   readonly steps?: number | undefined
