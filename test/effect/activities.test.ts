@@ -8,6 +8,7 @@ import * as WeftCluster from "@weft/domain/effect/WeftCluster"
 import { outsideTransactions } from "@weft/domain/internal"
 import * as MemoryBackend from "@weft/domain/MemoryBackend"
 import { withoutSyncMethods } from "@weft/domain/testing/CollectionSuite"
+import { until } from "@weft/domain/testing/until"
 
 const balance = DRef.make("balance", { value: Schema.Int, initial: 100 })
 const approvals = DQueue.make("approvals", { value: Schema.Int })
@@ -36,9 +37,6 @@ const withdrawThen = (rest: Step) =>
   }).annotate(ClusterSchema.WithTransaction, true)
 
 const start = Transfer.execute({ id: "one" })
-
-const waitUntil = <E, R>(condition: Effect.Effect<boolean, E, R>) =>
-  Effect.repeat(Effect.delay(condition, 2), { until: (isMet) => isMet })
 
 const isWaiting = Store.useSync(({ engine }) => engine.stats.waits > 0)
 
@@ -82,7 +80,7 @@ describe.each([
   it.live("that fails and suspends its workflow writes nothing", () =>
     Effect.gen(function* () {
       const id = yield* Patient.execute({ id: "one" }, { discard: true })
-      yield* waitUntil(Effect.map(Patient.poll(id), Option.isSome))
+      yield* until(Effect.map(Patient.poll(id), Option.isSome))
       assert.strictEqual(yield* balance.get, 100)
     }).pipe(Effect.provide(cluster(withdrawThen(Effect.fail("closed")), Patient)))
   )
@@ -101,7 +99,7 @@ describe.each([
     it.live("if it waits for a change", () =>
       Effect.gen(function* () {
         const result = yield* Effect.forkChild(start)
-        yield* Effect.raceFirst(waitUntil(isWaiting), Fiber.join(result))
+        yield* Effect.raceFirst(until(isWaiting), Fiber.join(result))
         assert.strictEqual(yield* balance.get, 100)
         yield* approvals.offer(7)
         assert.deepStrictEqual([yield* Fiber.join(result), yield* balance.get], [7, 70])
@@ -124,7 +122,7 @@ describe.each([
   it.live("that waits for a change lets its runner shut down, and goes on in the next runner", () => {
     const runner = () => cluster(withdrawThen(Effect.orDie(approvals.take)))
     return Effect.gen(function* () {
-      const begin = Effect.andThen(Transfer.execute({ id: "one" }, { discard: true }), waitUntil(isWaiting))
+      const begin = Effect.andThen(Transfer.execute({ id: "one" }, { discard: true }), until(isWaiting))
       yield* Effect.provide(begin, runner())
       yield* approvals.offer(7)
       assert.deepStrictEqual([yield* Effect.provide(start, runner()), yield* balance.get], [7, 70])

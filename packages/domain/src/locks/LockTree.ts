@@ -216,7 +216,7 @@ export type PathSchema<P> = Schema.Codec<P, string | ReadonlyArray<Part>>
  * Returns the parts of a path. `"/a/b"`, `"a/./b/"`, `"/a/c/../b"` and `["a", "b"]` are one path. Throws `KeyError` if a
  * string leaves the root, or if an array has the part `.` or `..`.
  */
-export const parts = (path: string | ReadonlyArray<Part>): ReadonlyArray<Part> => {
+const parts = (path: string | ReadonlyArray<Part>): ReadonlyArray<Part> => {
   const steps = typeof path === "string" ? pathSteps(path) : path
   if (!steps.includes(".") && !steps.includes("..")) return steps
   const why = typeof path === "string" ? `${JSON.stringify(path)} leaves the root` : `"." and ".." can't be names`

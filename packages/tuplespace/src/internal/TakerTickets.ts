@@ -139,7 +139,7 @@ export class Templates {
       return compiled
     } catch (error) {
       // The template is from another version of Weft, or names a predicate that only another version of the application has.
-      if (error instanceof RangeError || error instanceof InvalidField) return undefined
+      if (error instanceof RangeError || InvalidField.is(error)) return undefined
       throw error
     }
   }

@@ -3,9 +3,10 @@ import { assert, it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Option, Schema, Stream } from "effect"
 import { Backend, Store } from "@weft/domain"
 import { staysIdle } from "@weft/domain/testing/internal/staysIdle"
+import { until } from "@weft/domain/testing/until"
 import * as StoreTupleSpace from "../../src/StoreTupleSpace.ts"
 import { any, where } from "../../src/TupleSpace.ts"
-import { reasonOf, waitUntil } from "./testHelpers.ts"
+import { reasonOf } from "./testHelpers.ts"
 
 const tuple = Schema.Tuple([Schema.String, Schema.Int])
 const large = (n: number) => n > 100
@@ -40,13 +41,13 @@ export const storeLaws = (backend: () => Layer.Layer<Backend, unknown>): void =>
       const newTaker = yield* Effect.forkChild(inProcess(newer.take(["task", where("odd")])))
       yield* inProcess(
         Effect.gen(function* () {
-          yield* waitUntil(Effect.map(older.interests, (all) => all.length === 1))
+          yield* until(Effect.map(older.interests, (all) => all.length === 1))
           const oldTaker = yield* Effect.forkChild(older.take(["task", where("large")]))
-          yield* waitUntil(Effect.map(older.interests, (all) => all.length === 2))
+          yield* until(Effect.map(older.interests, (all) => all.length === 2))
           yield* older.out(["task", 2])
           yield* older.out(["task", 200])
           assert.deepStrictEqual(yield* Fiber.join(oldTaker), ["task", 200])
-          assert.deepStrictEqual(yield* older.takeIfPresent(["task", any]), Option.some(["task", 2]))
+          assert.deepStrictEqual(yield* older.takeIfPresent(["task", any]), Option.some(["task", 2] as const))
           yield* older.out(["task", 3])
           // Only a caller without types can name a predicate that its process lacks.
           const unknown = older.readAll(["task", where("odd" as "large")])
