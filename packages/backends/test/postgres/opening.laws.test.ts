@@ -102,7 +102,7 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
     Effect.gen(function* () {
       const options = fresh()
       yield* visit(PostgresBackend.layer(options))
-      yield* ask(`update ${options.schema}.format set version = ${schemaFormat + 1}`)
+      yield* ask(`create or replace view ${options.schema}.format as select ${schemaFormat + 1} as version`)
       yield* ask(PostgresBackend.migrationSql(options))
       assert.match(yield* refusal(PostgresBackend.layer(options)), /^Denied.*Use a newer Weft/)
     })

@@ -245,7 +245,7 @@ export class PostgresStore {
   ): Effect.Effect<Response<Row>, StoreError> {
     if (this.isClosed)
       return Effect.fail(mayBeCommitted ? this.unknown(firstId(requests)!, "the store was closed") : closedError())
-    return Effect.mapError(this.options.server.query<Row>(...call), (failure) => {
+    return Effect.mapError(this.options.server.query<Row>(...call, this.seen < 0), (failure) => {
       const id = mayBeCommitted || failure.mayHaveRun ? firstId(requests) : undefined
       return id ? this.unknown(id, failure.message, failure.cause) : this.toError(failure)
     })
@@ -324,7 +324,7 @@ export class PostgresStore {
   ): Effect.Effect<ReadonlyArray<Row>, StoreError> {
     if (this.isClosed) return Effect.fail(closedError())
     const call = this.statement(name, [this.namespace, String(this.seen), ...params])
-    return Effect.matchEffect(this.options.server.query<Row>(...call), {
+    return Effect.matchEffect(this.options.server.query<Row>(...call, this.seen < 0), {
       onFailure: (failure) => Effect.fail(this.toError(failure)),
       onSuccess: ({ rows }) =>
         rows[0]!.store_version === null

@@ -10,7 +10,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import { unavailable } from "@weft/domain/internal/errors"
-import { CallFailed, callFailed, isTransient, maxRowBytes } from "./postgresError.ts"
+import { CallFailed, callFailed, maxRowBytes, transientMillis } from "./postgresError.ts"
 
 export interface Options {
   readonly config: PgConnection.Config
@@ -35,8 +35,15 @@ export interface Response<Row> {
 }
 
 export interface Server {
-  /** Runs a statement, and retries it for `patienceMillis`. The caller vouches for the type of its rows. */
-  readonly query: <Row>(sql: string, params?: ReadonlyArray<unknown>) => Effect.Effect<Response<Row>, CallFailed>
+  /**
+   * Runs a statement, and retries it for `patienceMillis`. The caller vouches for the type of its rows.
+   * `isOpening`: the caller has had no response yet, so it does not wait for a restore or a failover to end.
+   */
+  readonly query: <Row>(
+    sql: string,
+    params?: ReadonlyArray<unknown>,
+    isOpening?: boolean
+  ) => Effect.Effect<Response<Row>, CallFailed>
   /** Opens a connection outside the pool. */
   readonly connect: (config: PgConnection.Config) => Effect.Effect<PgConnection.PgConnection, SqlError, Scope.Scope>
   /** Of the newest connection. `undefined` before the first. */
@@ -137,12 +144,11 @@ export const make = Effect.fnUntraced(function* (options: Options) {
       )
       .pipe(Effect.mapError((error) => (error._tag === "SqlError" ? callFailed(error, false) : error)))
   const server: Server = {
-    query: <Row>(sql: string, params: ReadonlyArray<unknown> = []) =>
+    query: <Row>(sql: string, params: ReadonlyArray<unknown> = [], isOpening = newest === undefined) =>
       Effect.suspend(() => {
-        const isOpening = newest === undefined
-        const patienceMillis = Math.min(options.patienceMillis, isOpening ? maxOpenMillis : Infinity)
-        const mayPass = (failure: CallFailed) => isTransient(failure) && !(isOpening && failure.kind === "standby")
-        return withRealClock(retried<Row>(attempt(sql, params), patienceMillis, mayPass))
+        const maxMillis = Math.min(options.patienceMillis, newest === undefined ? maxOpenMillis : Infinity)
+        const patienceMillis = (failure: CallFailed) => Math.min(maxMillis, transientMillis(failure, isOpening))
+        return withRealClock(retried<Row>(attempt(sql, params), patienceMillis))
       }),
     connect: (config) => driver.connection.make(configOf(config)),
     session: () => newest
@@ -152,11 +158,10 @@ export const make = Effect.fnUntraced(function* (options: Options) {
 
 const retried = <Row>(
   attempt: ReturnType<Attempt>,
-  patienceMillis: number,
-  mayPass: (failure: CallFailed) => boolean
+  patienceMillis: (failure: CallFailed) => number
 ): Effect.Effect<Response<Row>, CallFailed> => {
   // Counts from the first failure, so that a process that was paused tries once more.
-  let untilMillis: number | undefined
+  let sinceMillis: number | undefined
   const next = (backoffMillis: number, isResent: boolean): Effect.Effect<Response<Row>, CallFailed> =>
     Effect.matchEffect(attempt, {
       // The statement determines its columns.
@@ -164,8 +169,8 @@ const retried = <Row>(
       onFailure: (failure) => {
         const { cause, kind, message } = failure
         const mayHaveRun = isResent || failure.mayHaveRun
-        untilMillis ??= performance.now() + patienceMillis
-        if (!mayPass(failure) || performance.now() >= untilMillis)
+        sinceMillis ??= performance.now()
+        if (performance.now() - sinceMillis >= patienceMillis(failure))
           return Effect.fail(new CallFailed({ kind, message, cause, mayHaveRun }))
         return Effect.delay(next(Math.min(backoffMillis * 2, maxRetryMillis), mayHaveRun), backoffMillis)
       }

@@ -92,6 +92,12 @@ const checkId = (schema: string): string => `
         client_blob := request_client;
         select * into client from ${schema}.clients
         where store = head.id and name = blobs[client_blob] order by revision desc limit 1;
+        -- If the table was emptied, a request that is sent again would look new. So all its clients count as forgotten.
+        if client.revision is null and head.client_count > 0 then
+          update ${schema}.stores set client_count = 0, version_watermark = head.version
+          where id = head.id and not exists (select from ${schema}.clients where store = head.id);
+          select client_count, version_watermark into head.client_count, head.version_watermark from ${schema}.stores where id = head.id;
+        end if;
         client_sequences := client.sequences;
         client_outcomes := client.outcomes;
         max_sequence := case when request_sequence <= any (client_sequences) then ${Number.MAX_SAFE_INTEGER} else request_sequence - 1 end;

@@ -7,10 +7,10 @@ import type { Server } from "./Server.ts"
 
 /** Returns the format of a schema, or 0. It asks the catalog first, so that the server logs no error for a new one. */
 const installedFormat = Effect.fnUntraced(function* (server: Server, schema: string) {
-  const tables = yield* server.query("select from pg_tables where schemaname = $1 and tablename = 'format'", [schema])
-  if (tables.rows.length === 0) return 0
+  const views = yield* server.query("select from pg_views where schemaname = $1 and viewname = 'format'", [schema])
+  if (views.rows.length === 0) return 0
   const { rows } = yield* server.query<{ readonly version: number }>(`select version from ${quoted(schema)}.format`)
-  return rows[0]?.version ?? 0
+  return rows[0]!.version
 })
 
 /** Creates or upgrades the schema if it has to and may. Fails with `Denied` if it then has another format. */

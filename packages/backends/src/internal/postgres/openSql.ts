@@ -2,7 +2,13 @@
 import { cycleMillis, maxEpoch, maxNumber, numbersPerMilli } from "@weft/domain/core/commits/Version"
 
 /** The SQLSTATEs that the functions raise. */
-export const sqlStates = { epochsUsedUp: "WF001", wrongIsolation: "WF002" } as const
+export const sqlStates = {
+  epochsUsedUp: "WF001",
+  wrongIsolation: "WF002",
+  subscriber: "WF003",
+  incomplete: "WF004",
+  restoring: "WF005"
+} as const
 
 /** `version >> epochShift` is the epoch of a version. */
 export const epochShift = Math.log2(maxNumber + 1)
@@ -11,9 +17,17 @@ export const epochShift = Math.log2(maxNumber + 1)
  * Settings of each function that a process calls. A session keeps its plans, and one that was made while the tables were
  * nearly empty would scan them for ever. So would any plan on a server that has turned off the methods that they need.
  */
-export const planSettings = `set enable_seqscan = off set enable_bitmapscan = off
+const planSettings = `set enable_seqscan = off set enable_bitmapscan = off
 set enable_indexscan = on set enable_tidscan = on set enable_nestloop = on
 set plan_cache_mode = force_generic_plan set jit = off`
+
+/**
+ * `TRUNCATE` and `pg_restore` lock the tables in another order than a call does, and PostgreSQL could end the deadlock by
+ * failing them. So a call waits for a table for only half the default `deadlock_timeout`. The process then sends it again.
+ */
+const tableTimeout = "'500ms'"
+
+export const readSettings = `${planSettings} set lock_timeout = ${tableTimeout}`
 
 /** A batch waits only so long for the lock of its store. The process then sends it again. */
 export const commitSettings = `${planSettings} set lock_timeout = '5s'`
@@ -22,8 +36,11 @@ export const commitSettings = `${planSettings} set lock_timeout = '5s'`
 const lacksSeen = `(seen > head.version
     or (seen < head.epoch_start and seen >> ${epochShift} = head.epoch_start >> ${epochShift}))`
 
+/** Whether the tables show no loss in the store `head`. */
+export const isWhole = "head.is_marked and head.has_log and head.has_cells"
+
 /** Whether the store `head` exists, and has lost nothing. Otherwise `open_store` has work to do. */
-export const isIntact = `(head.is_marked and not ${lacksSeen}) is true`
+export const isIntact = `(${isWhole} and not ${lacksSeen}) is true`
 
 /** A snapshot from before the lock would hide the last commits. */
 const requireReadCommitted = `if current_setting('transaction_isolation') <> 'read committed' then
@@ -31,18 +48,52 @@ const requireReadCommitted = `if current_setting('transaction_isolation') <> 're
   end if;`
 
 const takeLock = (schema: string): string =>
-  `perform pg_advisory_xact_lock('${schema}.stores'::regclass::int, hashtext(namespace));`
+  `pg_advisory_xact_lock('${schema}.stores'::regclass::int, hashtext(namespace))`
+
+/** Finds the witness of a store in the table `cells`. */
+export const witnessOf = (name: string): string => `store = 0 and key = convert_to(${name}, 'UTF8')`
+
+/** The tables that have rows of each store, besides `stores`. */
+const storeTables = ["cells", "log", "clients", "marks"]
+
+/** Refuses to create a store or to begin an epoch while PostgreSQL fills the tables, or if they don't belong together. */
+const requireOwnTables = (schema: string): string => {
+  const tables = ["stores", ...storeTables].map((table) => `'${schema}.${table}'::regclass`)
+  return `if exists (select from pg_subscription_rel where srrelid in (${tables.join(", ")})) then
+    raise 'a subscription of logical replication fills its tables' using errcode = '${sqlStates.subscriber}';
+  end if;
+  -- A restore adds the primary key of a table after its rows.
+  if (select count(*) from pg_index where indisprimary and indrelid in (${tables.join(", ")})) < ${tables.length} then
+    raise 'a table has no primary key' using errcode = '${sqlStates.restoring}';
+  end if;
+  if not head.has_cells then
+    raise 'the table "stores" has the store, but "cells" was emptied or replaced' using errcode = '${sqlStates.incomplete}';
+  elsif head.id is null and exists (select from ${schema}.cells where ${witnessOf("namespace")}) then
+    raise 'the table "cells" has the store, but "stores" does not' using errcode = '${sqlStates.incomplete}';
+  end if;`
+}
+
+/** Replaces the log and the witness of the store `head` by those of the epoch that begins at `first_version`. */
+const startEpoch = (schema: string): string => `delete from ${schema}.log where store = head.id;
+    insert into ${schema}.log values (head.id, first_version, 0, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}');
+    insert into ${schema}.cells values (0, convert_to(namespace, 'UTF8'), first_version, convert_to(head.id::text, 'UTF8'))
+    on conflict (store, key) do update set version = excluded.version;
+    update ${schema}.stores
+    set epoch_start = first_version, log_start = first_version, timeline = ${schema}.timeline(namespace),
+      restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
+    where id = head.id;`
 
 export const openSql = (schema: string): string => `
--- Changes with a promotion, a point-in-time recovery, or a move into other tables.
-create or replace function ${schema}.timeline() returns text language plpgsql as $$
+-- Changes with a promotion, a point-in-time recovery, a copy of the database, or a copy of the rows of a store.
+create or replace function ${schema}.timeline(namespace text) returns text language plpgsql as $$
 declare
-  tables text := '${schema}.stores'::regclass::oid;
+  place text := (select oid from pg_database where datname = current_database())
+    || (select '/' || tableoid || '/' || xmin from ${schema}.cells where ${witnessOf("namespace")});
 begin
-  return tables || '/' || left(pg_walfile_name(pg_current_wal_lsn()), 8);
+  return place || '/' || left(pg_walfile_name(pg_current_wal_lsn()), 8);
 exception when insufficient_privilege or feature_not_supported or object_not_in_prerequisite_state then
   -- Some hosted services don't show their write-ahead log.
-  return tables;
+  return place;
 end $$;
 
 -- Takes the lock of a store until the transaction ends, and returns its head. "seen" is the highest version that the
@@ -59,11 +110,15 @@ begin
   if current_setting('synchronous_commit') = 'off' then
     perform set_config('synchronous_commit', 'on', true);
   end if;
-  ${takeLock(schema)}
+  -- A transaction that has written is the user's, and no process would send it again.
+  perform ${takeLock(schema)},
+    case when pg_current_xact_id_if_assigned() is null then set_config('lock_timeout', ${tableTimeout}, true) end;
   select * into head from ${schema}.heads where name = namespace;
   if ${isIntact} then
     return head;
   end if;
+
+  ${requireOwnTables(schema)}
 
   -- As Version.nextEpoch. A new store takes its number from the clock, too: the server may have lost an earlier one.
   first_version := (extract(epoch from clock_timestamp()) * 1000)::bigint % ${cycleMillis} * ${numbersPerMilli};
@@ -72,25 +127,24 @@ begin
   end if;
   -- Only the mark is gone. A crash or the sleep of a hosted database does that, and loses nothing. But so does the start
   -- of a base backup. So it begins an epoch, unless that happens so often that the epochs would run out.
-  is_restart := head.is_marked is null and not ${lacksSeen} and head.timeline = ${schema}.timeline();
+  is_restart := head.is_marked is null and head.has_log and not ${lacksSeen}
+    and head.timeline = ${schema}.timeline(namespace);
   if is_restart and greatest(head.restarts_until, now()) >= now() + restart_epochs * interval '1 week' then
-    null;
+    first_version := head.epoch_start;
   elsif first_version >> ${epochShift} > ${maxEpoch} then
     raise 'All epochs of the store are used up' using errcode = '${sqlStates.epochsUsedUp}';
-  elsif head.id is null then
-    insert into ${schema}.stores (name, epoch_start, log_start, timeline)
-    values (namespace, first_version, first_version, ${schema}.timeline()) returning id into head.id;
   else
-    delete from ${schema}.log where store = head.id;
-    update ${schema}.stores
-    set epoch_start = first_version, log_start = first_version, timeline = ${schema}.timeline(),
-      restarts_until = case when is_restart then greatest(restarts_until, now()) + interval '1 week' else restarts_until end
-    where id = head.id;
+    while head.id is null loop
+      insert into ${schema}.stores (id, name, epoch_start, log_start)
+      values (hashtext(gen_random_uuid()::text) | 1, namespace, first_version, first_version)
+      on conflict (id) do nothing returning id into head.id;
+    end loop;
+    ${startEpoch(schema)}
   end if;
   delete from ${schema}.marks where store = head.id;
-  insert into ${schema}.marks (store) values (head.id);
-  -- Within a savepoint, this is not the id of the whole transaction.
-  update ${schema}.marks set written_by = xmin where store = head.id;
+  insert into ${schema}.marks select head.id, first_version, oid, xmin from pg_database where datname = current_database();
+  -- Within a savepoint, xmin is not the id of the whole transaction.
+  update ${schema}.marks set written_in = tableoid, written_by = xmin where store = head.id;
   select * into head from ${schema}.heads where name = namespace;
   return head;
 end $$;
@@ -101,11 +155,13 @@ export const dropSql = (schema: string): string => `
 create or replace function ${schema}.drop_store(namespace text) returns boolean language plpgsql as $$
 declare
   dropped int;
+  witnessed int;
 begin
   ${requireReadCommitted}
-  ${takeLock(schema)}
+  perform ${takeLock(schema)};
   delete from ${schema}.stores where name = namespace returning id into dropped;
-${["cells", "log", "clients", "marks"].map((table) => `  delete from ${schema}.${table} where store = dropped;`).join("\n")}
-  return dropped is not null;
+  delete from ${schema}.cells where ${witnessOf("namespace")} returning convert_from(value, 'UTF8')::int into witnessed;
+${storeTables.map((table) => `  delete from ${schema}.${table} where store in (dropped, witnessed);`).join("\n")}
+  return coalesce(dropped, witnessed) is not null;
 end $$;
 `

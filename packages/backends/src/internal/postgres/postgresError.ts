@@ -14,8 +14,9 @@ import { sqlStates } from "./openSql.ts"
  * - `unreachable`: no connection, so nothing was sent
  * - `lost`: sent, without a response
  * - `busy`: refused for the moment
+ * - `missing`, `restoring`, `incomplete`: the schema lacks tables, their primary keys, or the rows of some of them
  */
-type Kind = "unreachable" | "lost" | "busy" | "standby" | "denied" | "missing" | "tooLarge" | "epochsUsedUp" | "other"
+type Kind = keyof typeof outages | keyof typeof refusals | "tooLarge" | "epochsUsedUp"
 
 /** One attempt of a call has failed. */
 export class CallFailed extends Data.TaggedError("CallFailed")<{
@@ -27,16 +28,29 @@ export class CallFailed extends Data.TaggedError("CallFailed")<{
   readonly mayHaveRun: boolean
 }> {}
 
-/** Whether another attempt may succeed. An address can lead to a standby for a moment during a failover. */
-export const isTransient = ({ kind }: CallFailed): boolean =>
-  kind === "unreachable" || kind === "lost" || kind === "busy" || kind === "standby"
+/** A script that empties the tables one by one leaves them incomplete for about so long, in milliseconds. */
+const incompleteMillis = 2000
+
+/**
+ * For how long other attempts may succeed, in milliseconds. A failover, a restore or a reset takes the database away for a
+ * while, and a running process waits for that. A process that is still opening reports it at once: its address may be wrong.
+ */
+export const transientMillis = ({ kind }: CallFailed, isOpening: boolean): number => {
+  if (["unreachable", "lost", "busy"].includes(kind)) return Infinity
+  if (["standby", "subscriber", "noDatabase", "missing", "restoring"].includes(kind)) return isOpening ? 0 : Infinity
+  return kind === "incomplete" ? incompleteMillis : 0
+}
 
 const kindsByState: ReadonlyArray<readonly [RegExp, Kind]> = [
-  [/^(28|42501|3D000)/, "denied"],
+  [/^(28|42501)/, "denied"],
+  [/^3D000/, "noDatabase"],
   [/^25006/, "standby"],
   [/^(3F000|42883|42P01|42704)/, "missing"],
   [/^54000/, "tooLarge"],
   [new RegExp(`^${sqlStates.epochsUsedUp}`), "epochsUsedUp"],
+  [new RegExp(`^${sqlStates.subscriber}`), "subscriber"],
+  [new RegExp(`^${sqlStates.incomplete}`), "incomplete"],
+  [new RegExp(`^${sqlStates.restoring}`), "restoring"],
   // A deadlock, too many connections, a wait for a lock, a cancelled statement, or a prepared one that is gone.
   [/^(40|53300|55P03|57014|26000)/, "busy"]
 ]
@@ -73,15 +87,12 @@ export const migrationAdvice =
 export const toStoreError = (subject: string, { cause, kind, message: said }: CallFailed): StoreError => {
   const text = (what: string, advice: string) => `${what} ${subject}: ${said}. Nothing was written. ${advice}`
   switch (kind) {
-    case "denied": {
-      const advice = said.includes("permission denied")
-        ? migrationAdvice
-        : "Check the address, password and certificates."
-      return denied(text("PostgreSQL denies access to", advice))
-    }
-    case "standby": {
-      const message = text("PostgreSQL takes no writes for", "Name the primary in the address.")
-      return denied(message)
+    case "denied":
+    case "noDatabase":
+    case "standby":
+    case "subscriber": {
+      const [what, advice] = refusals[kind]
+      return denied(text(what, said.includes("permission denied") ? migrationAdvice : advice))
     }
     case "tooLarge": {
       const message = text("A call is too large for", "Read or change less data at once.")
@@ -89,7 +100,10 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
       return limitExceeded(message, limit)
     }
     case "epochsUsedUp": {
-      const message = text("No new epoch can begin for", "Copy the collections to another namespace.")
+      const message = text(
+        "No new epoch can begin for",
+        "If tests empty or reset the database, open the store anew in each test file. Otherwise copy the collections to another namespace."
+      )
       const limit = { limit: "maxEpoch", max: maxEpoch, actual: maxEpoch + 1 }
       return limitExceeded(message, limit)
     }
@@ -100,6 +114,16 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
   }
 }
 
+const refusals = {
+  denied: ["PostgreSQL denies access to", "Check the address, password and certificates."],
+  noDatabase: ["PostgreSQL has no database for", "Check the address."],
+  standby: ["PostgreSQL takes no writes for", "Name the primary in the address."],
+  subscriber: [
+    "Another database is still the source of",
+    "Name the publisher in the address. To switch to this database, run DROP SUBSCRIPTION first."
+  ]
+} as const
+
 const outages = {
   unreachable: ["There is no connection to", "Check the address, and that the server runs."],
   lost: ["No response came from", "Check the server and the network."],
@@ -108,5 +132,10 @@ const outages = {
     "Look for waiting sessions in pg_stat_activity. If connections have run out, allow more, or lower maxConnections."
   ],
   missing: ["Tables or functions are missing for", "If the schema was dropped, restore it, or restart this process."],
+  restoring: ["A restore has not finished for", "Wait for its end. If it has failed, run it again."],
+  incomplete: [
+    "The tables don't belong together in",
+    "Restore the whole schema. To begin with an empty store, empty all its tables, or call its function drop_store."
+  ],
   other: ["PostgreSQL has failed a call to", "Look at the log of the server."]
 } as const

@@ -5,7 +5,7 @@
  * Versions leave the server as float8, which holds each safe integer, and which the driver reads as a number.
  */
 import { maxRecentCommits } from "@weft/domain/core/machine/KeyLog"
-import { isIntact, planSettings } from "./openSql.ts"
+import { isIntact, isWhole, readSettings } from "./openSql.ts"
 
 /** Most keys that a response brings for the read cache of its process. */
 const maxMissedKeys = 8192
@@ -44,7 +44,7 @@ create or replace function ${schema}.read_cells(
   starts bytea[], fronts bytea[], ends bytea[], limits bigint[],
   out store_version float8, out missed_keys bytea[], out missed_versions float8[],
   out found_positions int[], out found_keys bytea[], out found_versions float8[], out found_values bytea[]
-) language plpgsql stable ${planSettings} as $$
+) language plpgsql stable ${readSettings} as $$
 declare
   head ${schema}.heads;
 begin
@@ -83,7 +83,7 @@ create or replace function ${schema}.read_log(namespace text, seen bigint, after
 returns table (
   store_version float8, log_start float8, last_version float8, clients bytea[], sequences float8[], times float8[],
   keys bytea[], versions float8[], old_versions float8[], old_values bytea[], new_values bytea[]
-) language plpgsql stable ${planSettings} as $$
+) language plpgsql stable ${readSettings} as $$
 declare
   head ${schema}.heads;
   batch record;
@@ -118,10 +118,10 @@ end $$;
 const readVersions = (schema: string): string => `
 -- The version of each store, in the order of the names. Null if the store has to be opened first.
 create or replace function ${schema}.read_versions(namespaces text[]) returns float8[]
-language plpgsql stable ${planSettings} as $$
+language plpgsql stable ${readSettings} as $$
 begin
   return array(
-    select (select h.version from ${schema}.heads h where h.name = n.name and h.is_marked)
+    select (select head.version from ${schema}.heads head where head.name = n.name and ${isWhole})
     from unnest(namespaces) with ordinality n(name, position) order by n.position
   );
 end $$;

@@ -4,7 +4,7 @@
  */
 import { commitSql } from "./commitSql.ts"
 import { changesSql } from "./fastPath/changesSql.ts"
-import { dropSql, openSql } from "./openSql.ts"
+import { dropSql, openSql, witnessOf } from "./openSql.ts"
 import { readSql } from "./readSql.ts"
 import { commitWithSql } from "./withSql/commitWithSql.ts"
 
@@ -22,12 +22,12 @@ const uncompressed = (table: string, columns: ReadonlyArray<string>): string =>
   `alter table ${table}\n  ${columns.map((column) => `alter ${column} set storage external`).join(",\n  ")};`
 
 const tablesSql = (schema: string): string => `
-create table ${schema}.format (version int not null);
-insert into ${schema}.format values (0);
+-- A view, so that TRUNCATE and a dump without data keep the number.
+create view ${schema}.format as select 0 as version;
 
 -- One row for each store. Few commits update it.
 create table ${schema}.stores (
-  id int generated always as identity primary key,
+  id int primary key,                          -- random, so that no store inherits rows that another has left
   name text collate "C" not null unique,
   epoch_start bigint not null,                 -- the version at which this epoch began
   log_start bigint not null,                   -- the log has every commit after this version
@@ -37,6 +37,8 @@ create table ${schema}.stores (
   restarts_until timestamptz                   -- each epoch that a restart begins moves this on by a week
 );
 
+-- Each store also has a witness here, under the store 0: its name, the start of its epoch, and its id. The witness tells
+-- an empty store from one whose cells were removed.
 create table ${schema}.cells (
   store int not null,
   key bytea not null,
@@ -45,8 +47,8 @@ create table ${schema}.cells (
   primary key (store, key)
 ) with (fillfactor = 70, ${vacuumOften});
 
--- One row for each batch that changed cells. The last row has the version of the store. Rows are never updated, because
--- the updates of one row get slower and slower while any transaction on the server stays open.
+-- One row for the start of the epoch, and one for each batch that changed cells. The last row has the version of the
+-- store. Rows are never updated, because the updates of one row get slower while any transaction on the server stays open.
 create table ${schema}.log (
   store int not null,
   version bigint not null,     -- of the last commit of the batch
@@ -81,13 +83,27 @@ create table ${schema}.clients (
 ${uncompressed(`${schema}.clients`, ["sequences", "outcomes"])}
 
 -- Shows that a store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion or a physical
--- restore. After a logical restore, "written_by" is no longer the transaction that wrote the row.
-create unlogged table ${schema}.marks (store int primary key, written_by xid);
+-- restore, and does not replicate it. The other columns say where the row was written, so that a copy of it does not count.
+create unlogged table ${schema}.marks (
+  store int primary key,
+  epoch_start bigint not null,
+  database oid not null,
+  database_xmin xid not null,
+  written_in oid,
+  written_by xid
+);
 
--- Each store with its version. "is_marked" is null if the mark is gone, and false if it was restored.
+-- Each store with its version. "is_marked" is null if the mark is gone, and false if it is a copy.
 create view ${schema}.heads as
-select s.*, coalesce(l.version, s.log_start) as version, coalesce(l.total_bytes, 0) as total_bytes,
-  (select m.written_by = m.xmin from ${schema}.marks m where m.store = s.id) as is_marked
+select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
+  exists (select from ${schema}.cells c where ${witnessOf("s.name")} and c.version = s.epoch_start) as has_cells,
+  (
+    select m.written_by = m.xmin and m.written_in = m.tableoid and m.epoch_start = s.epoch_start and exists (
+      -- CREATE DATABASE can be given the oid of a dropped one, and then only xmin differs. But each GRANT changes xmin, too.
+      select from pg_catalog.pg_database d
+      where d.datname = current_database() and d.oid = m.database and (d.xmin = m.database_xmin or d.datacl is not null)
+    ) from ${schema}.marks m where m.store = s.id
+  ) as is_marked
 from ${schema}.stores s
 left join lateral (
   select version, total_bytes from ${schema}.log where store = s.id order by version desc limit 1
@@ -124,7 +140,7 @@ perform pg_advisory_xact_lock(hashtext('weft'), hashtext('${name}'));
 if not exists (select from pg_namespace where nspname = '${name}') then
   create schema ${schema};
 end if;
-if exists (select from pg_tables where schemaname = '${name}' and tablename = 'format') then
+if exists (select from pg_views where schemaname = '${name}' and viewname = 'format') then
   select version into installed from ${schema}.format;
 end if;
 
@@ -134,7 +150,7 @@ end if;
 
 if installed < ${schemaFormat} then
 ${functionsSql(schema)}
-update ${schema}.format set version = ${schemaFormat};
+create or replace view ${schema}.format as select ${schemaFormat} as version;
 end if;
 ${role === undefined ? "" : grantsSql(schema, quoted(role))}end $weft$;
 `

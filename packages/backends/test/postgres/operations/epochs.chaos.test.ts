@@ -8,10 +8,19 @@ import { defaults } from "../../../src/PostgresBackend.ts"
 import { type Client, distrustsLost, nextChange } from "../../redis/support.ts"
 import { withPostgres } from "../../services/onPostgres.ts"
 import { type PostgresServer, runProgram } from "../../services/postgres.ts"
-import { ask, epoch, type Network, networkTo, open, scoped, serverOf, sessionOf, untilRow } from "./support.ts"
-
-/** With this, a missing mark alone begins no epoch. So the store has to notice the loss in another way. */
-const sleepy = { restartEpochs: 0 }
+import {
+  ask,
+  commitToLose,
+  epoch,
+  type Network,
+  networkTo,
+  open,
+  scoped,
+  serverOf,
+  sessionOf,
+  sleepy,
+  untilRow
+} from "./support.ts"
 
 /** A server with one commit that every later copy has, and a client that stays. */
 const setUp = Effect.fnUntraced(function* (options = {}) {
@@ -21,9 +30,6 @@ const setUp = Effect.fnUntraced(function* (options = {}) {
   yield* client.set("kept", "1")
   return { server, network, client }
 })
-
-/** Commits something that no earlier copy has. Returns its version. */
-const commitToLose = (client: Client) => Effect.andThen(client.set("lost", "1"), client.version)
 
 /** Ends the server of an address, and starts another one there. */
 const replaceBy = (network: Network, next: PostgresServer) =>

@@ -42,6 +42,12 @@ export const open = (url: string, options?: PostgresBackend.Options) =>
 
 export const epoch = (client: Client) => Effect.map(client.version, epochOf)
 
+/** With this, a missing mark alone begins no epoch. So the store has to notice the loss in another way. */
+export const sleepy = { restartEpochs: 0 }
+
+/** Commits something that no earlier copy has. Returns its version. */
+export const commitToLose = (client: Client) => Effect.andThen(client.set("lost", "1"), client.version)
+
 /** An address that can lead to another server later, as a name in DNS or a load balancer does. */
 export interface Network {
   readonly url: string

@@ -74,6 +74,8 @@ const explain = Effect.fnUntraced(function* (
     return reply._tag === "TooOld" || reply._tag === "Committed" ? yield* tooOld : reply
   }
   if (code === sqlStates.wrongIsolation) return yield* wrongIsolation()
+  // The store can't be opened now. The read waits for that to pass, or fails with the reason.
+  if (Object.values<unknown>(sqlStates).includes(code)) return yield* tooOld
   // The server has restarted since the store last asked.
   if (code === withSqlStates.otherDatabase && (yield* askDatabaseId(options)) !== databaseId) return yield* tooOld
   const namesStore = message?.includes(store.schema.slice(1, -1)) === true
