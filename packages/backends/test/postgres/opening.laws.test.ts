@@ -131,10 +131,16 @@ onPostgres("opening a store on PostgreSQL", ({ fresh, server, url }) => {
         `select table_name from information_schema.columns where table_schema = '${schema}' and column_name = 'store'`
       )
       assert.isNotEmpty(rows)
-      for (const { table_name } of rows)
-        assert.isEmpty(
-          yield* ask(`select from ${schema}.${table_name} where store not in (select id from ${schema}.stores)`)
+      for (const { table_name } of rows) {
+        const left = yield* ask(
+          `select * from ${schema}.${table_name} where store not in (select id from ${schema}.stores)`
         )
+        // The witness of the other store stays.
+        assert.deepStrictEqual(
+          left.map(({ key }) => String(key)),
+          table_name === "cells" ? ["kept"] : []
+        )
+      }
       assert.deepStrictEqual([yield* visit(storeOf("kept")), yield* visit(running)], [2, 1])
     })
   )
