@@ -21,6 +21,36 @@ const vacuumOften = "autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_th
 const uncompressed = (table: string, columns: ReadonlyArray<string>): string =>
   `alter table ${table}\n  ${columns.map((column) => `alter ${column} set storage external`).join(",\n  ")};`
 
+/** What each call reads first: the version of its store, and the signs of a loss. */
+const headsSql = (schema: string): string => `
+-- Shows that a store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion or a physical
+-- restore, and does not replicate it. The other columns say where the row was written, so that a copy of it does not count.
+create unlogged table ${schema}.marks (
+  store int primary key,
+  epoch_start bigint not null,
+  database oid not null,
+  database_xmin xid not null,
+  written_in oid,
+  written_by xid
+);
+
+-- Each store with its version. "is_marked" is null if the mark is gone, and false if it is a copy.
+create view ${schema}.heads as
+select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
+  exists (select from ${schema}.cells c where ${witnessOf("s.name")} and c.version = s.epoch_start) as has_cells,
+  (
+    select m.written_by = m.xmin and m.written_in = m.tableoid and m.epoch_start = s.epoch_start and exists (
+      -- CREATE DATABASE can be given the oid of a dropped one, and then only xmin differs. But each GRANT changes xmin, too.
+      select from pg_catalog.pg_database d
+      where d.datname = current_database() and d.oid = m.database and (d.xmin = m.database_xmin or d.datacl is not null)
+    ) from ${schema}.marks m where m.store = s.id
+  ) as is_marked
+from ${schema}.stores s
+left join lateral (
+  select version, total_bytes from ${schema}.log where store = s.id order by version desc limit 1
+) l on true;
+`
+
 const tablesSql = (schema: string): string => `
 -- A view, so that TRUNCATE and a dump without data keep the number.
 create view ${schema}.format as select 0 as version;
@@ -81,34 +111,7 @@ create table ${schema}.clients (
   primary key (store, name, revision)
 ) with (toast_tuple_target = 8160, ${vacuumOften});
 ${uncompressed(`${schema}.clients`, ["sequences", "outcomes"])}
-
--- Shows that a store has lost no commit. PostgreSQL empties an unlogged table after a crash, a promotion or a physical
--- restore, and does not replicate it. The other columns say where the row was written, so that a copy of it does not count.
-create unlogged table ${schema}.marks (
-  store int primary key,
-  epoch_start bigint not null,
-  database oid not null,
-  database_xmin xid not null,
-  written_in oid,
-  written_by xid
-);
-
--- Each store with its version. "is_marked" is null if the mark is gone, and false if it is a copy.
-create view ${schema}.heads as
-select s.*, coalesce(l.version, s.log_start) as version, l.total_bytes, l.version is not null as has_log,
-  exists (select from ${schema}.cells c where ${witnessOf("s.name")} and c.version = s.epoch_start) as has_cells,
-  (
-    select m.written_by = m.xmin and m.written_in = m.tableoid and m.epoch_start = s.epoch_start and exists (
-      -- CREATE DATABASE can be given the oid of a dropped one, and then only xmin differs. But each GRANT changes xmin, too.
-      select from pg_catalog.pg_database d
-      where d.datname = current_database() and d.oid = m.database and (d.xmin = m.database_xmin or d.datacl is not null)
-    ) from ${schema}.marks m where m.store = s.id
-  ) as is_marked
-from ${schema}.stores s
-left join lateral (
-  select version, total_bytes from ${schema}.log where store = s.id order by version desc limit 1
-) l on true;
-`
+${headsSql(schema)}`
 
 const functionsSql = (schema: string): string =>
   [openSql, dropSql, readSql, commitSql, changesSql, commitWithSql].map((each) => each(schema)).join("")
