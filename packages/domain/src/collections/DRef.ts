@@ -59,7 +59,7 @@ export interface DRef<in out A, out R = Store> {
    */
   readonly set: {
     (value: A, options?: SetOptions): Effect.Effect<void, StoreError, R>
-    /** For `Effect.forEach(values, ref.set)`, which also passes an index. */
+    /** This overload is for `Effect.forEach(values, ref.set)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<void, StoreError, R>
   }
   /**

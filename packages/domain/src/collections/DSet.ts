@@ -53,7 +53,7 @@ export interface DSet<in out A, out R = Store> {
    */
   readonly add: {
     (value: A, options?: SetOptions): Effect.Effect<boolean, StoreError, R>
-    /** For `Effect.forEach(values, tags.add)`, which also passes an index. */
+    /** This overload is for `Effect.forEach(values, tags.add)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
   /**

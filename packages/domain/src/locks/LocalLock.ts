@@ -55,7 +55,7 @@ class LocalTree<P> implements Lock.Tree<P> {
     this.name = name
     this.label = `lock tree "${name}"`
     this.maxWaiters = wholeOption("maxWaiters", options.maxWaiters ?? lockErrors.maxWaiters)
-    // Without a Schema, P is Lock.Path.
+    // The cast is right: without a Schema, `P` is `Lock.Path`.
     this.encode = options.path === undefined ? (path) => path as Lock.Path : Schema.encodeSync(options.path)
     this.status = Effect.sync(() => this.list())
   }
@@ -96,7 +96,7 @@ class LocalTree<P> implements Lock.Tree<P> {
       read.map((path) => this.nodesOfPath(path)),
       write.map((path) => this.nodesOfPath(path))
     )
-    // The lock table stores its data about each node in `entry`, so that further requests find it at once.
+    // The lock table caches its data for each node in `entry`. Further requests for this lock then need no lookup.
     return nodes.map(({ mode, node }) => ({ node, mode, entry: undefined }))
   }
 
@@ -183,7 +183,8 @@ class LocalTree<P> implements Lock.Tree<P> {
           Effect.sync(() => {
             if (Exit.isSuccess(exit)) return
             this.table.cancelUpgrade(request)
-            // It may have been granted, but its caller was interrupted before it knew.
+            // The upgrade may have been granted just as its caller was interrupted. The caller believes that it has
+            // failed, so the upgrade is taken back.
             if (hasEnded && request.state === "granted") this.table.downgrade(request, before)
           })
         ),

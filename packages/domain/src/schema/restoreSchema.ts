@@ -21,8 +21,8 @@ import {
 export interface RestoredSchema {
   readonly schema: Schema.Codec<unknown, unknown>
   /**
-   * Whether it accepts exactly what the original accepts. If not, a check or a transformation is missing. Then writing
-   * with it could store a value that other applications cannot read.
+   * Whether the rebuilt Schema accepts exactly what the original accepts. If not, a check or a transformation is
+   * missing, and writing with this Schema could store a value that the application cannot read.
    */
   readonly isExact: boolean
 }

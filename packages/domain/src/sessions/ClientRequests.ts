@@ -1,8 +1,11 @@
 /**
- * Lets a request of a client wait in a queue of the store once, however often and wherever it is sent. The client numbers
- * its requests within a series, and begins the next one when the last one has ended. For each series, the session has one
- * cell: `(null, "session", null, sid, "request", series, stamp)`. Its stamp is that of the last request, its value the
- * number. It is a cleanup action that does nothing, so it ends with the session.
+ * Makes a client's request take effect once, such as joining the queue of a lock, however often and to whichever server
+ * it is sent.
+ *
+ * The client numbers its requests within a *series*, and begins the next request only when the last has ended. For each
+ * series, the client's session has one cell: `(null, "session", null, sid, "request", series, stamp)`. The key has the
+ * stamp of the last request, and the value has its number. The cell is stored as a cleanup action that does nothing, so
+ * it disappears with the session.
  */
 import * as Context from "effect/Context"
 import type { Range } from "../core/commits/Commit.ts"
@@ -25,8 +28,8 @@ export interface ClientRequest {
 }
 
 /**
- * The request that this fiber makes for a client. The client ends it, whatever happens to the fiber: it may come back
- * for it on another connection.
+ * The request that this fiber makes for a client. If the fiber is interrupted, the request stays in the store, because
+ * the client may come back for it on another connection. Only the client ends it.
  */
 export const Current = Context.Reference<ClientRequest | undefined>("@weft/domain/ClientRequest", {
   defaultValue: () => undefined
@@ -34,33 +37,40 @@ export const Current = Context.Reference<ClientRequest | undefined>("@weft/domai
 
 const kind = encodePart("request")
 
-/** Where the cell of a series is. */
+/** Returns the range that holds the cell of a series. */
 export const rangeOf = (session: SessionRef, { series }: RequestId): Range => {
   const start = cleanupPrefix(session.id) + kind + encodePart(series)
   return { start, end: prefixEnd(start), limit: 1 }
 }
 
 /**
- * Returns the stamp of an earlier copy of a request, `late` if its series has gone on, or `undefined` if it is new. If the
- * request has ended, nothing has that stamp any more.
+ * Looks a request up. Returns its stamp if a copy of it has come before, `"late"` if a later request of its series has
+ * come, or `undefined` if it is new. If the request has ended, its stamp is still returned, but no ticket or record has
+ * that stamp any more.
  */
 export const find = (tx: TxView, session: SessionRef, id: RequestId): { readonly stamp: Key } | "late" | undefined => {
   const [last] = tx.range(rangeOf(session, id))
   if (last === undefined) return undefined
-  // Only `record` writes these cells.
+  // The cast is right, because only `record` writes these cells.
   const sequence = Number((cleanupOf(last.value) as Remove).nonce)
   if (sequence === id.sequence) return { stamp: stampOf(last.key) }
   return sequence > id.sequence ? "late" : undefined
 }
 
-/** Records that a new request has the stamp of `index`. The transaction must have seen that the session exists. */
+/**
+ * Records a new request, whose cells this transaction appends with `index`. The transaction must have seen that the
+ * session exists.
+ */
 export const record = (tx: TxView, session: SessionRef, id: RequestId, index: number): void => {
   const range = rangeOf(session, id)
   for (const { key } of tx.range(range)) tx.delete(key)
   tx.append(range.start, index, "", cleanupValue({ kind: "remove", keys: [], nonce: `${id.sequence}` }))
 }
 
-/** Returns the stamp of a request, for the caller to delete its cells. If it has not come yet, it will do nothing. */
+/**
+ * Ends a request, and returns its stamp so that the caller can delete its cells. The end may overtake the request
+ * itself. The request is then recorded now, so that it does nothing when it arrives.
+ */
 export const end = (tx: TxView, session: SessionRef, id: RequestId): Key | undefined => {
   const found = find(tx, session, id)
   if (found === undefined && tx.get(session.existsKey) !== undefined) record(tx, session, id, tx.nextIndex())

@@ -2,7 +2,8 @@
  * Sessions that servers hold for their clients. Such a session is an ordinary one in the store, but the client causes its
  * heartbeats, by calls to any server of the store. So it lives as long as the client, and outlives every server.
  *
- * A server keeps nothing of it that another server would miss. It only caches the session until it ends.
+ * All that matters of the session is in the store, so another server can take over at any time. A server only caches
+ * the session until it ends.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -33,7 +34,7 @@ import * as sessionOps from "./sessionOps.ts"
 import * as Sessions from "./Sessions.ts"
 import { sharedByCopies } from "../backend/copies.ts"
 
-/** The longest lease of a client, in milliseconds. Others wait so long for the locks of a dead client. */
+/** The longest lease of a client, in milliseconds. If the client dies, others wait that long for its locks. */
 const maxLeaseMillis = 600_000
 
 /** A session as its client knows it. */
@@ -46,14 +47,17 @@ export interface Opened {
 /** `outdated`: the store has begun a new epoch. The client must end its work and close the session. */
 export type State = "open" | "gone" | "outdated"
 
-/** Clients recognize it by its key. */
+/** The error for a call under a session that has ended. Clients recognize this error by its `key`. */
 const ended = (): StoreError =>
   denied("The session of this call has ended. Nothing was done. Open another one", { key: "weft-session" })
 
 /** What one server knows of the clients' sessions in one store. */
 interface Known {
   readonly sessions: Map<string, AttachedSession>
-  /** A client sends its first call right behind the one that opens its session. */
+  /**
+   * The sessions that are being opened. A client sends its first call without waiting for the response to `open`, so
+   * that call waits here.
+   */
   readonly opening: Map<string, Deferred.Deferred<void>>
   isObserving: boolean
 }
@@ -109,7 +113,10 @@ const write = Effect.fnUntraced(function* <Id>(
   return { version: earlier ?? version, leaseMillis } satisfies Opened
 })
 
-/** Somebody must remove the sessions of dead clients, and they have no engine that could. */
+/**
+ * Makes this server watch all sessions, and remove those that have expired. Clients have no engine, so they can't clean
+ * up after each other.
+ */
 const observeAll = <Id>(store: StoreKey<Id>, shape: StoreShape): void => {
   const all = knownOf(shape.engine)
   if (all.isObserving) return
@@ -117,7 +124,11 @@ const observeAll = <Id>(store: StoreKey<Id>, shape: StoreShape): void => {
   shape.engine.fork(inBackground(Effect.provideService(Sessions.observe(store), store, shape)))
 }
 
-/** Writes a heartbeat. `opened` tells the session from one that a late copy of `open` has made under its id. */
+/**
+ * Writes a heartbeat for a client. The session may have ended, and a late copy of `open` may have made a new session
+ * with the same id. That session holds nothing of the old one. So `opened`, the version at which the client's session
+ * began, must match.
+ */
 export const renew = <Id>(store: StoreKey<Id>, id: string, opened: Version): Effect.Effect<State, StoreError, Id> =>
   Effect.flatMap(store, (shape: StoreShape) => {
     const heartbeat = versioned(store, "session.heartbeat", (tx) => {
@@ -148,8 +159,9 @@ export const contextOf = (store: StoreKey<any>, id: string): Context.Context<nev
   Context.make(OfClient, { store, session: attach(store, id) })
 
 /**
- * Returns the session of the calling client. Fails with `InvalidInput` if the call names none in this store. Under the
- * server's own session, what the call takes would outlive the client, and its user's rights.
+ * Returns the session of the calling client. Fails with `InvalidInput` if the call names no session in this store. It
+ * must not fall back to the server's own session: what the call takes would then outlive the client, and its user's
+ * rights.
  */
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Sessions.Session, StoreError, Id> =>
   Effect.flatMap(OfClient, (ofClient) =>
@@ -188,7 +200,10 @@ interface Stored extends Opened {
   readonly origin: TokenRules.TokenOrigin
 }
 
-/** The origin of tokens does not change within an epoch while a session is open. */
+/**
+ * Reads a client's session, and the origin of its fencing tokens. The current origin is the right one, because it does
+ * not change within an epoch while any session is open.
+ */
 const read = (tx: TxView, id: string): Stored | undefined => {
   const key = Cells.existsKey(id)
   tx.prefetch([key, TokenRules.originKey], [])
@@ -221,11 +236,11 @@ class AttachedSession extends SessionEnd implements Sessions.Session {
   readonly existsKey: Key
   readonly epoch: number
   readonly firstToken: number
-  /** The event loop that counts is the client's. */
+  /** Always 0. The client sends the heartbeats, so a blocked event loop of this server says nothing about the lease. */
   readonly longestBlock = Effect.succeed(0)
   readonly #engine: Engine
   readonly #origin: TokenRules.TokenOrigin
-  /** Other servers make slots in this session, too. */
+  /** A random prefix for the slots that this server makes, because other servers make slots in the same session. */
   readonly #slotPrefix: string
   #slots = 0
 

@@ -36,7 +36,10 @@ export const Owner = Context.Reference<string | undefined>("@weft/domain/Session
   defaultValue: () => undefined
 })
 
-/** Names a caller that gives no name itself, for people who look at locks. */
+/**
+ * Returns the name under which a lock request is shown if its caller gives none: the process's name, and the fiber's
+ * id.
+ */
 export const ownerOf = ({ id }: { readonly id: string }, fiber: Fiber.Fiber<unknown, unknown>): string =>
   `${Context.get(fiber.context, Owner) ?? id.slice(0, id.search(/[/:]/) + 7)} fiber ${fiber.id}`
 

@@ -1,9 +1,10 @@
 /**
  * Sessions detect processes that have died, and release what they held.
  *
- * A process keeps its session alive by a heartbeat every quarter of a lease. Every process with a session also observes
- * the others. If a session sends no heartbeat for a lease, measured by the observer's own monotonic clock while the
- * store answers, the observer removes it. The removal fails if a heartbeat arrived after all.
+ * A process keeps its session alive by a heartbeat every quarter of a lease. Every process with a session also
+ * *observes* the others. If a session's heartbeat does not change for a lease, the observer removes that session. The
+ * observer measures by its own monotonic clock, and counts only time in which the store answers. The removal conflicts
+ * if a heartbeat has arrived after all.
  *
  * Whatever must be released when a session ends (queue items in progress, lock requests) is recorded as a cleanup
  * action. Any process may run it after the session has ended.
@@ -11,9 +12,10 @@
  * Safety doesn't depend on clocks. All requests under a session read its `exists` cell, so a process that was paused
  * beyond its lease can't commit anything more under it.
  *
- * A session belongs to the epoch in which it opened. In a new epoch the store may have lost releases, so it may list
- * more than the process holds. The process then ends its work under the session, and closes it. Others wait for the lease
- * as always, because a holder that can't reach the store still works until then.
+ * A session belongs to the epoch in which it opened. A store in a new epoch may have lost releases, so it may show
+ * locks and items that the process no longer holds. The process therefore ends its work under the session, and closes
+ * the session. Other processes still wait for the lease, because a holder that can't reach the store goes on working
+ * until then.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
@@ -78,7 +80,10 @@ class OpenSession extends SessionEnd implements Session {
   readonly existsKey: Key
   /** Monotonic time at which the last acknowledged heartbeat was sent, in milliseconds. */
   sentMillis = 0
-  /** Monotonic time at which the fiber of the heartbeats is due to go on, in milliseconds. */
+  /**
+   * Monotonic time at which the fiber that sends the heartbeats should run next, in milliseconds. If it runs later, the
+   * event loop was blocked.
+   */
   dueMillis = Number.POSITIVE_INFINITY
   private blockedMillis = 0
 
@@ -104,14 +109,17 @@ class OpenSession extends SessionEnd implements Session {
   tokenAt = (version: Version): number | undefined =>
     epochOf(version) === this.epoch ? tokenAt(this.#origin, version) : undefined
 
-  /** After a new epoch, waits for the end of the interrupted work. So the next holder does not overlap with it. */
+  /**
+   * If the session has ended because of a new epoch, waits until the work under it has stopped, at most for a lease.
+   * Closing the session releases its locks, and their next holder must not overlap with that work.
+   */
   readonly awaitWork: Effect.Effect<void> = Effect.suspend(() =>
     this.isOutdated() ? Effect.asVoid(Effect.timeoutOption(this.idle, this.leaseMillis)) : Effect.void
   )
 
   nextSlot = (): Key => encodePart(this.#slots++)
 
-  /** Sleeps for a quarter of a lease, and notes how much later it woke. */
+  /** Sleeps for a quarter of a lease. Records by how much the sleep was too long, which shows a blocked event loop. */
   readonly pause: Effect.Effect<void> = Effect.gen({ self: this }, function* () {
     this.blockedMillis = yield* this.longestBlock
     this.dueMillis = (yield* monotonicMillis) + this.leaseMillis / 4
@@ -129,7 +137,10 @@ class OpenSession extends SessionEnd implements Session {
 export const make = <Id = Store>(options?: {
   readonly store?: StoreKey<Id> | undefined
   readonly lease?: Duration.Input | undefined
-  /** For servers that hold sessions for clients. ASCII, and never used before. Default: a random one. */
+  /**
+   * The id of the session, for servers that hold sessions for clients. It must be ASCII, and never have been used
+   * before. Default: a random id.
+   */
   readonly id?: string | undefined
 }): Effect.Effect<Session, StoreError, Id | Scope.Scope> =>
   openSession((options?.store ?? Store) as StoreKey<Id>, options?.lease, options?.id)
@@ -154,9 +165,11 @@ const openSession = <Id>(
     })
     const session = new OpenSession(id, leaseMillis, engine, origin)
     session.sentMillis = sentMillis
-    // What waits for the session may block the event loop before the heartbeats begin.
+    // The callers that wait for this session may block the event loop before the first `pause`. That must count for
+    // `longestBlock`, too.
     session.dueMillis = yield* monotonicMillis
-    // If the store doesn't answer in time, another process will remove the session.
+    // Closing waits only so long for the store. If the session stays behind, another process removes it after its
+    // lease.
     const patienceMillis = Math.min(leaseMillis, engine.options.commitGraceMillis)
     yield* Effect.addFinalizer(() => Effect.ignore(Effect.timeoutOption(close(store, session), patienceMillis)))
     yield* Effect.forkScoped(inBackground(sendHeartbeats(store, session, leaseMillis)))
@@ -173,7 +186,10 @@ const close = <Id>(store: StoreKey<Id>, session: OpenSession): Effect.Effect<voi
   )
 }
 
-/** If the store does not answer, the session expires like that of a dead process. */
+/**
+ * Ends and closes a session when the store begins a new epoch. If the store does not answer then, the session expires
+ * like that of a dead process.
+ */
 const closeInNewEpoch = <Id>(store: StoreKey<Id>, engine: Engine, session: OpenSession) =>
   Effect.gen(function* () {
     yield* engine.awaitEpochAfter(session.epoch)
@@ -192,7 +208,8 @@ const sendHeartbeats = <Id>(
     for (let count = 1; !session.isLost(); count++) {
       yield* session.pause
       const sent = yield* monotonicMillis
-      // After a pause of the process, the lease may be over although nobody has removed the session. The store knows.
+      // The heartbeat gets the rest of the lease, but at least a quarter of a lease. After this process was paused, the
+      // lease may be over although no other process has removed the session. One more heartbeat finds that out.
       const left = Math.max(leaseMillis / 4, session.sentMillis + leaseMillis - sent)
       const heartbeat = Operation.make(
         store,
@@ -210,9 +227,10 @@ const sendHeartbeats = <Id>(
   })
 
 /**
- * Reads all heartbeats every quarter of a lease, and removes the sessions that have expired. Retries after failures.
- * Ends if the session was lost and this process has another one, which observes the others, too. The process of a
- * server's user sees only the sessions of that user. The server observes all.
+ * Reads all heartbeats every quarter of a lease, and removes the sessions that have expired. Goes on after failures.
+ *
+ * Ends once `session` is lost and this process has opened another session, which then does the observing. Behind a
+ * server, a user's process sees only the sessions of that user. The server observes all.
  */
 const observeOthers = <Id>(
   store: StoreKey<Id>,
@@ -245,7 +263,8 @@ const observeOthers = <Id>(
         const removeAll = Effect.forEach(ofUser, ([sid, heartbeat]) => Effect.ignore(remove(store, sid, heartbeat)))
         yield* user === undefined ? removeAll : removeFor(user, removeAll)
       }
-      // An observer may have died after removing a session and before running its cleanup.
+      // An observer may have died after removing a session and before running its cleanup. So every 16th round looks
+      // for cleanup actions without a session.
       if (round % 16 !== 0) continue
       const between = orphanRanges(actions, [...leases.keys()])
       const found = yield* Effect.result(engine.backend.read({ keys: [], ranges: between }))
@@ -261,8 +280,8 @@ const withSids = (entries: ReadonlyArray<Entry>, prefix: Key) =>
   })
 
 /**
- * Runs the work for each user in a child fiber, so that one who leaves very much behind delays nobody else. Drops it if
- * that user's fiber is busy. A later round finds it again.
+ * Runs the cleanup for each user in a separate fiber, so that a user who leaves very much behind does not delay the
+ * others. If that user's fiber is still busy, the work is dropped. A later round finds it again.
  */
 const oneFiberPerUser = <Id>(): ForUser<Id> => {
   const busy = new Set<string>()
@@ -274,7 +293,7 @@ const oneFiberPerUser = <Id>(): ForUser<Id> => {
     })
 }
 
-/** Observes other processes from one without a session, until it has one. */
+/** Observes the other sessions from a process that has no session itself. Ends when this process has opened one. */
 export const observe = <Id>(store: StoreKey<Id>): Effect.Effect<void, never, Id> =>
   Effect.flatMap(Lease, (lease) =>
     Effect.flatMap(
@@ -293,7 +312,7 @@ export const renew = <Id>(store: StoreKey<Id>, session: Session): Effect.Effect<
 
 interface SharedSession {
   session: Session | undefined
-  /** Closes the newest session. It runs when there is another one. */
+  /** Closes the newest session. It runs when that session is lost and the next session has opened. */
   close: Effect.Effect<void> | undefined
   opening: Effect.Effect<Session, StoreError> | undefined
 }
@@ -321,7 +340,10 @@ export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Session, StoreEr
     return (sharedSession.opening ??= openShared(engine, store, sharedSession, context))
   })
 
-/** Opens the session in the store's scope. The first caller may be interrupted while others still wait for it. */
+/**
+ * Opens the shared session in a fiber of the engine, not in that of the first caller. That caller may be interrupted
+ * while others still wait for the session.
+ */
 const openShared = <Id>(
   engine: Engine,
   store: StoreKey<Id>,
@@ -338,18 +360,18 @@ const openShared = <Id>(
       return Effect.void
     })
   ).pipe(
-    // The session outlives the lock or transaction under which it is opened.
+    // The first caller may hold locks. The session outlives them, so its heartbeats must not check these locks.
     Effect.provideService(Fences, []),
     Effect.onExit((exit) =>
       Effect.sync(() => {
         sharedSession.opening = undefined
         if (exit._tag === "Success") sharedSession.session = exit.value
-        // It is interrupted only if the store closes.
+        // Only closing the store interrupts the engine's fibers, so the callers get that error.
         Deferred.doneUnsafe(result, Exit.hasInterrupts(exit) ? Exit.fail(closedError()) : exit)
       })
     )
   )
-  // The context has the store, and nothing else is required.
+  // The cast is right: the caller's context has the store, and nothing else is required.
   engine.fork(Effect.provideContext(open, withDefaultPolicy(Context.omit(Transaction)(context)) as Context.Context<Id>))
   return Deferred.await(result)
 }

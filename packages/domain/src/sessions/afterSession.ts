@@ -1,4 +1,4 @@
-/** Ends the sessions of other processes, and runs their cleanup. One action that fails stops no other. */
+/** Ends the sessions of other processes, and runs their cleanup. If one cleanup action fails, the others still run. */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -25,7 +25,10 @@ export const remove = <Id>(
     (removed) => (removed ? Effect.as(runCleanup(store, sid), true) : Effect.succeed(false))
   )
 
-/** Whether the store is fine, and the action or its cells are not. */
+/**
+ * Whether a cleanup has failed because of an action or its cells, and not because the store is unavailable. Trying the
+ * same again would not help then.
+ */
 const isOfAction = (cause: Cause.Cause<StoreError>): boolean =>
   Option.match(Cause.findErrorOption(cause), {
     onNone: () => Cause.hasDies(cause),
@@ -47,7 +50,8 @@ export const runCleanup = <Id>(
       onSuccess: (count) => (count < max ? Effect.void : runCleanup(store, sid, max)),
       onFailure: (cause) => {
         if (!isOfAction(cause)) return Effect.failCause(cause)
-        // The items that go back to their queues may be too large for one commit.
+        // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and at
+        // last each action alone.
         return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runEach(store, sid)
       }
     }
@@ -73,7 +77,10 @@ const runEach = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: strin
   )
 })
 
-/** Runs one cleanup action to its end. Its session ends in the same commit, even if it is alive. */
+/**
+ * Runs one cleanup action until it is done. Also removes the action's session, in the same commit, even if its process
+ * is alive.
+ */
 export const endWith = <Id>(store: StoreKey<Id>, key: Key): Effect.Effect<void, StoreError, Id> =>
   Effect.flatMap(
     Operation.make(store, "session.cleanup", (tx) => {
@@ -85,7 +92,10 @@ export const endWith = <Id>(store: StoreKey<Id>, key: Key): Effect.Effect<void, 
     (result) => (result === "more" ? endWith(store, key) : Effect.void)
   )
 
-/** Where cleanup actions of ended sessions would be: in `all`, between those of the given ones, which are in order. */
+/**
+ * Returns the parts of `all` that belong to none of the sessions `sids`, which must be sorted. A cleanup action there
+ * is an *orphan*: its session has ended.
+ */
 export const orphanRanges = (all: Range, sids: ReadonlyArray<string>): ReadonlyArray<Range> => {
   const prefixes = sids.map(Cells.cleanupPrefix)
   const starts = [all.start, ...prefixes.map(prefixEnd)]
@@ -99,8 +109,8 @@ export type ForUser<Id> = (
 ) => Effect.Effect<unknown, never, Id>
 
 /**
- * Runs the cleanup of all ended sessions in a range. One that fails does not stop the others, and is run again in a later
- * round. With `forUser`, hands over the sessions of each user at once.
+ * Runs the cleanup of all ended sessions that have actions in a range. A cleanup that fails does not stop the others,
+ * and runs again in a later round. If `forUser` is given, all sessions of each user are handed to it together.
  */
 export const cleanUpOrphans = <Id>(
   store: StoreKey<Id>,

@@ -1,6 +1,7 @@
 /**
- * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs. A server
- * checks the actions of its users by this table. So `prefixes` must name all that `run` writes.
+ * The table of all kinds of cleanup actions: what each looks like, which cells it changes, and how it runs. A user
+ * could otherwise write an action that makes a process with more rights change forbidden cells. So a server checks each
+ * new action by this table, and `prefixes` must name all that `run` writes.
  */
 import * as Schema from "effect/Schema"
 import { fractionOf, JobStates } from "../jobs/stored/JobStates.ts"
@@ -18,7 +19,10 @@ interface Kind<A> {
   readonly schema: Schema.Codec<A>
   /** Every key that the action changes begins with one of these. */
   readonly prefixes: (action: A) => ReadonlyArray<Key>
-  /** `key` is that of the action. Returns `"more"` if it has ended `max` things, and must run again. */
+  /**
+   * Runs the action, which is stored at `key`. An action with much to do stops after `max` items, and returns `"more"`
+   * to be run again.
+   */
   readonly run: (tx: TxView, action: A, key: Key, max: number) => "more" | void
 }
 
@@ -31,8 +35,8 @@ const Keys = Schema.Array(StoredKey)
 const sessionEnded = "the process that handled it ended, or sent no heartbeat for its lease"
 
 /**
- * Makes the backoff of an item random, at most twice as long. Items that lost their process together then go on at
- * different times. Otherwise one that kills its processes would make all of them dead letters.
+ * Makes the backoff of an item random, between 0 and twice its length. If one item kills its process, the items beside
+ * it fail, too. With equal backoffs they would all meet again, and all become dead letters.
  */
 const withRandomBackoff = (cleanup: Cells.RequeueItem, seed: Key): Cells.RequeueItem => {
   const { backoff } = cleanup
@@ -102,7 +106,8 @@ const kinds: Kinds = {
   },
   jobs: {
     schema: Schema.Struct({ kind: Schema.Literal("jobs"), name: Schema.String }),
-    // A job that dies also tells its parents in other queues. Only a cell in those queues can ask for that (`flows.ts`).
+    // A job that dies also changes its parents, which may be in other queues. Those needn't be listed, because a parent
+    // changes only if a cell in its own queue names the job (`flows.ts`).
     prefixes: ({ name }) => [encodePart(name)],
     run: (tx, { name }, key, max) =>
       new JobStates(name).endAbandoned(tx, Cells.sidOf(key, Cells.prefixes.cleanup), max) === max ? "more" : undefined
@@ -111,7 +116,7 @@ const kinds: Kinds = {
 
 /** `undefined` for a kind that only a newer version of Weft knows. */
 const kindOf = <A extends Cells.CleanupAction>(action: A): Kind<A> | undefined =>
-  // The table has the entry for an action under the name of its kind.
+  // The cast is right, because the table has each kind under its own name.
   Object.hasOwn(kinds, action.kind) ? (kinds[action.kind] as unknown as Kind<A>) : undefined
 
 /** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */
@@ -124,7 +129,7 @@ export const runAction = (tx: TxView, key: Key, value: Value, max: number): "don
   return "done"
 }
 
-/** An action that somebody else has written, and the prefixes of all keys that it changes. */
+/** A cleanup action that a client has written, and the prefixes of all keys that it changes. */
 export interface CheckedAction {
   readonly action: Cells.CleanupAction
   readonly prefixes: ReadonlyArray<Key>

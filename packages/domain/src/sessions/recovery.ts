@@ -1,6 +1,7 @@
 /**
- * Recovers what dead processes held, in a process that never waits: one that only polls a queue, or tries a lock. It may
- * have no session of its own, and may end long before a lease is over.
+ * Recovers what dead processes held, in a process that never waits, but only polls a queue or tries a lock. Such a
+ * process may have no session, so it observes no others. It may also end long before a lease is over. So when it closes
+ * its store, it records which heartbeats it has seen, and a later process can tell that they have not changed.
  */
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
@@ -23,7 +24,9 @@ const { failoverMillis, leaseMillis: defaultLeaseMillis } = timeoutsOf()
 
 const heartbeatsOf = ({ user }: Engine) => Cells.rangeOf(Cells.prefixes.heartbeat, user)
 
-/** Stores that look at the sessions now, and those that will when they close. */
+/**
+ * The engines that are observing the sessions now. `lookingAtClose` has those that will run `lookOnce` when they close.
+ */
 const observing = sharedByCopies("observing", () => new WeakSet<object>())
 const lookingAtClose = sharedByCopies("lookingAtClose", () => new WeakSet<object>())
 
@@ -38,7 +41,8 @@ export const recoverAbandoned = <Id>(tx: TxView, store: StoreKey<Id>): void => {
   const shape = { capabilities: engine.backend.capabilities, engine }
   const provided = <A, E>(self: Effect.Effect<A, E, Id>) => Effect.provideService(self, store, shape)
   const observe = Effect.gen(function* () {
-    // A process that ends at once looks when it closes its store. This also limits how often an idle one looks.
+    // A process that ends within this time only runs `lookOnce` when it closes. If there is no session to observe, the
+    // sleep also limits how often this is checked.
     yield* Effect.sleep(defaultLeaseMillis / 16)
     const { ranges } = yield* engine.backend.read({ keys: [], ranges: [{ ...heartbeatsOf(engine), limit: 1 }] })
     if (ranges[0]!.length > 0) yield* Sessions.observe(store)
@@ -47,7 +51,8 @@ export const recoverAbandoned = <Id>(tx: TxView, store: StoreKey<Id>): void => {
   engine.fork(inBackground(provided(Effect.ensuring(Effect.ignore(observe), ended))))
   if (lookingAtClose.has(engine) || shape.capabilities.reach === "process") return
   lookingAtClose.add(engine)
-  // Other clocks, such as simulated ones, mean nothing to the next process.
+  // A sighting is compared with the clock of a later process. That works only for the host's clock, not for a simulated
+  // clock.
   const look = Clock.clockWith((clock) =>
     isHostClock(clock) ? Effect.ignore(Effect.timeoutOption(provided(lookOnce(store)), failoverMillis)) : Effect.void
   )
@@ -59,14 +64,15 @@ const Stored = Schema.fromJsonString(
 )
 
 /**
- * Leaves a sighting of each session, and removes those that earlier processes saw unchanged a lease ago. Costs one read
- * if there is no session.
+ * Records a *sighting* of each session: its heartbeat, and when it was seen. Removes the sessions that an earlier
+ * process saw with the same heartbeat a lease ago. Costs one read if there is no session.
  */
 export const lookOnce = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>) {
   const { engine } = yield* store
   const clock = yield* Clock.Clock
   const monotonic = () => Number(clock.monotonicTimeNanosUnsafe()) / 1e6
-  // The time is taken before the read, to count only time in which the heartbeat is known not to have changed.
+  // The heartbeat may have changed at any moment during the read. So the time of the read is measured, and added to the
+  // lease.
   const beforeMillis = monotonic()
   const { ranges } = yield* engine.backend.read({ keys: [], ranges: [heartbeatsOf(engine)] })
   const monotonicMillis = monotonic()
@@ -86,7 +92,10 @@ export const lookOnce = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>) {
   )
 })
 
-/** Returns whether the session has expired. Its sightings are a cleanup action that does nothing, so they end with it. */
+/**
+ * Records a sighting of a session, and returns whether the session has expired. The sightings are stored as a cleanup
+ * action that does nothing, so they disappear with the session.
+ */
 const sight = (tx: TxView, sid: string, now: Sighting, readMillis: number): boolean => {
   const exists = tx.get(Cells.existsKey(sid))
   if (exists === undefined) return false

@@ -19,9 +19,12 @@ export interface Session {
   /** Every transaction under the session must read this key. If it is missing, the session has ended. */
   readonly existsKey: Key
   readonly isLost: () => boolean
-  /** Returns whether it is lost because the store has begun a new epoch, and so may have lost commits. */
+  /** Returns whether the session is lost because the store has begun a new epoch, and so may have lost commits. */
   readonly isOutdated: () => boolean
-  /** Where its fencing tokens begin. It changes only in a new epoch, or while the store has no session. */
+  /**
+   * The origin of the session's fencing tokens (`TokenRules.ts`). The store gets a new origin only in a new epoch, or
+   * while it has no session.
+   */
   readonly firstToken: number
   /** Returns the fencing token for a grant at a version. `undefined` if the version is of another epoch. */
   readonly tokenAt: (version: Version) => number | undefined
@@ -48,7 +51,8 @@ export const OfClient = Context.Reference<
 >("@weft/domain/Sessions/OfClient", { defaultValue: () => undefined })
 
 /**
- * A lease must be finite, or the locks of a dead process would never be released. A lease of 0 would be lost at once.
+ * Returns the lease in milliseconds, or fails with `InvalidInput`. A lease must be finite, or the locks of a dead
+ * process would never be released. A lease of 0 would be lost at once.
  */
 export const leaseOf = (
   lease: Duration.Input | undefined,

@@ -20,9 +20,11 @@ export const open = (tx: TxView, sid: string, leaseMillis?: number, name?: strin
 }
 
 /**
- * Returns the origin of the fencing tokens for a session that is about to open. Moves it to the wall time in a new epoch.
- * Does so, too, if no session uses it, because the store may be an older copy that nobody has told.
- * A user of a server can't move it, and waits until the server's own session has.
+ * Returns the origin of the fencing tokens for a session that is about to open.
+ *
+ * In a new epoch, the origin is moved to the wall time. It is also moved whenever the store has no session. The store
+ * may have been replaced by an older copy without a new epoch, and its tokens would otherwise repeat. A user of a
+ * server may not move the origin, and waits until the server's own session has.
  */
 export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrigin => {
   const user = restrictedTo(tx)
@@ -61,8 +63,8 @@ export const remove = (tx: TxView, sid: string, seenHeartbeat: number): boolean 
 }
 
 /**
- * Runs at most `max` cleanup actions of an ended session. Returns how many, or `max` if more is left. Idempotent.
- * Leaves actions that only a newer version of Weft knows to that version.
+ * Runs at most `max` cleanup actions of an ended session. Returns how many, or `max` if more is left. Idempotent. Skips
+ * actions of a kind that only a newer version of Weft knows, so that a process of that version can run them.
  */
 export const runCleanup = (tx: TxView, sid: string, max: number): number => {
   if (exists(tx, sid)) return 0

@@ -20,8 +20,8 @@ export const buildingValue = new Value(encodeString("building", 0))
 export const readyValue = new Value(encodeString("ready", 0))
 
 /**
- * Requeues a tuple in flight at its old position. Does nothing if it is no longer in flight. With `counts` this is a
- * return by its taker: after `maxReturns` returns the tuple becomes a dead letter.
+ * Requeues a tuple in flight at its old position. Does nothing if the tuple is no longer in flight. With `counts`, this
+ * counts as a return by its taker, and after `maxReturns` returns the tuple becomes a dead letter.
  */
 export const requeueTuple = (tx: TxView, cleanup: RequeueTuple, counts: boolean): void => {
   const value = tx.get(cleanup.inFlight)

@@ -44,7 +44,7 @@ interface Base<out K> {
   readonly key: K
   /** Version of the commit. */
   readonly version: Version
-  /** Its position among the changes of this commit, from 0. */
+  /** The position of this change among the changes of its commit, from 0. */
   readonly index: number
   /** Id of the commit. */
   readonly origin: CommitId
@@ -185,7 +185,10 @@ const readChange = <K, V>(
   return [{ _tag: hadExpired ? "Evicted" : "Deleted", ...base, oldValue }]
 }
 
-/** Whether a commit is the one that a position was taken from, as far as the position can tell. */
+/**
+ * Whether a saved position was taken from this very commit. Without the position's `origin`, only its version and its
+ * index can be compared.
+ */
 const isCommitOf = ({ index, origin, version }: Position, { changes, id, ...record }: CommitRecord): boolean =>
   record.version === version &&
   index < changes.length &&

@@ -25,7 +25,7 @@ export interface Description {
     | "DSet"
     | "DStruct"
     | "DTopic"
-  /** Where it is stored, and how its values are encoded. */
+  /** Where the collection is stored, and how its values are encoded. */
   readonly base: Collection<any>
   readonly store: StoreKey<any> | undefined
   /** `DMap`: Schema of the keys. `DSet`: Schema of the elements. */

@@ -18,7 +18,7 @@ import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { inSmallSteps, isTooLarge, nextPageLength } from "../../transaction/scan.ts"
 
-/** Removes an item, if there is one. Returns whether there was one that had not expired. */
+/** Removes an item, if it is stored. Returns whether the item was there and had not expired. */
 export const removeAt = (base: Collection<any>, tx: TxView, cellKey: Key): boolean => {
   const stored = tx.get(cellKey)
   if (stored === undefined) return false
@@ -74,7 +74,8 @@ export const liveItems = (base: Collection<any>, tx: TxView, range: Range): Read
 export const size = (base: Collection<any>, tx: TxView): number => {
   const all = tx.counter(base.sizeKey)
   if (all === 0) return 0
-  // Costs one empty range if no item has an expiry time.
+  // This is the first read of the expiry index. If no item has an expiry time, that index is empty, and this read is
+  // all it costs.
   const next = nextExpiry(base, tx, base.index)
   if (next === undefined) return all
   if (next > tx.nowMillis()) {

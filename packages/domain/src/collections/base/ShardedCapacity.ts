@@ -24,7 +24,7 @@ export class ShardedCapacity {
   readonly max: number
   readonly #prefix: Key
   readonly #total: Key
-  /** The keys of all shards. Another process may use more of them than this one. */
+  /** The keys of all shards. A process with a higher capacity may fill more shards than this process does. */
   readonly #keys: ReadonlyArray<Key>
   /** The number of shards that this process fills. */
   readonly #shards: number

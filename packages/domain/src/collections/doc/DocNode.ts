@@ -15,7 +15,7 @@ import type { Codec } from "../../schema/Codec.ts"
 
 const Empty = Schema.Struct({})
 
-/** A part of the Schema. */
+/** One part of a `DDoc`'s Schema: a branch with its fields or entries, or a leaf. */
 export class DocNode {
   readonly isOptional: boolean
   readonly schema: Schema.Constraint

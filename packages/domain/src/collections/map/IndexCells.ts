@@ -30,7 +30,7 @@ const maxRemovedCells = 500
  */
 const holdersPerRead = 4
 
-/** Index cells of one entry that are compared with what `of` returns. */
+/** Most index cells of one entry that `compare` looks for. */
 const maxComparedCells = 4
 
 /** The index cells of an entry, without the key of the entry. */

@@ -33,7 +33,7 @@ import type { IndexOptions } from "./MapTypes.ts"
  */
 const sampleItems = 16
 
-/** A build logs its progress after each so many entries. */
+/** A build logs its progress each time it has indexed so many more entries. */
 const entriesPerReport = 50_000
 
 /** Runs the whole transaction again, at a newer version. The view of a transaction is always an `Attempt`. */

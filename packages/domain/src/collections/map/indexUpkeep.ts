@@ -13,7 +13,7 @@ import type { StoredIndex } from "./MapTypes.ts"
 /** Most cells that one transaction removes when an index is dropped. */
 const maxDroppedCells = 1_024
 
-/** Flaws of one index that a check lists. */
+/** Most flaws of one index that a check lists. */
 const maxListedFlaws = 10
 
 /** What is wrong with an index that a process declares. */

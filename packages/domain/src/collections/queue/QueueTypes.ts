@@ -113,7 +113,7 @@ export interface DQueue<in out A, out R = Store> {
    */
   readonly offer: {
     (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
-    /** For `Effect.forEach(values, queue.offer)`, which also passes an index. */
+    /** This overload is for `Effect.forEach(values, queue.offer)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
   /**

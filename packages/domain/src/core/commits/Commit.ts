@@ -33,7 +33,7 @@ export interface Range {
 export interface ReadRequest {
   readonly keys: ReadonlyArray<Key>
   readonly ranges: ReadonlyArray<Range>
-  /** The version to read at. If the store no longer has it, it answers at a newer one. */
+  /** The version to read at. If the store no longer has that version, the store answers at a newer version. */
   readonly at?: Version | undefined
 }
 
@@ -229,8 +229,8 @@ export interface Conflict {
 }
 
 /**
- * The request may be a duplicate of one whose outcome is forgotten, so it is refused. Its base is from another epoch or
- * too old, or its sequence is below the client's `resolvedBelow`.
+ * The request is refused, because it may be a duplicate whose outcome the store has forgotten. Its base is too old or
+ * from another epoch, or its sequence is below the client's `resolvedBelow`.
  */
 export interface TooOld {
   readonly _tag: "TooOld"
@@ -303,8 +303,10 @@ export interface ChangesRequest {
   /** `false`: report only the keys. Used to wait for a change. */
   readonly values: boolean
   /**
-   * `true`: each commit wakes the stream, so that a `Progress` never comes late. Used to wait for a version. `false`: the
-   * caller needs no `Progress`, because it does not resume from one. Then commits of other keys need never wake it.
+   * How the stream reports its `Progress`:
+   * - `true`: each commit wakes the stream, so a `Progress` never comes late. For callers that wait for a version.
+   * - `false`: the caller never resumes from a `Progress`, and needs none. Commits of other keys then need not wake the
+   *   stream.
    */
   readonly progress?: boolean | undefined
 }

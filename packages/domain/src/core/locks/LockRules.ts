@@ -196,7 +196,7 @@ export const blocksUpgrade = <Node, St extends Stamp>(
 export const cycleThrough = <N>(start: N, next: (node: N) => Iterable<N>): ReadonlyArray<N> | undefined => {
   const seen = new Set<N>()
   const visit = (node: N) => ({ node, rest: next(node)[Symbol.iterator]() })
-  // A loop, because a path through 10,000 requests would overflow the stack.
+  // The search uses a loop with its own stack. Recursion through 10,000 requests would overflow the call stack.
   const path = [visit(start)]
   for (let last = path[0]; last !== undefined; last = path.at(-1)) {
     const { done, value } = last.rest.next()

@@ -53,7 +53,10 @@ export interface Memory {
   readonly commits: ReadonlyArray<CommitRecord>
 }
 
-/** With up to this many commits, scan the commits instead of the cells of a range. */
+/**
+ * To check a range, `changed` looks through the commits since its version if there are at most this many. Otherwise it
+ * looks through the cells of the range.
+ */
 const maxScannedCommits = 32
 
 export class Machine implements Apply.View {
@@ -62,7 +65,7 @@ export class Machine implements Apply.View {
   readonly cells: Cells
   readonly outcomes: Outcomes
   recent: RecentCommits
-  /** Replaced, not changed, because a listener may remove itself. */
+  /** A listener may remove itself while the list is being called. So the array is replaced instead of changed. */
   private listeners: ReadonlyArray<(version: Version.Version) => void> = []
   private readonly epochListeners = new Set<() => void>()
   /** Version of the last commit that was reported to the listeners. */
@@ -293,7 +296,8 @@ export class Machine implements Apply.View {
   private endBatch(): void {
     this.outcomes.trim(this.version)
     this.cells.removeUnusedSlots()
-    // A listener has committed. Others still need the commit that is being reported.
+    // This batch was committed by a listener, in the middle of a report. Other listeners still need the commit that is
+    // being reported, so nothing is trimmed now. The running report will also cover this batch.
     if (this.isReporting) return
     if (this.listeners.length === 0) this.recent.trim()
     else {
@@ -306,8 +310,9 @@ export class Machine implements Apply.View {
 const none: ReadonlyArray<never> = []
 
 /**
- * Makes a request that finalises the outcome of an id without writing. `base` is that of the original request, or
- * `Version.none` if unknown. In that case a store that has forgotten clients answers `TooOld` for an unknown one.
+ * Makes a request that settles the outcome of an id without writing: if the id is unknown, it is rejected from then on.
+ * `base` is that of the original request, or `Version.none` if that is not known. Without a base, a store that has
+ * forgotten clients can't tell whether it has seen the id of an unknown client, and answers `TooOld`.
  */
 export const sealRequest = (id: CommitId, base: Version.Version): CommitRequest => ({
   id,

@@ -47,20 +47,24 @@ export class RecentCommits {
   private sequences: Array<number> = []
   private atMillis: Array<number> = []
   /**
-   * The key of a commit, with its value and version before and its value after. If a commit has several keys,
-   * `undefined`, and they are in `severalChanges`. A cell would be one more object that lives as long as the ring.
+   * For a commit of one key: that key. The next columns have its value and version before, and its value after. For a
+   * commit of several keys this is `undefined`, and `severalChanges` has them. The columns hold no `Cell`, because that
+   * would be one more object that lives as long as the ring.
    */
   private keys: Array<Key | undefined> = []
   private before: Array<Value | undefined> = []
   private beforeVersions: Array<Version> = []
   private after: Array<Value | undefined> = []
   private severalChanges: Array<Changes | undefined> = []
-  /** Deletions of the kept commits, and some older ones, in order. The present cells don't show them. */
+  /**
+   * The keys that the kept commits have deleted, in order, and perhaps some older ones. A check of a range can find all
+   * other changes in the range's current cells, but not these.
+   */
   private deletedKeys: Array<Key> = []
   private deletedAt: Array<Version> = []
   private maxDeletions: number
 
-  /** `slack`: commits that may arrive between two trims. */
+  /** `kept` is the number of commits to keep after a trim. `slack` is how many more may arrive between two trims. */
   constructor(version: Version, kept: number, slack: number, maxBytes: number = defaultRecentBytes) {
     this.version = version
     this.lowWatermark = version
@@ -180,7 +184,8 @@ export class RecentCommits {
     const first = this.firstDeletionAfter(this.lowWatermark)
     this.deletedKeys = this.deletedKeys.slice(first)
     this.deletedAt = this.deletedAt.slice(first)
-    // One commit may delete many keys. Scan again only after that many more.
+    // The kept commits alone may have more deletions than the old limit. The next trim would then come at once and free
+    // nothing. So it waits until the list has doubled.
     this.maxDeletions = 2 * Math.max(this.maxCommits, this.deletedAt.length)
   }
 
@@ -312,7 +317,8 @@ export class RecentCommits {
       this.forgetOldest()
       return
     }
-    // The ring is full, so the oldest commit is at `next`. Rotates a column so that it is at 0.
+    // The ring is full, so the oldest commit is at `next`. Each column is rotated to begin with that commit, so that
+    // the new space follows the newest commit.
     const rotate = <A>(column: Array<A>): Array<A> => column.slice(this.next).concat(column.slice(0, this.next))
     this.clients = rotate(this.clients)
     this.sequences = rotate(this.sequences)

@@ -64,11 +64,11 @@ export interface Job<out A, out B = unknown> {
   readonly finishedMillis: number | undefined
   /** Whether this is a schedule (`repeat`). `readyMillis` is the time of its next job. */
   readonly repeats: boolean
-  /** Its own `maxAttempts`, if it has one. */
+  /** The job's own `maxAttempts`, if it was added with that option. */
   readonly maxAttempts: number | undefined
-  /** Whether it was cancelled or removed, and its handler has not ended yet. */
+  /** Whether the job was cancelled or removed, and its handler has not ended yet. */
   readonly isCancelling: boolean
-  /** Its own `timeout`, if it has one. */
+  /** The job's own `timeout`, if it was added with that option. */
   readonly timeoutMillis: number | undefined
   /** The session of the process that runs the job. */
   readonly session: string | undefined
@@ -86,7 +86,10 @@ export interface Job<out A, out B = unknown> {
 export interface Failure<out F = unknown> {
   /** As `Run.attempts`. After `retry` it begins at 1 again. */
   readonly attempt: number
-  /** Whether its process ended or lost its lease. Then `finishedMillis` is when another process noticed that. */
+  /**
+   * Whether the process that ran the attempt has ended or lost its lease. `finishedMillis` is then when another process
+   * noticed that.
+   */
   readonly isCrash: boolean
   readonly startedMillis: number
   readonly finishedMillis: number
@@ -197,7 +200,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly add: {
     (value: A, options?: AddOptions): Effect.Effect<string, StoreError, R>
-    /** For `Effect.forEach(values, jobs.add)`, which also passes an index. */
+    /** This overload is for `Effect.forEach(values, jobs.add)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<string, StoreError, R>
   }
   /**

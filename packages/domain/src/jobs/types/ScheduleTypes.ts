@@ -20,7 +20,7 @@ export interface RepeatOptions extends JobOptions {
 /** A schedule as others see it. Times are in milliseconds since 1970. */
 export interface JobSchedule<out A> {
   readonly id: string
-  /** What its jobs get. `None` if this process cannot read it. */
+  /** The value that the schedule's jobs get. `None` if this process cannot read it. */
   readonly value: Option.Option<A>
   /** Its `Cron`, or its interval in milliseconds. */
   readonly times: Cron.Cron | number

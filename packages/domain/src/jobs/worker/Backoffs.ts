@@ -45,7 +45,7 @@ interface Failed {
 /** The state of a job's schedule after its latest step. */
 interface Stepped extends Omit<Failed, "id" | "error"> {
   readonly step: (now: number, error: unknown) => Effect.Effect<readonly [unknown, Duration.Duration], unknown>
-  /** In milliseconds. `undefined`: the schedule has ended. */
+  /** The backoff that the step has given, in milliseconds. `undefined` if the schedule has ended. */
   readonly backoff: number | undefined
 }
 

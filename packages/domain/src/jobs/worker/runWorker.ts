@@ -38,7 +38,7 @@ export interface SharingOptions extends WorkerOptions {
   readonly slots?: SharedSlots | undefined
 }
 
-/** A part of a worker. */
+/** One of the two parts of a worker: the part that runs jobs, or the scheduler's part. */
 export interface WorkerPart {
   /** The worker repeats each of these in a fiber of its own. */
   readonly loops: ReadonlyArray<Effect.Effect<unknown, StoreError, any>>

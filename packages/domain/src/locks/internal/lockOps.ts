@@ -89,7 +89,10 @@ export const isFree = (tx: TxView, ranges: ReadonlyArray<Range>, key: Key): bool
   return ranges.every((range) => tx.range(range).length === 0)
 }
 
-/** Lets the rules read tickets from the store. Each read is an exact range that ends at the stamp of the request. */
+/**
+ * Lets `LockRules` read tickets from the store. Each range ends at the request's own stamp, so later requests cause no
+ * conflict.
+ */
 const ticketsIn = (tx: TxView, prefixOf: (node: Key, mode: Mode) => Key): Rules.Tickets<Key, Key> => ({
   nearest: (node, mode, before) => {
     const start = prefixOf(node, mode)
@@ -177,7 +180,7 @@ const replaceTickets = (tx: TxView, recordKey: Key, cleanup: Unlock, nodes: Read
   const stamp = Cells.stampOf(recordKey)
   const wanted = new Set(Cells.ticketKeys(cleanup.tree, nodes, stamp))
   const held = new Set(Cells.ticketKeys(cleanup.tree, cleanup.nodes, stamp))
-  // Transactions under the lock read its record, so a needless write would repeat them.
+  // Every transaction under the lock reads its record. Writing the record without need would make all of them conflict.
   if (wanted.size === held.size && Array.from(wanted).every((key) => held.has(key))) return
   const value = sidValue(sidOf(recordKey, prefixes.cleanup))
   for (const key of held) if (!wanted.has(key)) tx.delete(key)
@@ -207,7 +210,10 @@ export const conflictingTicketRanges = (
     })
   )
 
-/** Whether this process may read the record of a ticket. That of a server's user can't read those of other users. */
+/**
+ * Whether this process may read the record of a ticket. Behind a server, a user's process can't read the records of
+ * other users.
+ */
 const isReadable = (tx: TxView, ticket: Value): boolean => sidOfTicket(ticket).startsWith(ownPrefix(restrictedTo(tx)))
 
 /**
@@ -230,9 +236,11 @@ const recordKeyOf = (tree: Key, ticketKey: Key, value: Value): Key =>
   Cells.recordPrefix(sidOfTicket(value)) + Cells.ticketOf(ticketKey, tree).stamp
 
 /**
- * [15, 16] Applies an upgrade if no other request blocks it. After "wait" the read set has everything that was checked.
- * "gone" means that the request no longer exists. `before`: what its holder relies on so far. There may be stronger
- * tickets of an upgrade that was given up and not taken back yet. These go.
+ * [15, 16] Applies an upgrade if no other request blocks it. Returns "wait" if one does, and the read set then has all
+ * that the upgrade waits for. Returns "gone" if the request no longer exists.
+ *
+ * `before` is what the holder relies on so far. The store may have stronger tickets than that, from an earlier upgrade
+ * that was given up and not yet taken back. These are removed.
  */
 export const applyUpgrade = (
   tx: TxView,
@@ -258,8 +266,9 @@ export const applyUpgrade = (
 }
 
 /**
- * Whether a request whose record this process can't read may block an upgrade. Its tickets alone show that it does not
- * only if it is later than `base`, and waits for what that holds.
+ * Whether a request of another user may block an upgrade. This process can't read the record of such a request, only
+ * its tickets. It is harmless only if its tickets prove that it still waits: they are later than `base`, and conflict
+ * with what the upgrading request `held` already.
  */
 const mayBeHeldByOthers = (
   tx: TxView,
@@ -288,14 +297,16 @@ const blocksUpgrade = (
   const modes = new Map(cleanup.nodes.map(({ mode, node }) => [node, mode]))
   const otherRequest = { stamp, granted: true, modeOf: (node: Key): Mode | undefined => modes.get(node) }
   if (!Rules.blocksUpgrade(base, changed, otherRequest)) return false
-  // Skip the reservation of another upgrade. The request that it extends holds the lock and is checked by itself.
+  // A later request that is the reservation of another upgrade holds nothing, and is skipped. The request that it
+  // extends is checked separately.
   if (stamp > base && cleanup.upgrades !== undefined) return false
   return stamp < base || latestBlocker(tx, cleanup.tree, cleanup.nodes, stamp) === undefined
 }
 
 /** Returns all tickets of a tree, for `status`. */
 export const list = (tx: TxView, tree: Key) => {
-  // By stamp. A request may have thousands of tickets, and its state depends on all of them.
+  // Caches the state of each request by its stamp. A request may have thousands of tickets, and computing its state
+  // reads all of them.
   const known = new Map<
     Key,
     { readonly owner: string; readonly since: number | undefined; readonly state: "holds" | "waits" }

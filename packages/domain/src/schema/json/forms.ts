@@ -10,7 +10,7 @@ export interface Form {
   readonly type: "string" | "number" | "boolean" | "null" | "array" | "object" | "any"
   /** The fields of an object, or the first elements of an array. */
   readonly fields?: ReadonlyMap<PropertyKey, Field>
-  /** Whether it can have other fields too. */
+  /** Whether the object or array can also have fields or elements that `fields` does not list. */
   readonly isOpen?: boolean
 }
 

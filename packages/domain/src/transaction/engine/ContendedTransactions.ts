@@ -6,7 +6,7 @@ import { sharedByCopies } from "../../backend/copies.ts"
 /** A transaction that had conflicts. */
 export interface ContendedTransaction {
   readonly label: string
-  /** One more than its conflicts. Attempts that ended in a wait don't count. */
+  /** The number of the transaction's conflicts, plus one. Attempts that ended in a wait don't count. */
   readonly attempts: number
   /** Time from its first conflict to its end, without the waits of `Tx.retry`. */
   readonly millis: number

@@ -37,7 +37,7 @@ export class Engine extends StoreClient {
   /** Removes expired values. */
   readonly evictor: Evictor = new Evictor(this)
   readonly reader: SyncReader | AsyncReader
-  /** Only for stores that answer asynchronously. */
+  /** `groupCommit` and `changeFeed` exist only for stores that answer asynchronously. */
   readonly groupCommit: GroupCommit | undefined = undefined
   readonly changeFeed: ChangeFeed | undefined = undefined
   /** Keys that `TxView.getUsuallyAbsent` has found absent. */

@@ -40,7 +40,7 @@ export interface Stale {
 export interface Lineage {
   /** The store's version after the newest acknowledged commit of the lineage, or at its beginning. */
   version: Version
-  /** Set when one of its commits fails, or another process commits in between. */
+  /** Set when a commit of this lineage fails, or another process commits in between. */
   isBroken: boolean
 }
 
@@ -106,7 +106,7 @@ export class PendingCommit {
    * Whether another transaction has read this commit's writes. If this commit fails, that transaction must run again.
    */
   wasRead = false
-  /** Set when committed. */
+  /** The version of the commit. 0 until the commit has taken effect. */
   version: Version = 0
   resolution: Resolution | undefined = undefined
   /**

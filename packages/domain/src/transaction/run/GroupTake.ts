@@ -39,8 +39,8 @@ interface Base {
 /** The collection to take from. */
 export interface Source<A> {
   /**
-   * One transaction. Takes an item for each of `wanted()` fibers as far as there are any, and waits for the first one.
-   * Each attempt calls `wanted` again, and reports to `found` how many items it takes.
+   * Runs one transaction that takes up to `wanted()` items, and waits if there is none. Each attempt calls `wanted`
+   * again, and reports to `found` how many items it takes.
    */
   readonly take: (
     wanted: () => number,

@@ -32,7 +32,7 @@ export interface TransactOptions {
   readonly store?: StoreKey<any> | undefined
   /** Makes all other writers of the store wait from the first attempt on (`Store.runLocked`). */
   readonly locked?: true | undefined
-  /** Only for `transactExternally`. */
+  /** Set only by `transactExternally`, for a transaction that commits together with the user's SQL. */
   readonly external?: ExternalOptions | undefined
   /** Wraps each wait for a change. */
   readonly aroundWait?: (wait: Effect.Effect<void, unknown>) => Effect.Effect<void, unknown>
@@ -45,7 +45,7 @@ interface Branch {
 /** How the owner of an external transaction changes the contexts that the engine makes inside it. */
 export interface ExternalOptions {
   readonly contextOfBranch: (context: Context.Context<never>, branch: Branch) => Context.Context<never>
-  /** For effects that run after the commit, when the external transaction has ended. */
+  /** Returns the context for effects that run after the commit, when the external transaction has ended. */
   readonly contextAfterCommit: (context: Context.Context<never>) => Context.Context<never>
   /**
    * Whether a context belongs to an effect that the external transaction runs after its own commit, as

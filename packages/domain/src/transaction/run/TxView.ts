@@ -24,8 +24,9 @@ export interface TxView {
   /** Returns the value of a key, including own writes, appends and additions. Adds the key to the read set. */
   readonly get: (key: Key) => Value | undefined
   /**
-   * Like `get`, for a key that is absent for good in most stores. If it was absent the last time, that costs no round
-   * trip: the commit checks it. So only writes may follow from the result, nothing that the caller sees.
+   * Like `get`, for a key that in most stores never exists. If the key was absent the last time, this assumes that it
+   * still is, and costs no round trip. Only the commit checks that assumption. So the result may decide what is
+   * written, but nothing that the caller sees.
    */
   readonly getUsuallyAbsent: (key: Key) => Value | undefined
   /**

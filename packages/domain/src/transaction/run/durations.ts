@@ -5,8 +5,9 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 
 /**
- * Returns the milliseconds of a duration, or `Infinity`. A negative one gives 0, because it was computed from a past
- * date. Throws `StoreError` (`InvalidInput`) for NaN and for other values. `what` names it in the message.
+ * Returns the milliseconds of a duration, or `Infinity`. A negative duration gives 0, because it usually comes from a
+ * date that is past. Throws `StoreError` (`InvalidInput`) for NaN, and for a value that is no duration. `what` names
+ * the duration in the message.
  */
 export const millisOf = (what: string, input: Duration.Input): number => {
   const millis = signedMillis(input)

@@ -1,6 +1,6 @@
 /**
- * Finishes a transaction for a caller that was interrupted, even if the store is unavailable at first. For example, the
- * caller's last commit may have taken items that nobody receives now. They are requeued.
+ * Finishes work that must happen although its caller was interrupted, even if the store is unavailable at first. For
+ * example, the caller's last commit may have taken items that no fiber will receive. These must be requeued.
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"

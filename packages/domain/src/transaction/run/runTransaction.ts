@@ -40,7 +40,7 @@ type AnyFiber = Fiber.Fiber<any, any>
 type AnyEffect = Effect.Effect<any, any, any>
 
 const attemptIn = (context: Context.Context<never>): Attempt | undefined => {
-  // Only `startAttempt` and `branch` provide this service, and they provide an `Attempt`.
+  // The cast is right: only `startAttempt` and `branch` provide this service, and both provide an `Attempt`.
   const attempt = Context.getOrUndefined(context, Transaction) as Attempt | undefined
   // `sql.afterCommit` runs its effect with the context of its caller, which still has the attempt that has ended. That
   // effect is outside any transaction, so the attempt is ignored.

@@ -45,7 +45,7 @@ export interface FetchedRange {
 
 export class Fetched {
   readonly cells = new Map<Key, FetchedCell>()
-  /** By `rangeName`. */
+  /** The fetched ranges, each under its `rangeName`. */
   readonly ranges = new Map<string, FetchedRange>()
   /**
    * What the attempt will probably read: the reads of earlier attempts, and fetched data that a move of the snapshot

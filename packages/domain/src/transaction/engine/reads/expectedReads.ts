@@ -1,6 +1,7 @@
 /**
- * Predicts what the next attempt of a transaction will read: the same as those before it. The attempt fetches all of
- * that with its first request. A wrong prediction costs bytes only, because nothing joins the read set until it is read.
+ * Predicts what the next attempt of a transaction will read: the same as the attempts before it. The attempt fetches
+ * all of that with its first request. A wrong prediction costs only bytes, because nothing joins the read set until it
+ * is read.
  */
 import type { Journal } from "../../../core/commits/Journal.ts"
 import type { AttemptState } from "../AttemptState.ts"
