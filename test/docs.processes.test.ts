@@ -1,14 +1,15 @@
 /**
  * Checks the documents: every TypeScript block compiles, blocks marked `run` print what they say, and every link finds
- * its file.
+ * its file. The examples in docstrings are such blocks, too.
  */
 import { existsSync, rmSync } from "node:fs"
 import { dirname, join } from "node:path"
-import { afterAll, assert, describe, it } from "@effect/vitest"
+import { afterAll, assert, beforeAll, describe, it } from "@effect/vitest"
 import { withPostgres } from "../packages/backends/test/services/onPostgres.ts"
 import { startPostgres } from "../packages/backends/test/services/postgres.ts"
-import { blocksOf, linksOf } from "../scripts/docs/blocks.ts"
-import { compile, run, write } from "../scripts/docs/run.ts"
+import { type Block, blocksOf, linksOf } from "../scripts/docs/blocks.ts"
+import { examplesOf } from "../scripts/docs/docstrings.ts"
+import { compile, run, runTogether, write } from "../scripts/docs/run.ts"
 import { root, sources } from "../scripts/files.ts"
 
 const fence = "```"
@@ -80,8 +81,94 @@ describe("blocks of a document", () => {
   })
 })
 
+describe("examples in docstrings", () => {
+  const docstring = (...code: Array<string>) =>
+    ["/**", ` * ${fence}ts`, " * a fragment", ` * ${fence}`, " * @example", ` * ${fence}ts run`]
+      .concat(
+        code.map((line) => ` * ${line}`),
+        ` * ${fence}`,
+        " */"
+      )
+      .join("\n")
+  const text = [
+    docstring("console.log(1) // => 1"),
+    "export const one = 1",
+    "export interface Box {",
+    docstring("console.log(2) // => 3"),
+    "readonly open: () => void }",
+    docstring('throw new Error("broken")')
+  ].join("\n")
+  const examples = examplesOf({ path: "src/Fixture.ts", text })
+
+  it("are found with their operations and lines", () => {
+    assert.deepStrictEqual(
+      examples.map(({ expected, line, operation }) => ({ operation, line, expected })),
+      [
+        { operation: "Fixture.one", line: 7, expected: ["1"] },
+        { operation: "Box.open", line: 18, expected: ["3"] },
+        { operation: "Fixture", line: 28, expected: [] }
+      ]
+    )
+  })
+
+  it("share a process, but each has its own output, and a failure names its example", () => {
+    write(examples, fixtureFolder)
+    assert.deepStrictEqual([...runTogether(examples.slice(0, 2), fixtureFolder).values()], [["1"], ["2"]])
+    assert.throws(() => runTogether(examples, fixtureFolder), /at src\/Fixture\.ts:28[^]*Error: broken/)
+  })
+})
+
+/** The operations that the guide, the READMEs and the apps call most, by their module, interface or class. */
+const mostCalled = {
+  DMap: [
+    "make",
+    "indexed",
+    "get",
+    "has",
+    "set",
+    "setMany",
+    "remove",
+    "modify",
+    "entries",
+    "values",
+    "page",
+    "size",
+    "follow"
+  ],
+  MapIndex: ["get", "entries", "page"],
+  DCounter: ["make", "get", "add", "addAndGet"],
+  DRef: ["make"],
+  DSet: ["make"],
+  DQueue: ["make", "offer", "take", "process"],
+  DTopic: ["make", "publish"],
+  DJobs: ["make", "add", "worker", "process", "counts", "get", "list", "repeat"],
+  Run: ["complete"],
+  Tx: ["transact", "transactWith", "fn", "retry", "check", "orElse", "onCommit", "live"],
+  Store: ["layer", "layerMemory"],
+  Migrations: ["check", "migrate"],
+  AnyLock: ["withLock"],
+  Lock: ["write"],
+  Coordination: ["make"],
+  Election: ["lead"],
+  StoreLock: ["make"],
+  StoreTupleSpace: ["make"],
+  TupleSpace: ["out", "take", "read"],
+  FileBackend: ["layer"],
+  Backends: ["layer", "layerConfig"],
+  PostgresTx: ["transact"],
+  StoreServer: ["layerWith"],
+  Client: ["layer"],
+  Collections: ["remote"],
+  RemoteStore: ["layer"],
+  Replicated: ["define", "make"]
+}
+
 const documents = sources().filter(({ path }) => /^((packages\/[^/]+\/)?README|docs\/.+)\.md$/.test(path))
-const blocks = documents.flatMap(({ path, text }) => blocksOf(path, text))
+const examples = sources()
+  .filter(({ path }) => /^packages\/[^/]+\/src\/.+\.ts$/.test(path))
+  .flatMap(examplesOf)
+const blocks = [...documents.flatMap(({ path, text }) => blocksOf(path, text)), ...examples]
+const together: ReadonlyArray<Block> = examples.filter(({ isRun, needsPostgres }) => isRun && !needsPostgres)
 
 describe.skipIf(blocks.length === 0)("documents", () => {
   if (blocks.length > 0) write(blocks, folder)
@@ -89,7 +176,7 @@ describe.skipIf(blocks.length === 0)("documents", () => {
   for (const block of blocks) {
     const name = `${block.document}:${block.line}`
     it(`${name} compiles`, () => assert.deepStrictEqual(errors.get(block), []))
-    if (!block.isRun) continue
+    if (!block.isRun || together.includes(block)) continue
     const check = (env?: Record<string, string>) => {
       const { errors: stderr, exitCode, printed } = run(block, folder, env)
       assert.deepStrictEqual({ exitCode, printed, stderr }, { exitCode: 0, printed: block.expected, stderr: "" })
@@ -105,6 +192,34 @@ describe.skipIf(blocks.length === 0)("documents", () => {
         })
       )
   }
+
+  describe("docstrings", () => {
+    let printed: ReturnType<typeof runTogether>
+    beforeAll(() => void (printed = runTogether(together, folder)))
+    for (const block of together) {
+      it(`${block.document}:${block.line} prints what it says`, () =>
+        assert.deepStrictEqual(printed.get(block), block.expected))
+    }
+  })
+})
+
+describe("docstrings", () => {
+  for (const [owner, members] of Object.entries(mostCalled)) {
+    it.each(members)(`${owner}.%s has an example that runs, uses it, and shows a result`, (member) => {
+      const example = examples.find(({ operation }) => operation === `${owner}.${member}`)
+      assert.isTrue(example?.isRun, "an @example with a block of `ts run`")
+      assert.match(example.code, new RegExp(`\\.${member}\\b`))
+      assert.isNotEmpty(example.expected)
+    })
+  }
+
+  it("examples import only public modules", () => {
+    const isPrivate = /from "(\.|@weft\/.*\/(core|internal)\b)/
+    assert.deepStrictEqual(
+      examples.filter(({ code }) => isPrivate.test(code)).map(({ operation }) => operation),
+      []
+    )
+  })
 })
 
 describe("links", () => {

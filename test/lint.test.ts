@@ -167,6 +167,12 @@ describe("docstrings", () => {
     )
   })
 
+  it("wants the docstring of overloads at the first signature, where an editor looks for it", () => {
+    const signatures = `(a: 1): ${result}\n(): ${result}`
+    assert.lengthOf(lacks(`${docstring(parts)}export const a: {\n${signatures}\n} = b`), 1)
+    assert.isEmpty(lacks(`export const a: {\n${docstring(parts)}${signatures}\n} = b`))
+  })
+
   it("lets an interface state errors and conflicts, but not results and costs", () => {
     const members = [`a: ${result}`, `b: () => ${result}`, `c: { (): ${result} }`, `d(): ${result}`, "name: string"]
     const found = lacks(`${docstring(parts)}export interface DNew {\n${members.join("\n")}\n}`)

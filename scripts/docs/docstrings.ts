@@ -1,9 +1,11 @@
 /**
- * Finds public operations whose docstring lacks a part. An operation is an exported constant, or a member of an exported
- * interface, whose declared result is an Effect, a Stream or a Layer.
+ * Finds the examples in docstrings, and public operations whose docstring lacks a part. An operation is an exported
+ * constant, or a member of an exported interface, whose declared result is an Effect, a Stream or a Layer.
  */
-import { type Node, parseSync } from "oxc-parser"
+import { basename } from "node:path"
+import { type Comment, type Node, parseSync } from "oxc-parser"
 import type { Source } from "../files.ts"
+import { type Block, blocksOf } from "./blocks.ts"
 
 /** The files that declare public operations, under `packages`. */
 const publicFiles = [
@@ -38,14 +40,28 @@ const missingParts = (path: string, result: string, own: string, shared: string)
   return Object.entries(parts).flatMap(([part, isThere]) => (isThere ? [] : [part]))
 }
 
+/** Returns the first signature of a constant or a member that has several. */
+const firstOverloadOf = (node: Node | null | undefined): Node | undefined => {
+  if (node === null || node === undefined) return undefined
+  if (node.type === "ExportNamedDeclaration") return firstOverloadOf(node.declaration)
+  if (node.type === "VariableDeclaration") return firstOverloadOf(node.declarations[0]?.id)
+  if (node.type !== "TSTypeLiteral") return "typeAnnotation" in node ? firstOverloadOf(node.typeAnnotation) : undefined
+  const signatures = node.members.filter(({ type }) => type === "TSCallSignatureDeclaration")
+  return signatures.length > 1 ? signatures[0] : undefined
+}
+
+/** Returns the docstring that an editor shows at a call. If there are overloads, that is the one of the first signature. */
+const docstringAtCall = (node: Node, text: string, comments: ReadonlyArray<Comment>): Comment | undefined => {
+  const { start } = firstOverloadOf(node) ?? node
+  const comment = comments.findLast(({ end }) => end <= start)
+  return comment?.value.startsWith("*") === true && text.slice(comment.end, start).trim() === "" ? comment : undefined
+}
+
 /** Returns one line for each operation of a file whose docstring is incomplete. */
 export const incompleteDocstrings = ({ path, text }: Source): ReadonlyArray<string> => {
   if (!publicFiles.some((files) => files.test(path))) return []
   const { comments, program } = parseSync(path, text)
-  const docstringOf = ({ start }: Node): string => {
-    const comment = comments.findLast(({ end }) => end <= start)
-    return comment?.value.startsWith("*") === true && text.slice(comment.end, start).trim() === "" ? comment.value : ""
-  }
+  const docstringOf = (node: Node): string => docstringAtCall(node, text, comments)?.value ?? ""
   const check = (operation: Node, own: string, shared: string): ReadonlyArray<string> => {
     const result = resultsOf(operation)
       .map(({ end, start }) => text.slice(start, end))
@@ -63,5 +79,41 @@ export const incompleteDocstrings = ({ path, text }: Source): ReadonlyArray<stri
     // The functions in options are the caller's.
     if (declaration?.type !== "TSInterfaceDeclaration" || declaration.id.name.endsWith("Options")) return []
     return declaration.body.body.flatMap((member) => check(member, docstringOf(member), docstring))
+  })
+}
+
+export interface Example extends Block {
+  /** What it documents: `Module.constant`, `Interface.member` or `Class.member`. Otherwise the module. */
+  readonly operation: string
+}
+
+/** Returns the exported constants, and the members of exported interfaces and classes, each with its name. */
+const declarationsOf = (module: string, statement: Node): ReadonlyArray<readonly [string, Node]> => {
+  const declaration = statement.type === "ExportNamedDeclaration" ? statement.declaration : null
+  if (declaration?.type === "VariableDeclaration") {
+    return declaration.declarations.flatMap(({ id }) => ("name" in id ? [[`${module}.${id.name}`, statement]] : []))
+  }
+  if (declaration?.type !== "TSInterfaceDeclaration" && declaration?.type !== "ClassDeclaration") return []
+  return declaration.body.body.flatMap((member) =>
+    "key" in member && "name" in member.key ? [[`${declaration.id?.name}.${member.key.name}`, member]] : []
+  )
+}
+
+/** Returns the code blocks that follow `@example` in the docstrings of a file, with the lines of that file. */
+export const examplesOf = ({ path, text }: Source): ReadonlyArray<Example> => {
+  if (!text.includes("* @example")) return []
+  const { comments, program } = parseSync(path, text)
+  const module = basename(path, ".ts")
+  const names = new Map(
+    program.body
+      .flatMap((statement) => declarationsOf(module, statement))
+      .map(([name, node]) => [docstringAtCall(node, text, comments), name])
+  )
+  return comments.flatMap((comment) => {
+    const start = text.indexOf("* @example", comment.start)
+    if (start === -1 || start > comment.end) return []
+    const markdown =
+      text.slice(0, start).replaceAll(/.+/g, "") + text.slice(start, comment.end).replaceAll(/^ *\* ?/gm, "")
+    return blocksOf(path, markdown).map((block) => ({ ...block, operation: names.get(comment) ?? module }))
   })
 }

@@ -11,7 +11,7 @@ import type { Block } from "./blocks.ts"
 const RUN_SECONDS_MAX = 150
 
 const nameOf = (block: Block): string =>
-  `${block.document.replaceAll("/", "__").replace(/\.md$/, "")}__${block.line}.ts`
+  `${block.document.replaceAll("/", "__").replace(/\.(md|ts)$/, "")}__${block.line}.ts`
 
 /** Writes each block to its own file. An empty export makes it a module even without imports. */
 export const write = (blocks: ReadonlyArray<Block>, folder: string): void => {
@@ -57,14 +57,40 @@ export interface Ran {
   readonly errors: string
 }
 
-/** Runs one written block as a separate program. */
-export const run = (block: Block, folder: string, env: Record<string, string> = {}): Ran => {
-  const { status, stderr, stdout } = spawnSync(process.execPath, [join(folder, nameOf(block))], {
+const runFile = (name: string, folder: string, env: Record<string, string> = {}) =>
+  spawnSync(process.execPath, [join(folder, name)], {
     cwd: folder,
     env: { ...process.env, ...env },
     encoding: "utf8",
     timeout: RUN_SECONDS_MAX * 1000
   })
-  const printed = stdout.split("\n").slice(0, stdout.endsWith("\n") ? -1 : undefined)
-  return { exitCode: status, printed, errors: stderr }
+
+const linesOf = (output: string): ReadonlyArray<string> =>
+  output.split("\n").slice(0, output.endsWith("\n") ? -1 : undefined)
+
+/** Runs one written block as a separate program. */
+export const run = (block: Block, folder: string, env?: Record<string, string>): Ran => {
+  const { status, stderr, stdout } = runFile(nameOf(block), folder, env)
+  return { exitCode: status, printed: linesOf(stdout), errors: stderr }
+}
+
+/**
+ * Runs written blocks one after the other in one process, because a process takes longer to load Effect than to run a
+ * short block. Throws if that process fails, or if it prints after its last block.
+ */
+export const runTogether = (
+  blocks: ReadonlyArray<Block>,
+  folder: string
+): ReadonlyMap<Block, ReadonlyArray<string>> => {
+  const end = "(end of a block)"
+  const imports = blocks.map((block) => `await import("./${nameOf(block)}")\nconsole.log("${end}")\n`)
+  writeFileSync(join(folder, "together.mjs"), imports.join(""))
+  const { status, stderr, stdout } = runFile("together.mjs", folder)
+  const outputs = stdout.split(`${end}\n`)
+  if (status !== 0 || stderr !== "" || outputs[blocks.length] !== "") {
+    const block = blocks[outputs.length - 1]
+    const where = block === undefined ? "after their last block" : `at ${block.document}:${block.line}`
+    throw new Error(`The blocks ended ${where}, with exit code ${status}:\n${outputs.at(-1)}${stderr}`)
+  }
+  return new Map(blocks.map((block, i) => [block, linesOf(outputs[i]!)]))
 }

@@ -51,6 +51,19 @@ const fromEnvironment = Effect.gen(function* () {
  * - Errors: `InvalidInput` for a bad address or setting. `Unavailable` if the store's module can't be loaded. Also
  *   those of that store's `layer`.
  * - Cost: that of the store's `layer`.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { Backends } from "@weft/backends"
+ * import { DCounter, Store } from "@weft/domain"
+ *
+ * const visits = DCounter.make("visits")
+ * // Or "file:shop.weft", "postgres://user:password@host/database", "redis://host".
+ * const store = Store.layer(Backends.layer("memory"))
+ *
+ * console.log(await visits.addAndGet(1).pipe(Effect.provide(store), Effect.runPromise)) // => 1
+ * ```
  */
 export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(Registry, (registry) => registry.layer(store)))
@@ -60,6 +73,20 @@ export const layer = (store: BackendConfig | Named | string): Layer.Layer<Backen
  *
  * - Errors: as `layer`, and `ConfigError`.
  * - Cost: as `layer`.
+ *
+ * @example
+ * ```ts run
+ * import { ConfigProvider, Effect, Layer } from "effect"
+ * import { Backends } from "@weft/backends"
+ * import { DCounter, Store } from "@weft/domain"
+ *
+ * const visits = DCounter.make("visits")
+ * // A service reads WEFT_STORE from its environment, and needs no provider.
+ * const settings = ConfigProvider.layer(ConfigProvider.fromUnknown({ WEFT_STORE: "file:shop.weft" }))
+ * const store = Store.layer(Backends.layerConfig()).pipe(Layer.provide(settings))
+ *
+ * console.log(await visits.addAndGet(1).pipe(Effect.provide(store), Effect.runPromise)) // => 1
+ * ```
  */
 export const layerConfig = (
   config?: Config.Config<BackendConfig | Named | string>

@@ -86,6 +86,20 @@ export const defaultPageBytes = 4096
  *   file. `Unavailable` if it can't be used for another reason.
  * - Cost: keeps the file open, with a cache of `cacheBytes`. A commit waits for one sync, which concurrent commits
  *   share.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { FileBackend } from "@weft/backends"
+ * import { DMap, Store } from "@weft/domain"
+ *
+ * const notes = DMap.make("notes", { key: Schema.String, value: Schema.String })
+ * const store = Store.layer(FileBackend.layer({ path: "notes.weft" }))
+ *
+ * await notes.set("monday", "buy tea").pipe(Effect.provide(store), Effect.runPromise)
+ * // This run opens the file again, as another process would.
+ * console.log(await notes.values().pipe(Effect.provide(store), Effect.runPromise)) // => [ 'buy tea' ]
+ * ```
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreError> =>
   Layer.effect(Backend, make(options))

@@ -46,6 +46,32 @@ export interface Options extends Tx.Options {
  * - Conflicts: as `Tx.transact`, and those of your SQL.
  * - Cost: as many round trips as `sql.withTransaction`, and those for what the body reads from the store. The commit
  *   takes the store's lock for one sync, so these transactions don't share syncs with each other.
+ *
+ * @example
+ * ```ts run postgres
+ * import { PgClient } from "@effect/sql-pg"
+ * import { Effect, Layer, Redacted, Schema } from "effect"
+ * import { SqlClient } from "effect/sql"
+ * import { PostgresBackend, PostgresTx } from "@weft/backends"
+ * import { DJobs, Store } from "@weft/domain"
+ *
+ * const mails = DJobs.make("mails", { value: Schema.String })
+ *
+ * const program = Effect.gen(function* () {
+ *   const sql = yield* SqlClient.SqlClient
+ *   yield* sql`create table users (email text primary key)`
+ *   // The job exists if, and only if, the row does.
+ *   const signUp = (email: string) =>
+ *     PostgresTx.transact(Effect.andThen(mails.add(email), sql`insert into users values (${email})`))
+ *   yield* signUp("ada@example.org")
+ *   yield* Effect.ignore(signUp("ada@example.org")) // violates the primary key
+ *   console.log((yield* mails.counts).waiting) // => 1
+ * })
+ *
+ * const url = process.env["DATABASE_URL"]!
+ * const layer = Layer.merge(PgClient.layer({ url: Redacted.make(url) }), Store.layer(PostgresBackend.layer({ url })))
+ * await program.pipe(Effect.provide(layer), Effect.runPromise)
+ * ```
  */
 export const transact = <A, E, R, const O extends Options = {}>(
   body: Effect.Effect<A, E, R>,

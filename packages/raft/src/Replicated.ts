@@ -39,7 +39,37 @@ export type { Codec, Command, Commands, Definition, Draft, Options, SnapshotCode
 
 export { inChunks } from "./replicated/snapshots.ts"
 
-/** Defines a kind of object. Use it for as many objects as you like. */
+/**
+ * Defines a kind of object. Use it for as many objects as you like.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { LocalNetwork } from "@weft/raft/LocalNetwork"
+ * import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
+ * import * as Replicated from "@weft/raft/Replicated"
+ *
+ * const Tickets = Replicated.define({
+ *   state: Schema.Int,
+ *   initial: 0,
+ *   commands: { draw: { payload: Schema.Int, success: Schema.Int } },
+ *   apply: { draw: (tickets, count) => (tickets.state += count) }
+ * })
+ *
+ * const program = Effect.gen(function* () {
+ *   const { objects } = yield* Replicated.make({
+ *     id: "a",
+ *     members: { a: "a" },
+ *     transport: new LocalNetwork(),
+ *     storage: MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk()),
+ *     objects: { tickets: Tickets }
+ *   })
+ *   console.log(yield* objects.tickets.draw(2), yield* objects.tickets.draw(3)) // => 2 5
+ * })
+ *
+ * await program.pipe(Effect.scoped, Effect.runPromise)
+ * ```
+ */
 export const define = <State, const C extends Commands>(options: Options<State, C>): Definition<State, C> => ({
   commands: options.commands,
   start: () => new ObjectInstance(options)
@@ -126,6 +156,33 @@ export interface Replicated<Objects extends Definitions> {
  * - Errors: `LogStorageError` if the log can't be read. `RaftError` with the reason `Stopped` if the node can't start.
  * - Conflicts: none.
  * - Cost: loads the last snapshot, and applies the commands after it. All states stay in memory.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { LocalNetwork } from "@weft/raft/LocalNetwork"
+ * import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
+ * import * as Objects from "@weft/raft/Objects"
+ * import * as Replicated from "@weft/raft/Replicated"
+ *
+ * const network = new LocalNetwork() // connects nodes of one process. Between machines, use TcpTransport
+ * const start = (id: string) =>
+ *   Replicated.make({
+ *     id,
+ *     members: { a: "a", b: "b", c: "c" },
+ *     transport: network,
+ *     storage: MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk()),
+ *     objects: { visits: Objects.counter }
+ *   })
+ *
+ * const program = Effect.gen(function* () {
+ *   const [a, b] = yield* Effect.all([start("a"), start("b"), start("c")])
+ *   yield* a.objects.visits.add(2)
+ *   console.log(yield* b.objects.visits.read()) // => 2
+ * })
+ *
+ * await program.pipe(Effect.scoped, Effect.runPromise)
+ * ```
  */
 export const make = <const Objects extends Definitions>(
   options: MakeOptions<Objects>

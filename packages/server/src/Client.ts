@@ -20,6 +20,28 @@ export interface Options extends RemoteOptions, Pick<RemoteStore.Options, "failo
  * if an address is wrong. It does not wait for the connection: a server's refusal is the error of the first call.
  *
  * - Cost: one connection for all handles. An operation runs on the server, and costs a round trip.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Layer } from "effect"
+ * import { SocketServer } from "effect/socket"
+ * import { DCounter } from "@weft/domain"
+ * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import { Client, Collections } from "@weft/server"
+ * import * as StoreServer from "@weft/server/StoreServer"
+ *
+ * const shop = { visits: DCounter.make("visits") }
+ * const { visits } = Collections.remote(shop)
+ * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ *
+ * const program = Effect.gen(function* () {
+ *   const { port } = (yield* SocketServer.SocketServer).address as { port: number }
+ *   const client = Client.layer(shop, `weft://127.0.0.1:${port}`)
+ *   console.log(yield* Effect.provide(visits.addAndGet(1), client)) // => 1
+ * })
+ *
+ * await program.pipe(Effect.provide(server), Effect.runPromise)
+ * ```
  */
 export const layer = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,

@@ -33,7 +33,33 @@ export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>
 ): RpcGroup.RpcGroup<Rpcs<C>> => planOf(collections).group as RpcGroup.RpcGroup<any> // the tables are the run-time side of `Rpcs`
 
-/** Makes the same handles for a client. Every operation is a call over `Remote`. Pure. */
+/**
+ * Makes the same handles for a client. Every operation is a call over `Remote`. Pure.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Layer, Schema } from "effect"
+ * import { SocketServer } from "effect/socket"
+ * import { DMap } from "@weft/domain"
+ * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import { Client, Collections } from "@weft/server"
+ * import * as StoreServer from "@weft/server/StoreServer"
+ *
+ * // The server and its clients share this record.
+ * const shop = { stock: DMap.make("stock", { key: Schema.String, value: Schema.Int }) }
+ * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ *
+ * const { stock } = Collections.remote(shop)
+ * const restock = Effect.andThen(stock.set("tea", 3), stock.entries())
+ *
+ * const program = Effect.gen(function* () {
+ *   const { port } = (yield* SocketServer.SocketServer).address as { port: number }
+ *   console.log(yield* Effect.provide(restock, Client.layer(shop, `weft://127.0.0.1:${port}`))) // => [ [ 'tea', 3 ] ]
+ * })
+ *
+ * await program.pipe(Effect.provide(server), Effect.runPromise)
+ * ```
+ */
 export const remote = <const C extends Readonly<Record<string, unknown>>>(collections: C & Check<C>): Client<C> =>
   handlesOf(planOf(collections)) as Client<C> // each kind makes the handle that its types name
 

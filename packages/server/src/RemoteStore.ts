@@ -42,6 +42,28 @@ export interface Options extends RemoteBackend.Options {
  * - Errors: `InvalidInput` if the address is wrong. `Unavailable` if no server answers. `Denied` if it refuses the
  *   token or the protocol.
  * - Cost: one connection. A batch of commits is 1 round trip, and so is a read that the cache can't answer.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Layer } from "effect"
+ * import { SocketServer } from "effect/socket"
+ * import { DCounter, Store } from "@weft/domain"
+ * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import * as RemoteStore from "@weft/server/RemoteStore"
+ * import * as StoreServer from "@weft/server/StoreServer"
+ *
+ * const visits = DCounter.make("visits")
+ * // What `weft serve memory` starts.
+ * const server = StoreServer.layer({ port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ *
+ * const program = Effect.gen(function* () {
+ *   const { port } = (yield* SocketServer.SocketServer).address as { port: number }
+ *   const store = Store.layer(RemoteStore.layer({ url: `weft://127.0.0.1:${port}` }))
+ *   console.log(yield* Effect.provide(visits.addAndGet(1), store)) // => 1
+ * })
+ *
+ * await program.pipe(Effect.provide(server), Effect.runPromise)
+ * ```
  */
 export const layer = (options: Options): Layer.Layer<Backend, StoreError> =>
   Layer.unwrap(Effect.map(withAddress(options), (all) => Layer.provide(RemoteBackend.layer(all), connect(all))))

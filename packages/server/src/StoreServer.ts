@@ -104,6 +104,28 @@ export interface OptionsWithCollections extends Options, WebSocketOptions {
  *
  * - Errors: as `layer`.
  * - Cost: as `layer`. The operations of these clients run in this process.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Layer } from "effect"
+ * import { SocketServer } from "effect/socket"
+ * import { DCounter } from "@weft/domain"
+ * import * as MemoryBackend from "@weft/domain/MemoryBackend"
+ * import { Client, Collections } from "@weft/server"
+ * import * as StoreServer from "@weft/server/StoreServer"
+ *
+ * const shop = { visits: DCounter.make("visits") }
+ * // Port 0 picks a free port. A service has a fixed one, and a durable store.
+ * const server = StoreServer.layerWith(shop, { port: 0 }).pipe(Layer.provide(MemoryBackend.layer()))
+ *
+ * const program = Effect.gen(function* () {
+ *   const { port } = (yield* SocketServer.SocketServer).address as { port: number }
+ *   const visit = Collections.remote(shop).visits.addAndGet(1)
+ *   console.log(yield* Effect.provide(visit, Client.layer(shop, `weft://127.0.0.1:${port}`))) // => 1
+ * })
+ *
+ * await program.pipe(Effect.provide(server), Effect.runPromise)
+ * ```
  */
 export const layerWith = <const C extends Readonly<Record<string, unknown>>>(
   collections: C & Check<C>,

@@ -67,7 +67,31 @@ export interface StoreDefinition<TS extends Schema.Constraint, Ps extends Predic
   readonly migrations?: ReadonlyArray<Migration<any, TS["Type"]>> | undefined
 }
 
-/** Makes a space in a store. Spaces of one name in one store are the same. Reads nothing before the first operation. */
+/**
+ * Makes a space in a store. Spaces of one name in one store are the same. Reads nothing before the first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { Store, Tx } from "@weft/domain"
+ * import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+ * import { any } from "@weft/tuplespace/TupleSpace"
+ *
+ * const Task = Schema.Tuple([Schema.Literal("task"), Schema.Int])
+ * const Result = Schema.Tuple([Schema.Literal("result"), Schema.Int, Schema.Int])
+ * const space = StoreTupleSpace.make("squares", { tuple: Schema.Union([Task, Result]) })
+ *
+ * const work = Effect.flatMap(space.take(["task", any]), ([, n]) => space.out(["result", n, n * n]))
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* Effect.forkChild(Effect.forever(Tx.transact(work)))
+ *   yield* space.out(["task", 4])
+ *   console.log(yield* space.take(["result", 4, any])) // => [ 'result', 4, 16 ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <TS extends Schema.Constraint, Ps extends Predicates = {}, Id = Store>(
   name: string,
   definition: StoreDefinition<TS, Ps, Id> &

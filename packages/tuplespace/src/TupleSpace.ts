@@ -58,15 +58,34 @@ export type Notice<A> =
  */
 export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = never> {
   readonly name: string
-  /**
-   * Adds a tuple. All waiting readers that match get it, and the first waiting taker that matches removes it. Never
-   * waits.
-   *
-   * - Errors: `LimitExceeded` if the space has `maxTuples` tuples.
-   * - Conflicts: none with other new tuples. With `maxTuples`, about one in 16 of the other outs and takes.
-   * - Cost: 1 read and 1 commit, with 1 write for the tuple and 1 per index.
-   */
+  /** Adds a tuple. */
   readonly out: {
+    /**
+     * Adds a tuple. All waiting readers that match get it, and the first waiting taker that matches removes it. Never
+     * waits.
+     *
+     * - Errors: `LimitExceeded` if the space has `maxTuples` tuples.
+     * - Conflicts: none with other new tuples. With `maxTuples`, about one in 16 of the other outs and takes.
+     * - Cost: 1 read and 1 commit, with 1 write for the tuple and 1 per index.
+     *
+     * @example
+     * ```ts run
+     * import { Effect, Schema } from "effect"
+     * import { Store } from "@weft/domain"
+     * import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+     * import { any } from "@weft/tuplespace/TupleSpace"
+     *
+     * const taxis = StoreTupleSpace.make("taxis", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+     *
+     * const program = Effect.gen(function* () {
+     *   yield* taxis.out(["airport", 7])
+     *   yield* taxis.out(["airport", 9], { timeToLive: "10 minutes" })
+     *   console.log(yield* taxis.count(["airport", any])) // => 2
+     * })
+     *
+     * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+     * ```
+     */
     (tuple: T, options?: { readonly timeToLive?: Duration.Input }): Effect.Effect<void, StoreError, R>
     /** For `Effect.forEach(tuples, space.out)`, which also passes an index. */
     (tuple: T): Effect.Effect<void, StoreError, R>
@@ -78,6 +97,26 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * - Errors: `LimitExceeded` if more than `maxWaiters` wait.
    * - Conflicts: other takers of the same tuple.
    * - Cost: 1 or 2 reads and 1 commit if a match is there. Waiting adds a ticket in the store, and no polling.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Fiber, Schema } from "effect"
+   * import { Store } from "@weft/domain"
+   * import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+   * import { any } from "@weft/tuplespace/TupleSpace"
+   *
+   * const taxis = StoreTupleSpace.make("taxis", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+   *
+   * const program = Effect.gen(function* () {
+   *   const passenger = yield* Effect.forkChild(taxis.take(["airport", any])) // waits for a match
+   *   yield* taxis.out(["station", 3])
+   *   yield* taxis.out(["airport", 7])
+   *   console.log(yield* Fiber.join(passenger)) // => [ 'airport', 7 ]
+   *   console.log(yield* taxis.readAll([any, any])) // => [ [ 'station', 3 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly take: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<Match<T, P>, StoreError, R>
   /**
@@ -86,6 +125,24 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    *
    * - Conflicts: takers of that tuple.
    * - Cost: reads the index entries and tuples that may match, up to the first match.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { Store } from "@weft/domain"
+   * import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+   * import { any } from "@weft/tuplespace/TupleSpace"
+   *
+   * const taxis = StoreTupleSpace.make("taxis", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* taxis.out(["airport", 7])
+   *   console.log(yield* taxis.read(["airport", any])) // => [ 'airport', 7 ]
+   *   console.log(yield* taxis.count(["airport", any])) // => 1
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly read: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<Match<T, P>, StoreError, R>
   /**

@@ -29,6 +29,21 @@ export interface DCounter<out R = Store> {
    *
    * - Conflicts: writers of the counter.
    * - Cost: 1 read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect } from "effect"
+   * import { DCounter, Store } from "@weft/domain"
+   *
+   * const revenue = DCounter.make("revenue")
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* revenue.add(250)
+   *   console.log(yield* revenue.get) // => 250
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly get: Effect.Effect<number, StoreError, R>
   /**
@@ -37,6 +52,22 @@ export interface DCounter<out R = Store> {
    *
    * - Conflicts: none.
    * - Cost: 1 addition, and no read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect } from "effect"
+   * import { DCounter, Store } from "@weft/domain"
+   *
+   * const revenue = DCounter.make("revenue")
+   *
+   * const program = Effect.gen(function* () {
+   *   // Additions don't conflict with each other.
+   *   yield* Effect.forEach([250, 100, -50], (cents) => revenue.add(cents), { concurrency: "unbounded" })
+   *   console.log(yield* revenue.get) // => 300
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly add: (delta: number) => Effect.Effect<void, StoreError, R>
   /**
@@ -58,6 +89,28 @@ export interface DCounter<out R = Store> {
    *
    * - Conflicts: writers of the counter.
    * - Cost: 1 read, 1 write.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DCounter, DMap, Store, Tx } from "@weft/domain"
+   *
+   * const lastNumber = DCounter.make("last invoice number")
+   * const invoices = DMap.make("invoices", { key: Schema.Int, value: Schema.String })
+   *
+   * // A transaction that fails uses up no number, so the numbers have no gaps.
+   * const bill = Tx.fn("bill")(function* (customer: string) {
+   *   yield* invoices.set(yield* lastNumber.addAndGet(1), customer)
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* bill("ada")
+   *   yield* bill("bob")
+   *   console.log(yield* invoices.entries()) // => [ [ 1, 'ada' ], [ 2, 'bob' ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly addAndGet: (delta: number) => Effect.Effect<number, StoreError, R>
   /**
@@ -83,7 +136,25 @@ export interface DCounter<out R = Store> {
   readonly changes: (options?: Changes.Options) => Stream.Stream<Changes.Change<void, number>, StoreError, R>
 }
 
-/** Makes a counter called `name`. Nothing is read or written until its first operation. */
+/**
+ * Makes a counter called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { DCounter, Store } from "@weft/domain"
+ *
+ * const visits = DCounter.make("visits")
+ *
+ * const program = Effect.gen(function* () {
+ *   console.log(yield* visits.get) // => 0
+ *   yield* visits.increment
+ *   console.log(yield* visits.get) // => 1
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <Id = Store>(
   name: string,
   options?: { readonly store?: StoreKey<Id> | undefined }

@@ -51,13 +51,14 @@ export interface DRef<in out A, out R = Store> {
    * - Cost: 1 read.
    */
   readonly getVersioned: Effect.Effect<{ readonly value: A; readonly version: Version }, StoreError, R>
-  /**
-   * Sets the value.
-   *
-   * - Conflicts: none, the later commit wins.
-   * - Cost: 1 write, and no read.
-   */
+  /** Sets the value. */
   readonly set: {
+    /**
+     * Sets the value.
+     *
+     * - Conflicts: none, the later commit wins.
+     * - Cost: 1 write, and no read.
+     */
     (value: A, options?: SetOptions): Effect.Effect<void, StoreError, R>
     /** This overload is for `Effect.forEach(values, ref.set)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<void, StoreError, R>
@@ -138,7 +139,26 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
 
-/** Makes a ref called `name`. Nothing is read or written until its first operation. */
+/**
+ * Makes a ref called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DRef, Store } from "@weft/domain"
+ *
+ * const Settings = Schema.Struct({ isOpen: Schema.Boolean })
+ * const settings = DRef.make("settings", { value: Settings, initial: { isOpen: true } })
+ *
+ * const program = Effect.gen(function* () {
+ *   console.log(yield* settings.get) // => { isOpen: true }
+ *   yield* settings.set({ isOpen: false })
+ *   console.log(yield* settings.get) // => { isOpen: false }
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>

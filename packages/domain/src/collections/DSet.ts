@@ -45,13 +45,14 @@ export interface DSet<in out A, out R = Store> {
    * - Cost: 1 read.
    */
   readonly has: (value: A) => Effect.Effect<boolean, StoreError, R>
-  /**
-   * Adds an element. Returns whether it is new. With a time to live, an existing element gets a new expiry time.
-   *
-   * - Conflicts: writers of the element. Adding one that is there writes nothing, unless its expiry time changes.
-   * - Cost: 1 read. For a new element also 1 write, and 1 addition to the size.
-   */
+  /** Adds an element. */
   readonly add: {
+    /**
+     * Adds an element. Returns whether it is new. With a time to live, an existing element gets a new expiry time.
+     *
+     * - Conflicts: writers of the element. Adding one that is there writes nothing, unless its expiry time changes.
+     * - Cost: 1 read. For a new element also 1 write, and 1 addition to the size.
+     */
     (value: A, options?: SetOptions): Effect.Effect<boolean, StoreError, R>
     /** This overload is for `Effect.forEach(values, tags.add)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<boolean, StoreError, R>
@@ -153,7 +154,25 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly timeToLive?: Duration.Input | undefined
 }
 
-/** Makes a set called `name`. Nothing is read or written until its first operation. */
+/**
+ * Makes a set called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DSet, Store } from "@weft/domain"
+ *
+ * const subscribers = DSet.make("subscribers", { value: Schema.String })
+ *
+ * const program = Effect.gen(function* () {
+ *   console.log(yield* subscribers.add("ada@example.org")) // => true
+ *   console.log(yield* subscribers.add("ada@example.org")) // => false
+ *   console.log(yield* subscribers.values()) // => [ 'ada@example.org' ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>

@@ -46,7 +46,26 @@ export interface Options<Id = Store> {
   readonly maxWaiters?: number | undefined
 }
 
-/** Makes coordination tools in a store. All processes of the store share their names. */
+/**
+ * Makes coordination tools in a store. All processes of the store share their names.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { Coordination, Store } from "@weft/domain"
+ *
+ * const tools = Coordination.make({ maxWaiters: 1000 })
+ * const paymentCalls = tools.semaphore("payment calls", { permits: 3 })
+ * const charge = (order: number) => paymentCalls.take().withLock(Effect.succeed(`paid ${order}`))
+ *
+ * const program = Effect.gen(function* () {
+ *   // At most three calls run at a time, over all processes.
+ *   console.log(yield* Effect.forEach([17, 18], charge, { concurrency: "unbounded" })) // => [ 'paid 17', 'paid 18' ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <Id = Store>(options: Options<Id> = {}): Coordination<Id> => {
   // Without a store among the options, Id is Store.
   const store = options.store ?? (Store as StoreKey<any>)

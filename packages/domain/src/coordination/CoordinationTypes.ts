@@ -194,6 +194,21 @@ export interface Election<out R = never> {
    *
    * - Conflicts: waits for the leader and all earlier candidates.
    * - Cost: as `withLock`, and 1 commit per term.
+   *
+   * @example
+   * ```ts run
+   * import { Console, Effect } from "effect"
+   * import { Coordination, Store } from "@weft/domain"
+   *
+   * const scheduler = Coordination.election("scheduler")
+   *
+   * const program = Effect.gen(function* () {
+   *   // Each process calls this. One of them leads until its work ends, and then the next one does.
+   *   yield* scheduler.lead((term) => Console.log(term.leader, "leads"), { owner: "web-1" }) // => web-1 leads
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly lead: <A, E, R2>(
     self: (term: Term) => Effect.Effect<A, E, R2>,

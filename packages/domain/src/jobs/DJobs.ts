@@ -110,6 +110,25 @@ const keepCountOptions = [
  * Makes a job queue called `name`. Nothing is read or written until its first operation. Give all processes that run
  * workers the same options: they are not stored. A change applies to all jobs, also to those that are there, once the
  * workers have it. `setLimits` changes the limits for all processes at once.
+ *
+ * @example
+ * ```ts run
+ * import { Console, Effect, Schedule, Schema } from "effect"
+ * import { DJobs, Store } from "@weft/domain"
+ *
+ * const mails = DJobs.make("mails", {
+ *   value: Schema.Struct({ to: Schema.String }),
+ *   retry: Schedule.exponential("1 second"),
+ *   timeout: "30 seconds"
+ * })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* mails.add({ to: "ada@example.org" })
+ *   yield* mails.process(({ to }) => Console.log("mail to", to)) // => mail to ada@example.org
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const make = <S extends Schema.Constraint, B = unknown, Id = Store, F = unknown>(
   name: string,

@@ -29,7 +29,28 @@ export const read = (
   ...paths: readonly [LockModel.Path, ...Array<LockModel.Path>]
 ): LockModel.Lock<LockModel.Path, Store> => tree.read(...paths)
 
-/** Makes an exclusive lock on paths of the default tree. */
+/**
+ * Makes an exclusive lock on paths of the default tree.
+ *
+ * @example
+ * ```ts run
+ * import { Deferred, Effect, Option } from "effect"
+ * import { Lock, Store } from "@weft/domain"
+ *
+ * const canRead = (path: string) => Effect.map(Lock.read(path).withLockIfFree(Effect.void), Option.isSome)
+ *
+ * const program = Effect.gen(function* () {
+ *   const hasBegun = yield* Deferred.make<void>()
+ *   const longWork = Effect.andThen(Deferred.succeed(hasBegun, undefined), Effect.never)
+ *   yield* Effect.forkChild(Lock.write("/reports").withLock(longWork)) // in any process
+ *   yield* Deferred.await(hasBegun)
+ *   // The lock covers its path and everything below it.
+ *   console.log(yield* canRead("/reports/2026"), yield* canRead("/invoices")) // => false true
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const write = (
   ...paths: readonly [LockModel.Path, ...Array<LockModel.Path>]
 ): LockModel.Lock<LockModel.Path, Store> => tree.write(...paths)

@@ -132,6 +132,25 @@ export interface AnyLock<out R = never> {
    * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
    * - Cost: for a free lock, 1 commit to take it and 1 to release it. Each transaction of the work has 1 more read.
    *   Waiting costs no polling.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Lock, Store } from "@weft/domain"
+   *
+   * const reports = DMap.make("reports", { key: Schema.String, value: Schema.String })
+   * const render = Effect.succeed("12 pages") // stands for slow work outside the store
+   *
+   * // One process at a time does this. If it loses the lock meanwhile, the store refuses its write.
+   * const renew = Lock.write("/reports/2026").withLock(Effect.flatMap(render, (text) => reports.set("2026", text)))
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* renew
+   *   console.log(yield* reports.values()) // => [ '12 pages' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly withLock: <A, E, R2>(self: Effect.Effect<A, E, R2>) => Effect.Effect<A, E | LockError | StoreError, R | R2>
   /**

@@ -51,7 +51,26 @@ export interface Options<P, Id = Store> {
   readonly maxWaiters?: number | undefined
 }
 
-/** Makes a tree of locks in a store. All trees of one name in one store are the same tree. */
+/**
+ * Makes a tree of locks in a store. All trees of one name in one store are the same tree.
+ *
+ * @example
+ * ```ts run
+ * import { Effect } from "effect"
+ * import { Lock, Store } from "@weft/domain"
+ *
+ * const files = Lock.make("files")
+ *
+ * const program = Effect.gen(function* () {
+ *   const archive = files.write("/reports/2026").withLock(Effect.succeed("archived"))
+ *   const list = files.read("/reports").withLock(Effect.succeed("listed"))
+ *   // One path lies below the other, so the two take turns.
+ *   console.log(yield* Effect.all([archive, list], { concurrency: 2 })) // => [ 'archived', 'listed' ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <P = Lock.Path, Id = Store>(name: string, options: Options<P, Id> = {}): Lock.Tree<P, Id> =>
   withLockDescription(new StoreTree(name, options), { ...options, kind: "tree", name, store: options.store ?? Store })
 

@@ -170,9 +170,41 @@ const statics = <Id>(key: () => StoreKey<Id>): StoreStatics<Id> => {
 export class Store extends Context.Service<Store, StoreShape>()("@weft/Store/default") {
   private static readonly statics: StoreStatics<Store> = statics<Store>(() => Store)
 
-  /** See {@link StoreStatics.layer}. */
+  /**
+   * See {@link StoreStatics.layer}.
+   *
+   * @example
+   * ```ts run
+   * import { Effect } from "effect"
+   * import { FileBackend } from "@weft/backends"
+   * import { DCounter, Store } from "@weft/domain"
+   *
+   * const visits = DCounter.make("visits")
+   * const store = Store.layer(FileBackend.layer({ path: "visits.weft" }))
+   *
+   * // Each run opens the store and closes it. The file keeps the data.
+   * const visit = visits.addAndGet(1).pipe(Effect.provide(store))
+   * console.log(await Effect.runPromise(visit)) // => 1
+   * console.log(await Effect.runPromise(visit)) // => 2
+   * ```
+   */
   static readonly layer: StoreStatics<Store>["layer"] = Store.statics.layer
-  /** See {@link StoreStatics.layerMemory}. */
+  /**
+   * See {@link StoreStatics.layerMemory}.
+   *
+   * @example
+   * ```ts run
+   * import { Effect } from "effect"
+   * import { DCounter, Store } from "@weft/domain"
+   *
+   * const visits = DCounter.make("visits")
+   *
+   * // Each run has an empty store of its own, as a test needs it.
+   * const visit = visits.addAndGet(1).pipe(Effect.provide(Store.layerMemory))
+   * console.log(await Effect.runPromise(visit)) // => 1
+   * console.log(await Effect.runPromise(visit)) // => 1
+   * ```
+   */
   static readonly layerMemory: StoreStatics<Store>["layerMemory"] = Store.statics.layerMemory
   /** See {@link StoreStatics.outcome}. */
   static readonly outcome: StoreStatics<Store>["outcome"] = Store.statics.outcome

@@ -77,6 +77,32 @@ export type StoreOf<O> = O extends { readonly store: StoreKey<infer Id> } ? Id :
  * - Conflicts: commits that change what the effect has read. Then it runs again, until it commits.
  * - Cost: the reads of the effect, and 1 commit if it writes. Transactions of a process share their round trips to
  *   commit.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Option, Schema } from "effect"
+ * import { DMap, DQueue, Store, Tx } from "@weft/domain"
+ *
+ * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+ * const orders = DQueue.make("orders", { value: Schema.String })
+ *
+ * const orderTea = Tx.transact(
+ *   Effect.gen(function* () {
+ *     yield* orders.offer("tea")
+ *     const left = Option.getOrElse(yield* stock.get("tea"), () => 0)
+ *     if (left === 0) return yield* Effect.fail("sold out") // drops the order, too
+ *     yield* stock.set("tea", left - 1)
+ *   })
+ * )
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* stock.set("tea", 1)
+ *   yield* orderTea
+ *   console.log(yield* Effect.flip(orderTea), yield* orders.size) // => sold out 1
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const transact = <A, E, R>(
   self: Effect.Effect<A, E, R>
@@ -84,15 +110,33 @@ export const transact = <A, E, R>(
 
 const noOptions = {}
 
-/**
- * Runs a transaction with options. In a nested transaction they have no effect, but their errors stay in the type.
- *
- * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was
- *   written then.
- * - Conflicts: as `transact`.
- * - Cost: as `transact`.
- */
+/** Runs a transaction with options. */
 export const transactWith: {
+  /**
+   * Runs a transaction with options. In a nested transaction they have no effect, but their errors stay in the type.
+   *
+   * - Errors: as `transact`. Also `RetriesExhausted` with `retry`, and `TransactionTimeout` with `timeout`. Nothing was
+   *   written then.
+   * - Conflicts: as `transact`.
+   * - Cost: as `transact`.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DQueue, Store, Tx } from "@weft/domain"
+   *
+   * const uploads = DQueue.make("uploads", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   const next = Tx.transactWith(uploads.take, { timeout: "50 millis" }).pipe(
+   *     Effect.catchTag("TransactionTimeout", () => Effect.succeed("nothing to do"))
+   *   )
+   *   console.log(yield* next) // => nothing to do
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
   <const O extends Options>(
     options: O
   ): <A, E, R>(
@@ -151,10 +195,6 @@ export interface LiveOptions<A, Id = Store> {
 /**
  * Makes a live query: streams the result of a read-only transaction, and each later one that differs.
  *
- * ```ts
- * const leaders = Tx.live(players.by.score.entries({ reverse: true, limit: 10 }))
- * ```
- *
  * Each result is of one state of the store, and none is older than the one before. The body runs again only when
  * something that it read has changed or expired, and only when the consumer asks for the next result. So a slow consumer
  * gets the newest result, and misses those in between.
@@ -166,6 +206,25 @@ export interface LiveOptions<A, Id = Store> {
  * - Conflicts: none for others, because it only reads.
  * - Cost: the reads of the body for each run. While it waits, it costs commits of other keys O(log n) for n live
  *   queries.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema, Stream } from "effect"
+ * import { DMap, Store, Tx } from "@weft/domain"
+ *
+ * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+ * const soldOut = Effect.map(stock.entries(), (all) => all.filter(([, left]) => left === 0).map(([item]) => item))
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* stock.setMany(Object.entries({ rum: 0, tea: 1 }))
+ *   const next = yield* Stream.toPull(Tx.live(soldOut))
+ *   console.log(...(yield* next)) // => [ 'rum' ]
+ *   yield* stock.set("tea", 0)
+ *   console.log(...(yield* next)) // => [ 'rum', 'tea' ]
+ * })
+ *
+ * await program.pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const live = <A, E, R, Id = Store>(
   self: Effect.Effect<A, E, R>,
@@ -208,17 +267,38 @@ type CallOf<O, Eff, A> = Effect.Effect<
 type EffE<Eff> = [Eff] extends [never] ? never : [Eff] extends [Effect.Effect<infer _A, infer E, infer _R>] ? E : never
 type EffR<Eff> = [Eff] extends [never] ? never : [Eff] extends [Effect.Effect<infer _A, infer _E, infer R>] ? R : never
 
-/**
- * Makes a function that runs each call as one transaction. The name is also the label:
- * `const signUp = Tx.fn("signUp")(function*(user: User) { ... })`.
- *
- * Functions after the body get the whole transaction: `Tx.fn("signUp")(body, Effect.retry({ times: 3 }))`.
- *
- * - Errors: each call fails as `transactWith` does.
- * - Conflicts: as `transact`.
- * - Cost: as `transact`, for each call.
- */
+/** Makes a function that runs each call as one transaction. */
 export const fn: {
+  /**
+   * Makes a function that runs each call as one transaction. The name is also the label.
+   *
+   * Functions after the body get the whole transaction: `Tx.fn("signUp")(body, Effect.retry({ times: 3 }))`.
+   *
+   * - Errors: each call fails as `transactWith` does.
+   * - Conflicts: as `transact`.
+   * - Cost: as `transact`, for each call.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store, Tx } from "@weft/domain"
+   *
+   * const accounts = DMap.make("accounts", { key: Schema.String, value: Schema.Int })
+   *
+   * const transfer = Tx.fn("transfer")(function* (from: string, to: string, cents: number) {
+   *   yield* accounts.modify(from, (balance) => balance - cents)
+   *   yield* accounts.modify(to, (balance) => balance + cents)
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* accounts.setMany(Object.entries({ ada: 100, bob: 0 }))
+   *   yield* transfer("ada", "bob", 30)
+   *   console.log(yield* accounts.entries()) // => [ [ 'ada', 70 ], [ 'bob', 30 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
   (name: string): Fn<{}>
   <const O extends Omit<Options, "label">>(name: string, options: O): Fn<O>
 } = (name: string, options?: Omit<Options, "label">): Fn<any> => {
@@ -243,6 +323,27 @@ export const fn: {
  *
  * - Conflicts: none while it waits. The writes of the attempt are dropped.
  * - Cost: no polling. Each change of what it has read costs another attempt.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Fiber, Option, Schema } from "effect"
+ * import { DMap, Store, Tx } from "@weft/domain"
+ *
+ * const payments = DMap.make("payments", { key: Schema.String, value: Schema.Int })
+ *
+ * const awaitPayment = Tx.fn("awaitPayment")(function* (order: string) {
+ *   const payment = yield* payments.get(order)
+ *   return Option.isSome(payment) ? payment.value : yield* Tx.retry
+ * })
+ *
+ * const program = Effect.gen(function* () {
+ *   const waiting = yield* Effect.forkChild(awaitPayment("order 17"), { startImmediately: true })
+ *   yield* payments.set("order 17", 250) // from any process
+ *   console.log(yield* Fiber.join(waiting)) // => 250
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const retry: Effect.Effect<never, never, Transaction> = Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {
   current(fiber).addWaitingFiber(fiber)
@@ -254,18 +355,60 @@ export const retry: Effect.Effect<never, never, Transaction> = Effect.withFiber(
  *
  * - Conflicts: as `retry`.
  * - Cost: nothing if the condition is true, otherwise as `retry`.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Fiber } from "effect"
+ * import { DCounter, Store, Tx } from "@weft/domain"
+ *
+ * const seats = DCounter.make("free seats")
+ *
+ * const reserve = Tx.fn("reserve")(function* (count: number) {
+ *   yield* Tx.check((yield* seats.get) >= count) // waits until enough seats are free
+ *   yield* seats.add(-count)
+ * })
+ *
+ * const program = Effect.gen(function* () {
+ *   const waiting = yield* Effect.forkChild(reserve(2), { startImmediately: true })
+ *   yield* seats.add(3)
+ *   yield* Fiber.join(waiting)
+ *   console.log(yield* seats.get) // => 1
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const check = (condition: boolean): Effect.Effect<void, never, Transaction> => (condition ? Effect.void : retry)
 
-/**
- * Runs `that` if `self` calls `retry`, and drops the writes of `self`. If both retry, the transaction waits for a
- * change of anything that either has read. Each runs as a nested transaction.
- *
- * - Errors: those of the side that ran.
- * - Conflicts: writers of what either side has read, also of a side that retried.
- * - Cost: the reads of each side that ran, and no commit of its own.
- */
+/** Runs `that` if `self` calls `retry`, and drops the writes of `self`. */
 export const orElse: {
+  /**
+   * Runs `that` if `self` calls `retry`, and drops the writes of `self`. If both retry, the transaction waits for a
+   * change of anything that either has read. Each runs as a nested transaction.
+   *
+   * - Errors: those of the side that ran.
+   * - Conflicts: writers of what either side has read, also of a side that retried.
+   * - Cost: the reads of each side that ran, and no commit of its own.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DQueue, Store, Tx } from "@weft/domain"
+   *
+   * const urgent = DQueue.make("urgent", { value: Schema.String })
+   * const normal = DQueue.make("normal", { value: Schema.String })
+   *
+   * const next = Tx.transact(Tx.orElse(urgent.take, () => normal.take))
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* normal.offer("newsletter")
+   *   yield* urgent.offer("alarm")
+   *   console.log(yield* next, yield* next) // => alarm newsletter
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
+   */
   <B, E2, R2>(
     that: () => Effect.Effect<B, E2, R2>
   ): <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A | B, E | E2, R | R2 | Transaction>
@@ -285,6 +428,26 @@ export const orElse: {
  *
  * - Conflicts: none, the effect runs after the transaction.
  * - Cost: the caller waits for the effect.
+ *
+ * @example
+ * ```ts run
+ * import { Console, Effect, Schema } from "effect"
+ * import { DSet, Store, Tx } from "@weft/domain"
+ *
+ * const users = DSet.make("users", { value: Schema.String })
+ *
+ * const signUp = Tx.fn("signUp")(function* (name: string) {
+ *   yield* Tx.onCommit(Console.log("signed up", name))
+ *   if (!(yield* users.add(name))) return yield* Effect.fail("taken")
+ * })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* signUp("ada") // => signed up ada
+ *   console.log(yield* Effect.flip(signUp("ada"))) // => taken
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const onCommit = <R>(effect: Effect.Effect<unknown, never, R>): Effect.Effect<void, never, R | Transaction> =>
   Effect.withFiber((fiber: Fiber.Fiber<any, any>) => {

@@ -87,6 +87,26 @@ export interface MigrateOptions<E, R> {
  *
  * - Conflicts: writers of the values of a step. The step gives way to them.
  * - Cost: reads the collection twice, and writes each old value once.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DMap, Migrations, Store } from "@weft/domain"
+ *
+ * const before = DMap.make("prices", { key: Schema.String, value: Schema.String })
+ * const toCents = Migrations.migration(Schema.String, (dollars) => Math.round(Number(dollars) * 100))
+ * const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int, migrations: [toCents] })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* before.set("tea", "2.50")
+ *   yield* Migrations.migrate(prices)
+ *   // No old value is left, so the next version of the application can drop the migration.
+ *   const after = DMap.make("prices", { key: Schema.String, value: Schema.Int })
+ *   console.log(yield* after.entries()) // => [ [ 'tea', 250 ] ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const migrate = <C extends Named, E = never, R = never>(
   collection: C,
@@ -191,6 +211,24 @@ const mismatchesOf = Effect.fnUntraced(function* (collection: Named) {
  * - Conflicts: none for others, because it only reads.
  * - Cost: one read for each collection, and a few for each index. If you have deleted a migration without `migrate`, it
  *   also reads the collection up to its first old value.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DMap, Migrations, Store } from "@weft/domain"
+ *
+ * const before = DMap.make("prices", { key: Schema.String, value: Schema.String })
+ * const prices = DMap.make("prices", { key: Schema.String, value: Schema.Int })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* before.set("tea", "2.50")
+ *   // The new Schema can't read the stored values, and has no migration for them.
+ *   const mismatches = yield* Migrations.check([prices])
+ *   console.log(mismatches.map(({ collection, severity }) => [collection, severity])) // => [ [ 'prices', 'error' ] ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const check = <const C extends ReadonlyArray<Named>>(
   collections: C

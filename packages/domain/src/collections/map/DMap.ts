@@ -63,7 +63,25 @@ export interface MakeOptions<KS extends Schema.Constraint, VS extends Schema.Con
   readonly migrations?: ReadonlyArray<Migration<any, VS["Type"]>> | undefined
 }
 
-/** Makes a map called `name`. Nothing is read or written until its first operation. */
+/**
+ * Makes a map called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DMap, Store } from "@weft/domain"
+ *
+ * const User = Schema.Struct({ name: Schema.String, age: Schema.Int })
+ * const users = DMap.make("users", { key: Schema.String, value: User })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* users.set("ada", { name: "Ada", age: 36 })
+ *   console.log(yield* users.entries()) // => [ [ 'ada', { name: 'Ada', age: 36 } ] ]
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <KS extends Schema.Constraint, VS extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<KS, VS, Id>
@@ -102,6 +120,26 @@ export interface IndexedOptions<
  * indexes of the old Schema.
  *
  * The Schema of the values may transform them, but not wait for anything. Otherwise `set` fails with `InvalidInput`.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DMap, Store } from "@weft/domain"
+ *
+ * const users = DMap.indexed("users", {
+ *   key: Schema.Int,
+ *   value: Schema.Struct({ email: Schema.String }),
+ *   indexes: { email: { key: Schema.String, of: (user) => [user.email], unique: true } }
+ * })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* users.set(1, { email: "ada@example.org" })
+ *   console.log(yield* users.by.email.get("ada@example.org")) // => [ [ 1, { email: 'ada@example.org' } ] ]
+ *   console.log(yield* Effect.isFailure(users.set(2, { email: "ada@example.org" }))) // => true
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const indexed = <
   KS extends Schema.Constraint,

@@ -60,6 +60,22 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers of the key.
    * - Cost: 1 read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Option, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* stock.set("tea", 3)
+   *   console.log(Option.getOrElse(yield* stock.get("tea"), () => 0)) // => 3
+   *   console.log(Option.getOrElse(yield* stock.get("rum"), () => 0)) // => 0
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly get: (key: K) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
@@ -74,6 +90,27 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers of the key.
    * - Cost: 1 read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store, Tx } from "@weft/domain"
+   *
+   * const users = DMap.make("users", { key: Schema.String, value: Schema.String })
+   *
+   * const signUp = Tx.fn("signUp")(function* (email: string, name: string) {
+   *   if (yield* users.has(email)) return "taken"
+   *   yield* users.set(email, name)
+   *   return "welcome"
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   console.log(yield* signUp("ada@example.org", "Ada")) // => welcome
+   *   console.log(yield* signUp("ada@example.org", "Eve")) // => taken
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly has: (key: K) => Effect.Effect<boolean, StoreError, R>
   /**
@@ -89,6 +126,22 @@ export interface DMap<in out K, in out V, out R = Store> {
    * - Errors: `InvalidInput` if the value does not fit its Schema.
    * - Conflicts: none, the later commit wins. With an index or a time to live, writers of the key.
    * - Cost: 1 write, and no round trip before the commit. With an index or a time to live, also 1 read.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const logins = DMap.make("logins", { key: Schema.String, value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* logins.set("ada", "laptop")
+   *   yield* logins.set("ada", "phone", { timeToLive: "30 days" })
+   *   console.log(yield* logins.entries()) // => [ [ 'ada', 'phone' ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly set: (key: K, value: V, options?: SetOptions) => Effect.Effect<void, StoreError, R>
   /**
@@ -103,6 +156,21 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: as `set`, for each key.
    * - Cost: 1 write per key. With an index or a time to live, also 1 read per key.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* stock.setMany(Object.entries({ tea: 3, coffee: 5 }))
+   *   console.log(yield* stock.entries()) // => [ [ 'coffee', 5 ], [ 'tea', 3 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly setMany: (entries: Iterable<readonly [K, V]>, options?: SetOptions) => Effect.Effect<void, StoreError, R>
   /**
@@ -131,6 +199,25 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write, 1 addition to the size.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Option, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const coupons = DMap.make("coupons", { key: Schema.String, value: Schema.Int })
+   *
+   * // Only one caller gets the discount, even if many redeem the code at once.
+   * const redeem = (code: string) => Effect.map(coupons.remove(code), Option.getOrElse(() => 0))
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* coupons.set("SPRING", 15)
+   *   console.log(yield* redeem("SPRING")) // => 15
+   *   console.log(yield* redeem("SPRING")) // => 0
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly remove: (key: K) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
@@ -146,6 +233,23 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* stock.set("tea", 3)
+   *   yield* stock.modify("tea", (count) => count + 10)
+   *   yield* stock.modify("rum", (count) => count + 10) // has no entry, so nothing happens
+   *   console.log(yield* stock.entries()) // => [ [ 'tea', 13 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly modify: (key: K, f: (value: V) => V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
@@ -165,6 +269,21 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range, with all its entries in memory.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const sales = DMap.make("sales", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* sales.setMany(Object.entries({ "2026-01-31": 4, "2026-02-01": 7, "2026-03-01": 2 }))
+   *   console.log(yield* sales.entries({ from: "2026-02-01", until: "2026-03-01" })) // => [ [ '2026-02-01', 7 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly entries: (range?: Range<K>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
@@ -183,6 +302,25 @@ export interface DMap<in out K, in out V, out R = Store> {
    * - Errors: `InvalidInput` for a cursor of another map.
    * - Conflicts: writers within the page, up to the next entry.
    * - Cost: 1 range of `limit` + 1 entries.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const orders = DMap.make("orders", { key: Schema.Int, value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* orders.setMany([[1, "tea"], [2, "rum"], [3, "jam"]])
+   *   const first = yield* orders.page({ limit: 2 })
+   *   console.log(first.entries) // => [ [ 1, 'tea' ], [ 2, 'rum' ] ]
+   *   // A cursor is a string, so a client can send it back with its next request.
+   *   const second = yield* orders.page({ limit: 2, cursor: first.next })
+   *   console.log(second.entries, second.next) // => [ [ 3, 'jam' ] ] undefined
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly page: (options: PageOptions<K>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
   /**
@@ -197,6 +335,21 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range, with all its entries in memory.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const news = DMap.make("news", { key: Schema.Int, value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* news.setMany([[1, "We open"], [2, "New teas"], [3, "Summer sale"]])
+   *   console.log(yield* news.values({ reverse: true, limit: 2 })) // => [ 'Summer sale', 'New teas' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly values: (range?: Range<K>) => Effect.Effect<ReadonlyArray<V>, StoreError, R>
   /**
@@ -219,6 +372,21 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: added and removed keys, but not updates.
    * - Cost: 1 read, and 1 for each expired entry that is not deleted yet.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* stock.setMany(Object.entries({ tea: 3, coffee: 5 }))
+   *   console.log(yield* stock.size) // => 2
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly size: Effect.Effect<number, StoreError, R>
   /**
@@ -268,6 +436,24 @@ export interface DMap<in out K, in out V, out R = Store> {
    *
    * - Conflicts: none, it joins no transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema, Stream } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* stock.set("tea", 3)
+   *   const next = yield* Stream.toPull(stock.follow())
+   *   console.log((yield* next).map(({ _tag }) => _tag)) // => [ 'Snapshot' ]
+   *   yield* stock.set("tea", 2)
+   *   console.log((yield* next).map(({ _tag }) => _tag)) // => [ 'Updated' ]
+   * })
+   *
+   * await program.pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly follow: (range?: Bounds<K>) => Stream.Stream<Changes.Followed<K, V>, StoreError, R>
 }
@@ -319,6 +505,25 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers that add or remove this index key, and writers of the entries returned.
    * - Cost: 1 range, and 1 read per entry.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const orders = DMap.indexed("orders", {
+   *   key: Schema.Int,
+   *   value: Schema.Struct({ customer: Schema.String }),
+   *   indexes: { customer: { key: Schema.String, of: (order) => [order.customer] } }
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* orders.setMany([[1, { customer: "ada" }], [2, { customer: "bob" }], [3, { customer: "ada" }]])
+   *   console.log((yield* orders.by.customer.get("ada")).map(([id]) => id)) // => [ 1, 3 ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly get: (key: I) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
@@ -327,6 +532,25 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    *
    * - Conflicts: writers that add or remove an index key in the range, and writers of the entries returned.
    * - Cost: 1 range, and 1 read per entry.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const scores = DMap.indexed("scores", {
+   *   key: Schema.String,
+   *   value: Schema.Int,
+   *   indexes: { points: { key: Schema.Int, of: (points) => [points] } }
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* scores.setMany(Object.entries({ ada: 40, bob: 70, eve: 55 }))
+   *   console.log(yield* scores.by.points.entries({ reverse: true, limit: 2 })) // => [ [ 'bob', 70 ], [ 'eve', 55 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly entries: (range?: Range<I>) => Effect.Effect<ReadonlyArray<readonly [K, V]>, StoreError, R>
   /**
@@ -347,6 +571,28 @@ export interface MapIndex<in out I, in out K, in out V, out R = Store> {
    *
    * - Conflicts: as `entries`, for the page and the next entry.
    * - Cost: reads `limit` + 1 entries.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DMap, Store } from "@weft/domain"
+   *
+   * const scores = DMap.indexed("scores", {
+   *   key: Schema.String,
+   *   value: Schema.Int,
+   *   indexes: { points: { key: Schema.Int, of: (points) => [points] } }
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* scores.setMany(Object.entries({ ada: 40, bob: 70, eve: 55 }))
+   *   const first = yield* scores.by.points.page({ reverse: true, limit: 2 })
+   *   console.log(first.entries) // => [ [ 'bob', 70 ], [ 'eve', 55 ] ]
+   *   const second = yield* scores.by.points.page({ reverse: true, limit: 2, cursor: first.next })
+   *   console.log(second.entries) // => [ [ 'ada', 40 ] ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly page: (options: PageOptions<I>) => Effect.Effect<Page<readonly [K, V]>, StoreError, R>
   /**

@@ -30,6 +30,21 @@ export { migration, type Migration } from "../../schema/SchemaRegistry.ts"
 /**
  * Makes a queue called `name`. Nothing is read or written until its first operation. The store does not keep the options
  * `capacity` and `strategy`. Each process applies its own to its offers.
+ *
+ * @example
+ * ```ts run
+ * import { Effect, Schema } from "effect"
+ * import { DQueue, Store } from "@weft/domain"
+ *
+ * const uploads = DQueue.make("uploads", { value: Schema.String, capacity: 1000 })
+ *
+ * const program = Effect.gen(function* () {
+ *   yield* uploads.offerAll(["a.png", "b.png"])
+ *   console.log(yield* uploads.take, yield* uploads.size) // => a.png 1
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
  */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,

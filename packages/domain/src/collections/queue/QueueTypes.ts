@@ -100,29 +100,47 @@ export interface Undelivered<out A> {
  */
 export interface DQueue<in out A, out R = Store> {
   readonly name: string
-  /**
-   * Appends an item. If the queue is full, the strategy decides: `suspend` waits for capacity, `dropping` returns
-   * `false`, `sliding` drops the oldest item. Otherwise returns `true`.
-   *
-   * If you interrupt it, the item may or may not have been added. For a time limit, use `Tx.transactWith({ timeout })`,
-   * which never interrupts a commit in flight.
-   *
-   * - Conflicts: none if the queue is unbounded. Otherwise writers of one of its 16 capacity counters, and of more if
-   *   it is nearly full.
-   * - Cost: 1 append, 1 addition. If the queue is bounded, also 2 reads.
-   */
+  /** Appends an item. */
   readonly offer: {
+    /**
+     * Appends an item. If the queue is full, the strategy decides: `suspend` waits for capacity, `dropping` returns
+     * `false`, `sliding` drops the oldest item. Otherwise returns `true`.
+     *
+     * If you interrupt it, the item may or may not have been added. For a time limit, use `Tx.transactWith({ timeout
+     * })`, which never interrupts a commit in flight.
+     *
+     * - Conflicts: none if the queue is unbounded. Otherwise writers of one of its 16 capacity counters, and of more if
+     *   it is nearly full.
+     * - Cost: 1 append, 1 addition. If the queue is bounded, also 2 reads.
+     *
+     * @example
+     * ```ts run
+     * import { Effect, Schema } from "effect"
+     * import { DQueue, Store } from "@weft/domain"
+     *
+     * const uploads = DQueue.make("uploads", { value: Schema.String })
+     *
+     * const program = Effect.gen(function* () {
+     *   yield* uploads.offer("later.png", { delay: "1 hour" })
+     *   yield* uploads.offer("now.png")
+     *   console.log(yield* uploads.take) // => now.png
+     * })
+     *
+     * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+     * ```
+     */
     (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
     /** This overload is for `Effect.forEach(values, queue.offer)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
-  /**
-   * Appends an item only if there is capacity. Returns whether it did. Never waits, and never drops another item.
-   *
-   * - Conflicts: as `offer`.
-   * - Cost: as `offer`.
-   */
+  /** Appends an item only if there is capacity. */
   readonly offerIfRoom: {
+    /**
+     * Appends an item only if there is capacity. Returns whether it did. Never waits, and never drops another item.
+     *
+     * - Conflicts: as `offer`.
+     * - Cost: as `offer`.
+     */
     (value: A, options?: OfferOptions): Effect.Effect<boolean, StoreError, R>
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
@@ -140,6 +158,27 @@ export interface DQueue<in out A, out R = Store> {
    *
    * - Conflicts: other takers. While the queue is empty, also offers.
    * - Cost: 2 ranges, 1 write, 1 addition. Takes of one process share their commits.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Fiber, Schema } from "effect"
+   * import { DQueue, DSet, Store, Tx } from "@weft/domain"
+   *
+   * const uploads = DQueue.make("uploads", { value: Schema.String })
+   * const published = DSet.make("published", { value: Schema.String })
+   *
+   * // The item leaves the queue only if the whole transaction commits.
+   * const publishNext = Tx.transact(Effect.flatMap(uploads.take, (file) => published.add(file)))
+   *
+   * const program = Effect.gen(function* () {
+   *   const consumer = yield* Effect.forkChild(publishNext) // waits for an item
+   *   yield* uploads.offer("a.png")
+   *   yield* Fiber.join(consumer)
+   *   console.log(yield* published.values()) // => [ 'a.png' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly take: Effect.Effect<A, StoreError, R>
   /**
@@ -234,6 +273,23 @@ export interface DQueue<in out A, out R = Store> {
    * - Errors: also those of the handler.
    * - Conflicts: as `take`. The handler does not run again for a conflict.
    * - Cost: 2 transactions, and a session for the process.
+   *
+   * @example
+   * ```ts run
+   * import { Console, Effect, Schema } from "effect"
+   * import { DQueue, Store } from "@weft/domain"
+   *
+   * const uploads = DQueue.make("uploads", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* uploads.offer("a.png")
+   *   // If the handler fails or its process dies, the item is delivered again.
+   *   yield* Effect.ignore(uploads.process(() => Effect.fail("the disk is full")))
+   *   yield* uploads.process((file, { deliveries }) => Console.log(file, deliveries)) // => a.png 2
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly process: <B, E, R2>(
     handler: (value: A, delivery: Delivery<A>) => Effect.Effect<B, E, R2>
@@ -307,23 +363,25 @@ export interface PriorityOptions extends OfferOptions {
  * - Errors: those of `DQueue`, and `InvalidInput` for a priority that is no number.
  */
 export interface DPriorityQueue<in out A, out R = Store> extends DQueue<A, R> {
-  /**
-   * Like `DQueue.offer`, with a priority.
-   *
-   * - Conflicts: as `DQueue.offer`.
-   * - Cost: as `DQueue.offer`.
-   */
+  /** Like `DQueue.offer`, with a priority. */
   readonly offer: {
+    /**
+     * Like `DQueue.offer`, with a priority.
+     *
+     * - Conflicts: as `DQueue.offer`.
+     * - Cost: as `DQueue.offer`.
+     */
     (value: A, options?: PriorityOptions): Effect.Effect<boolean, StoreError, R>
     (value: A): Effect.Effect<boolean, StoreError, R>
   }
-  /**
-   * Like `DQueue.offerIfRoom`, with a priority.
-   *
-   * - Conflicts: as `DQueue.offer`.
-   * - Cost: as `DQueue.offer`.
-   */
+  /** Like `DQueue.offerIfRoom`, with a priority. */
   readonly offerIfRoom: {
+    /**
+     * Like `DQueue.offerIfRoom`, with a priority.
+     *
+     * - Conflicts: as `DQueue.offer`.
+     * - Cost: as `DQueue.offer`.
+     */
     (value: A, options?: PriorityOptions): Effect.Effect<boolean, StoreError, R>
     (value: A): Effect.Effect<boolean, StoreError, R>
   }

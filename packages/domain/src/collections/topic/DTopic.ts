@@ -114,6 +114,29 @@ export interface DTopic<in out A, out R = Store> {
    *
    * - Conflicts: none.
    * - Cost: 1 append per message, and no read.
+   *
+   * @example
+   * ```ts run
+   * import { Console, Effect, Schema } from "effect"
+   * import { DMap, DTopic, Store, Tx } from "@weft/domain"
+   *
+   * const orders = DMap.make("orders", { key: Schema.Int, value: Schema.String })
+   * const placed = DTopic.make("placed", { value: Schema.Int })
+   *
+   * // Readers hear of the order if, and only if, it was stored.
+   * const place = Tx.fn("place")(function* (id: number, item: string) {
+   *   yield* orders.set(id, item)
+   *   yield* placed.publish(id)
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   const billing = yield* placed.subscribe("billing")
+   *   yield* place(17, "a kettle")
+   *   yield* billing.process(({ value }) => Console.log("bill", value)) // => bill 17
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly publish: (value: A) => Effect.Effect<void, StoreError, R>
   /**
@@ -178,7 +201,27 @@ export interface MakeOptions<S extends Schema.Constraint, Id> {
   readonly migrations?: ReadonlyArray<Migration<any, S["Type"]>> | undefined
 }
 
-/** Makes a topic called `name`. Nothing is read or written until its first operation. */
+/**
+ * Makes a topic called `name`. Nothing is read or written until its first operation.
+ *
+ * @example
+ * ```ts run
+ * import { Console, Effect, Schema } from "effect"
+ * import { DTopic, Store } from "@weft/domain"
+ *
+ * const placed = DTopic.make("placed", { value: Schema.Int })
+ *
+ * const program = Effect.gen(function* () {
+ *   const billing = yield* placed.subscribe("billing")
+ *   const shipping = yield* placed.subscribe("shipping")
+ *   yield* placed.publish(17)
+ *   yield* billing.process(({ value }) => Console.log("bill", value)) // => bill 17
+ *   yield* shipping.process(({ value }) => Console.log("ship", value)) // => ship 17
+ * })
+ *
+ * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+ * ```
+ */
 export const make = <S extends Schema.Constraint, Id = Store>(
   name: string,
   options: MakeOptions<S, Id>

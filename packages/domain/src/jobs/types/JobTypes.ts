@@ -144,6 +144,29 @@ export interface Run<in out B = unknown, out R = Store> extends JobRef {
    *
    * - Conflicts: changes of this job, such as a cancel. For a job with a group or parents, also changes of those.
    * - Cost: 1 read, 2 writes. Groups, parents and jobs that are kept add more.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DCounter, DJobs, Store, Tx } from "@weft/domain"
+   *
+   * const payments = DJobs.make("payments", { value: Schema.Int })
+   * const balance = DCounter.make("balance")
+   *
+   * // The job ends in the transaction that changes the balance, so no crash can book a payment twice.
+   * const book = Tx.fn("book")(function* (cents: number, run: DJobs.Run) {
+   *   yield* balance.add(cents)
+   *   yield* run.complete()
+   * })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* payments.add(250)
+   *   yield* payments.process(book)
+   *   console.log(yield* balance.get) // => 250
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly complete: (...result: unknown extends B ? [] : [result: B]) => Effect.Effect<void, JobLost | StoreError, R>
   /**
@@ -192,13 +215,38 @@ export interface WorkerOptions {
  */
 export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unknown> extends QueueControls<R> {
   readonly name: string
-  /**
-   * Adds a job and returns its id.
-   *
-   * - Conflicts: none for a plain job. With an `id`, a group or children, other changes of these.
-   * - Cost: 2 writes, 1 addition, and the wake-up of one worker. It reads only an `id`, a group and children.
-   */
+  /** Adds a job and returns its id. */
   readonly add: {
+    /**
+     * Adds a job and returns its id.
+     *
+     * - Conflicts: none for a plain job. With an `id`, a group or children, other changes of these.
+     * - Cost: 2 writes, 1 addition, and the wake-up of one worker. It reads only an `id`, a group and children.
+     *
+     * @example
+     * ```ts run
+     * import { Effect, Schema } from "effect"
+     * import { DJobs, DSet, Store, Tx } from "@weft/domain"
+     *
+     * const users = DSet.make("users", { value: Schema.String })
+     * const mails = DJobs.make("mails", { value: Schema.String })
+     *
+     * // The user and the jobs are stored together, or none of them is.
+     * const signUp = Tx.fn("signUp")(function* (name: string) {
+     *   yield* users.add(name)
+     *   yield* mails.add(`Welcome, ${name}`)
+     *   yield* mails.add(`How is it going, ${name}?`, { delay: "7 days" })
+     * })
+     *
+     * const program = Effect.gen(function* () {
+     *   yield* signUp("Ada")
+     *   const { delayed, waiting } = yield* mails.counts
+     *   console.log({ waiting, delayed }) // => { waiting: 1, delayed: 1 }
+     * })
+     *
+     * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+     * ```
+     */
     (value: A, options?: AddOptions): Effect.Effect<string, StoreError, R>
     /** This overload is for `Effect.forEach(values, jobs.add)`, which passes an index as the second argument. */
     (value: A): Effect.Effect<string, StoreError, R>
@@ -236,6 +284,24 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * - Conflicts: changes of the job or schedule with this id.
    * - Cost: 1 read, 2 or 3 writes, at most 2 additions.
+   *
+   * @example
+   * ```ts run
+   * import { Cron, Effect, Schema } from "effect"
+   * import { DJobs, Store } from "@weft/domain"
+   *
+   * const reports = DJobs.make("reports", { value: Schema.String })
+   * const everyNight = reports.repeat("nightly", Cron.parseUnsafe("0 3 * * *", "UTC"), "sales")
+   *
+   * const program = Effect.gen(function* () {
+   *   // Each process may call it when it starts. The queue keeps one schedule for each id.
+   *   yield* everyNight
+   *   yield* everyNight
+   *   console.log((yield* reports.schedules()).map(({ id }) => id)) // => [ 'nightly' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly repeat: (
     id: string,
@@ -260,6 +326,24 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Conflicts: none with other workers, because the store decides each take. With `maxActive` or `rateLimit`, their
    *   takes conflict.
    * - Cost: one commit completes jobs and takes the next ones. Groups and parents add a round trip of reads.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DJobs, Store } from "@weft/domain"
+   *
+   * const thumbnails = DJobs.make("thumbnails", { value: Schema.String, result: Schema.String })
+   * const shrink = (file: string) => Effect.succeed(`small-${file}`)
+   *
+   * const program = Effect.gen(function* () {
+   *   // Start a worker in as many processes as you like. It runs until it is interrupted.
+   *   yield* Effect.forkChild(thumbnails.worker(shrink, { concurrency: 10 }))
+   *   const id = yield* thumbnails.add("cat.png", { keepResult: "1 minute" })
+   *   console.log(yield* thumbnails.awaitResult(id)) // => small-cat.png
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly worker: <E, R2>(
     handler: (value: A, run: Run<B, R>) => Effect.Effect<B, E, R2>,
@@ -271,6 +355,23 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Errors: also those of the handler, and `JobTimedOut` after the job's time limit.
    * - Conflicts: other takes from this queue. The handler does not run again for a conflict.
    * - Cost: 2 transactions. The take has 2 ranges, 2 reads and 3 writes.
+   *
+   * @example
+   * ```ts run
+   * import { Console, Effect, Schema } from "effect"
+   * import { DJobs, Store } from "@weft/domain"
+   *
+   * const mails = DJobs.make("mails", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* mails.add("Welcome")
+   *   yield* mails.add("Your code is 1234", { priority: -1 })
+   *   yield* mails.process((text) => Console.log(text)) // => Your code is 1234
+   *   yield* mails.process((text) => Console.log(text)) // => Welcome
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly process: <C extends B, E, R2>(
     handler: (value: A, run: Run<B, R>) => Effect.Effect<C, E, R2>
@@ -281,6 +382,22 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Errors: `Undecodable` if its result was written under a Schema that `result` can't read.
    * - Conflicts: changes of the job.
    * - Cost: 1 to 3 reads.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Option, Schema } from "effect"
+   * import { DJobs, Store } from "@weft/domain"
+   *
+   * const mails = DJobs.make("mails", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   const id = yield* mails.add("Reminder", { delay: "1 day" })
+   *   const { attempts, state } = Option.getOrThrow(yield* mails.get(id))
+   *   console.log(state, attempts) // => delayed 0
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly get: (id: string) => Effect.Effect<Option.Option<Job<A, B>>, StoreError, R>
   /**
@@ -290,6 +407,22 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
    * - Cost: 1 range, 1 read per job.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DJobs, Store } from "@weft/domain"
+   *
+   * const mails = DJobs.make("mails", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* mails.add("Welcome", { id: "welcome ada" })
+   *   yield* mails.add("Reminder", { id: "remind ada", delay: "1 day" })
+   *   console.log((yield* mails.list("delayed", { limit: 20 })).map(({ id }) => id)) // => [ 'remind ada' ]
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly list: (
     state: State,
@@ -335,6 +468,22 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * - Conflicts: every change of a job's state.
    * - Cost: 4 reads, 1 range of the active jobs.
+   *
+   * @example
+   * ```ts run
+   * import { Effect, Schema } from "effect"
+   * import { DJobs, Store } from "@weft/domain"
+   *
+   * const mails = DJobs.make("mails", { value: Schema.String })
+   *
+   * const program = Effect.gen(function* () {
+   *   yield* mails.addMany([{ value: "Welcome" }, { value: "Your invoice" }, { value: "Reminder", delay: "1 day" }])
+   *   const { active, delayed, waiting } = yield* mails.counts
+   *   console.log({ waiting, delayed, active }) // => { waiting: 2, delayed: 1, active: 0 }
+   * })
+   *
+   * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
+   * ```
    */
   readonly counts: Effect.Effect<Readonly<Record<State, number>>, StoreError, R>
   /**
