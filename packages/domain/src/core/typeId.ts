@@ -3,7 +3,7 @@
  * process. Then each class exists twice, and `instanceof` would be false for the objects of the other copy.
  */
 
-/** A symbol, so that no decoded data can have it. */
+/** The key of the type id. It is a symbol, so that no data decoded from a store or a connection can have it. */
 const TypeId = Symbol.for("@weft/TypeId")
 
 /**

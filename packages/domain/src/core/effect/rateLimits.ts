@@ -18,10 +18,14 @@ export interface Step<S, A> {
   readonly next?: Next<S> | undefined
 }
 
-/** Clocks differ by less, in milliseconds. */
+/** The most by which the clocks of two processes are assumed to differ, in milliseconds. */
 const maxSkewMillis = 60_000
 
-/** Whether a window ends later than it can. Then its end comes from a clock that was set back since. */
+/**
+ * Whether a stored window ends later than any window that began by now could. If so, the end was computed by a clock
+ * that has been set back since, and the caller ignores it. Otherwise the limit would block until that clock had caught
+ * up.
+ */
 const isWrong = (endMillis: number, now: number, longestMillis: number): boolean =>
   endMillis > now + longestMillis + maxSkewMillis
 
@@ -77,7 +81,8 @@ export interface BucketRequest {
 }
 
 /**
- * Answers with the tokens that are left, and the time since the last one came back. A negative number was not taken.
+ * Answers with the tokens that are left, and with the time since the last token came back. If too few tokens were
+ * there, the answer is negative, and the tokens are taken only with `allowOverflow`.
  */
 export const takeFromBucket = (
   before: Bucket | undefined,
@@ -86,7 +91,7 @@ export const takeFromBucket = (
 ): Step<Bucket, readonly [tokens: number, sinceMillis: number]> => {
   const { tokens: there } = before ?? { tokens: limit }
   const refilledMillis = before === undefined || isWrong(before.refilledMillis, now, 0) ? now : before.refilledMillis
-  // The clock of another process may be ahead.
+  // `refilledMillis` may come from a process whose clock is ahead. The negative difference must not remove tokens.
   const back = Math.max(0, Math.floor((now - refilledMillis) / refillMillis))
   const full = Math.min(limit, there + back)
   const refilled = full >= limit ? now : refilledMillis + back * refillMillis

@@ -56,11 +56,13 @@ export const newRequest = ({
   late: []
 })
 
-/** Whether its entity has something to do. */
+/**
+ * Whether the entity has something to do for a request: the request has no exit, and all its chunks are acknowledged.
+ */
 export const isOpen = ({ acknowledged, chunks, exit }: StoredRequest): boolean =>
   exit === null && acknowledged === chunks
 
-/** What its entity gets, in this order. */
+/** The messages that the entity gets for a request, in the order of their delivery. */
 export const messagesOf = (id: string, request: StoredRequest): ReadonlyArray<Json> => [
   { id, json: request.json },
   ...(request.acknowledgement === null ? [] : [request.acknowledgement]),

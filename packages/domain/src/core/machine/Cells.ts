@@ -4,8 +4,8 @@
  * A map has one slot per key. `present` orders the keys that exist now. `deletedButVisible` orders the keys that are
  * absent now but exist in an open snapshot, so that normal reads never see them.
  *
- * Slots of absent keys stay in the map for a while. Otherwise V8 gets up to 60 times slower when a key is deleted and
- * set again and again.
+ * The slot of a deleted key stays in the map for a while. If a key is deleted from a `Map` and set again many times, V8
+ * gets up to 60 times slower.
  *
  * Invariants: A slot is in `present` exactly if it has a value. It is in `deletedButVisible` exactly if it has none,
  * but older states. It is in `slotsToRemove` exactly if `isQueued`.

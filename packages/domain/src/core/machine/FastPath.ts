@@ -19,7 +19,7 @@ import { fromCounter, type Value } from "../values/Value.ts"
 import * as Version from "../commits/Version.ts"
 import * as Writes from "../commits/Writes.ts"
 
-/** The state that it changes. `Machine` has it. */
+/** The state of a store, as far as the fast path needs it. The class `Machine` has these fields. */
 interface Machine extends Apply.View {
   version: Version.Version
   readonly cells: Cells
@@ -164,7 +164,8 @@ const write = (machine: Machine, request: CommitRequest): Reply => {
     if (write === undefined) continue
     const target = keyOf(write, version)
     const slot = machine.cells.slot(target)
-    // The recorded commit uses the same key string as the cell, to save memory.
+    // The slot's key and `target` are equal, but separate strings in memory. The record of the commit takes the slot's,
+    // so that only one of them is kept.
     const key = slot === undefined ? target : slot.key
     const before = slot === undefined ? undefined : slot.value
     const value = newValueOf(write, before, key)

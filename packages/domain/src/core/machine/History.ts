@@ -165,7 +165,8 @@ export class History {
     const { states } = this
     while (this.firstState < states.length && states[this.firstState]!.until <= oldest) {
       const state = states[this.firstState++]!
-      // A newer state may still refer to this one. It finds nothing here, but nobody reads at such an old version.
+      // A newer state of the slot may still point to the dropped state. So its value and its chain are cleared, to free
+      // their memory. No open snapshot is old enough to read them.
       if (state.value !== undefined) this.bytes -= state.value.size
       state.value = undefined
       state.older = undefined

@@ -22,7 +22,7 @@ export class KnownRows {
   private bytesRead = 0
   private maxBytes: number
   private readonly initialMaxBytes: number
-  /** How often it forgot everything because a read exceeded the limit. */
+  /** How often the cache has forgotten everything, because reads had filled it beyond its limit. */
   overflows = 0
 
   /** Forgets everything when it exceeds `maxBytes`. */
@@ -66,8 +66,11 @@ export class KnownRows {
   }
 
   /**
-   * Adds the store's response for a range that was unknown. `since` is what `overflows` was when the reader began. If
-   * it has changed, the reader may need more at once than fits, and would read without end. So the limit rises for it.
+   * Adds the rows that the store returned for an unknown range. If the cache is full, it forgets everything first.
+   *
+   * A reader may need more rows at once than fit. It would then make the cache forget what it has just read, and read
+   * again without end. So the reader passes as `since` the value that `overflows` had when it began. If the cache has
+   * overflowed since then, the next overflow doubles the limit.
    */
   addRead({ end, limit, reverse, start }: Range, rows: ReadonlyArray<Entry>, since: number): void {
     const isAgain = since < this.overflows

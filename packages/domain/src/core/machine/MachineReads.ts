@@ -70,8 +70,9 @@ const rangeAsOf = (machine: Machine, older: ReadonlyMap<Key, Cell | undefined>, 
 export const maxFeedCommits = 256
 
 /**
- * The same for a stream that waits for a version, such as that of a backup. Over a network each step takes a round trip,
- * in which a writer can commit a whole batch. With shorter steps the stream would never catch up.
+ * Commits examined in one step of a stream that waits for a certain version, such as the stream of a backup. Over a
+ * network each step takes a round trip, in which a writer can commit a whole batch. With shorter steps the stream would
+ * never catch up.
  */
 const maxCatchUpCommits = 16_384
 

@@ -4,10 +4,11 @@
  * Each client has a window of sequences, which begins at its *sequence watermark*. Lower sequences are forgotten and
  * refused.
  *
- * If there are too many clients, the least recently used are forgotten. This raises the *version watermark*. An unknown
- * client may only send requests whose base is at or above it, because those can't be duplicates from a forgotten
- * client. When a client is back, this still applies to the sequences before its first one. The version watermark never
- * exceeds the store's version, or new clients could not commit at all.
+ * If there are too many clients, the store forgets the least recently used. A request of a forgotten client could then
+ * arrive again and be applied twice. So the store raises its *version watermark* above the `base` of every request that
+ * it forgets, and refuses a request of an unknown client whose `base` is below the watermark. If a forgotten client
+ * comes back, the same check applies to the sequences before its first new request. The version watermark never exceeds
+ * the store's version, or new clients could not commit at all.
  *
  * Cost: O(1) per outcome, and 8 bytes per sequence of the window in use.
  */
@@ -27,8 +28,9 @@ export interface ClientState {
 }
 
 /**
- * The mark of the sequences before the first one of a client that the store may have known before. If their base is
- * below the version watermark, they may have had an outcome.
+ * The mark for "unknown". A client that seems new may be a client that the store has forgotten. The sequences before
+ * its first recorded request get this mark. A request with such a sequence is refused if its `base` is below the
+ * version watermark, because it may have had an outcome already.
  */
 export const forgotten = -0.5
 
@@ -44,7 +46,10 @@ class Client implements ClientView {
   private marks = new Float64Array(minWindow)
   /** One above the highest recorded sequence. */
   private nextSequence = 0
-  /** Above the base of every recorded request of this client. */
+  /**
+   * A version above the `base` of every recorded request of this client. When the client is forgotten, the store's
+   * version watermark rises to it.
+   */
   versionWatermark: Version = 0
   older: Client | undefined
   newer: Client | undefined
@@ -54,7 +59,10 @@ class Client implements ClientView {
     this.mayBeBack = mayBeBack
   }
 
-  /** Requests arrive in about the order of their sequences. So none after the first known one is forgotten. */
+  /**
+   * Whether the store may have had an outcome for this sequence and lost it. Requests arrive in about the order of
+   * their sequences, so this can be true only before the first sequence that was recorded for the client.
+   */
   mayBeForgotten(sequence: number): boolean {
     return this.mark(sequence) === forgotten
   }
@@ -155,9 +163,11 @@ export class Outcomes {
   }
 
   /**
-   * Records the outcome of an id. `version` is that of the reply. The base of a commit is below that version. The base
-   * of any other request may be the store's current version. `tookNumber`: whether the request got a version of its
-   * own.
+   * Records the outcome of a request. `version` is the version in its reply, and `tookNumber` says whether the request
+   * has created that version.
+   *
+   * The client's version watermark must end up above the request's `base`. If the request has created `version`, its
+   * `base` is lower. Otherwise its `base` may equal `version`, so the watermark is one more.
    */
   record(
     name: string,
@@ -175,7 +185,8 @@ export class Outcomes {
 
   /**
    * Forgets the least recently used clients beyond the limit. Call it at the end of a batch, with the store's version.
-   * A client whose last request changed nothing stays until the next commit.
+   * If a client's last request changed nothing, its watermark is above that version. Forgetting it would lock out all
+   * new clients, so it stays until the next commit.
    */
   trim(version: Version): void {
     while (this.clients.size > this.maxClients && this.oldest!.versionWatermark <= version) {

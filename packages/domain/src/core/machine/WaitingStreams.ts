@@ -1,6 +1,6 @@
 /**
- * The change streams of a store that have reported everything, and wait for the next commit. A commit wakes those that
- * want one of its keys. The others need not look at it, however many they are.
+ * The change streams of a store that have reported everything, and wait for the next commit. A commit wakes only the
+ * streams that want one of its keys, so it costs nothing for the other streams.
  */
 import type { ChangesRequest, Range } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
@@ -8,17 +8,18 @@ import { RangeMap } from "../keys/RangeMap.ts"
 import type { RecentCommits } from "./RecentCommits.ts"
 
 /**
- * After so many commits, all streams that need it wake, and report how far they have come. Otherwise a client that has lost its
- * connection could not resume the stream of a key that is seldom written.
+ * After this many commits, a waiting stream wakes even if it wants none of them, and reports the version that it has
+ * reached. Otherwise the stream of a seldom written key would fall behind the commits that the store remembers, and a
+ * client that lost its connection could not resume it.
  */
 export const maxSkippedCommits = 1024
 
-/** Which commits wake a stream. Without it, all do. */
+/** Which commits wake a stream. If a stream doesn't say, every commit wakes it. */
 export type Wanted = Pick<ChangesRequest, "progress" | "ranges">
 
 interface WaitingStream {
   readonly from: Version
-  /** All keys if there are none. */
+  /** The keys that the stream wants. An empty array means all keys. */
   readonly ranges: ReadonlyArray<Range>
   readonly wake: (from: Version) => void
 }
@@ -38,7 +39,8 @@ export class WaitingStreams {
 
   /**
    * Adds a stream that has reported everything up to `from`, the store's version. `wake` is called once, with the
-   * version from which to continue: the stream wants nothing before it. Returns a function that removes the stream.
+   * version from which to continue: no commit up to that version concerns the stream. Returns a function that removes
+   * the stream.
    */
   add(from: Version, request: Wanted | undefined, wake: (from: Version) => void): () => void {
     const ranges = (request?.progress === true ? undefined : request?.ranges) ?? []
@@ -64,12 +66,14 @@ export class WaitingStreams {
     const { version } = recent
     const since = this.version
     this.version = version
-    // The streams find out why. Perhaps the store has a new epoch.
+    // The store does not have all commits since the last call, for example because it has a new epoch. So all streams
+    // wake, and each finds its gap by itself.
     if (!recent.remembers(since)) return this.wakeAll(since)
     this.skippedCommits += version - since
     const isProgressDue = this.skippedCommits >= maxSkippedCommits
     if (!isProgressDue && this.unfiltered.size === 0 && !this.isAnyWanted(recent, since)) return
-    // Decides first, and wakes afterwards. A stream that wakes may read the store at once, which changes `recent`.
+    // A stream that wakes may read the store at once, which changes `recent`. So all streams that are due are collected
+    // first, and woken afterwards.
     const due = new Map<WaitingStream, Version>()
     const wakeAt = (stream: WaitingStream, from: Version): void => {
       if (stream.from <= from && stream.from < version && !due.has(stream)) due.set(stream, from)
@@ -80,13 +84,13 @@ export class WaitingStreams {
     }
     if (isProgressDue) {
       this.skippedCommits = 0
-      // The last commit shows each of them how far it has come.
+      // These streams continue just before the last commit. When they have read it, they report its version.
       for (const stream of this.needingProgress) wakeAt(stream, version - 1)
     }
     for (const [stream, from] of due) this.wake(stream, from)
   }
 
-  /** Most commits concern no stream. This finds that out without making anything. */
+  /** Whether a stream wants a key of a commit after `since`. Usually none does, so this check allocates nothing. */
   private isAnyWanted(recent: RecentCommits, since: Version): boolean {
     for (let at = since + 1; at <= recent.version; at++) {
       for (const key of recent.keysOf(at)) if (this.byRange.hasAny(key)) return true
@@ -94,7 +98,7 @@ export class WaitingStreams {
     return false
   }
 
-  /** Wakes all streams where they are. They want nothing up to `since`. */
+  /** Wakes all streams. No commit up to `since` concerns them, so they continue from there. */
   wakeAll(since: Version = this.version): void {
     for (const stream of Array.from(this.all)) this.wake(stream, Math.max(stream.from, since))
   }

@@ -33,7 +33,10 @@ export class HeartbeatObserver {
 
   /**
    * Takes the current heartbeats, and the lease of each session in milliseconds. Returns the expired sessions with
-   * their last heartbeat. Of the time since the last read at most half a lease counts, in case this process was paused.
+   * their last heartbeat.
+   *
+   * This process may have been paused since its last read, together with the processes that it watches. So at most half
+   * a lease of that time counts, and a single pause ends no session.
    */
   observe(
     nowMillis: number,

@@ -39,7 +39,10 @@ export const heartbeatKey = (sid: string): Key => prefixes.heartbeat + encodePar
 /** Prefix of a session's cleanup actions. */
 export const cleanupPrefix = (sid: string): Key => prefixes.cleanup + encodePart(sid)
 
-/** In ASCII, and without `/` and `:`. So no user's prefix begins with that of another. */
+/**
+ * A user's name as it appears in the id of a session: in ASCII, and with `/` and `:` escaped. Otherwise the prefix of
+ * the user "ada" would also match the sessions of a user "ada/x".
+ */
 const userPart = (user: string): string => encodeURIComponent(user.toWellFormed())
 
 /** What the ids of the sessions of a user's own processes begin with. Empty for an administrator. */
@@ -81,14 +84,20 @@ export interface SessionRef {
   readonly isOutdated?: () => boolean
 }
 
-/** Returns whether a request can be made under a session. The read comes first, because it may show a new epoch. */
+/**
+ * Returns whether a request can be made under a session. The session's cell is read before `isOutdated` is asked,
+ * because that read may be how the process learns of a new epoch.
+ */
 export const isOpen = (tx: { readonly get: (key: Key) => Value | undefined }, session: SessionRef): boolean =>
   tx.get(session.existsKey) !== undefined && session.isOutdated?.() !== true
 
 /** Returns the session of a heartbeat or a cleanup action. */
 export const sidOf = (key: Key, prefix: Key): string => decodePart(key, prefix.length).part as string
 
-/** As `sidOf`, but `undefined` if the key names no session. Such a cell must not stop the work on all others. */
+/**
+ * As `sidOf`, but returns `undefined` for a malformed key. A single such cell must not stop the cleanup of all
+ * sessions.
+ */
 export const trySidOf = (key: Key, prefix: Key): string | undefined => {
   try {
     const { part } = decodePart(key, prefix.length)
@@ -101,7 +110,10 @@ export const trySidOf = (key: Key, prefix: Key): string | undefined => {
 /** Characters of a process's name that its session keeps. Every observer reads them. */
 const maxNameLength = 100
 
-/** A session that does not say how long its lease is has 1. `name` is for people who look at the store. */
+/**
+ * The value of an `exists` cell. A lease of 1 means that the session does not say how long its lease is. `name` is for
+ * people who look at the store.
+ */
 export const existsValue = (leaseMillis = 1, name?: string): Value =>
   name === undefined
     ? fromCounter(Math.ceil(leaseMillis))
@@ -204,8 +216,8 @@ export interface RequeueTuple {
   readonly ready: Key
   readonly dead: Key
   /**
-   * Index entries, and the masks they belong to. A mask is the set of fields that an index covers. Masks registered
-   * since then must be built again.
+   * The keys of the tuple's index entries, and the masks that they belong to. A mask is the set of fields that an index
+   * covers. If a mask was registered while the tuple was taken, its index lacks the tuple and must be built again.
    */
   readonly index: ReadonlyArray<Key>
   readonly masks: ReadonlyArray<Key>

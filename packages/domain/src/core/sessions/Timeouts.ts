@@ -37,7 +37,10 @@ export const timeoutsOf = (failoverMillis = 2_000): Timeouts => ({
   callMillis: failoverMillis * 15
 })
 
-/** Checks that make up `silenceMillis`. Checks are counted, not time, so a process that was blocked blames no other. */
+/**
+ * How many checks in a row must go unanswered to make up `silenceMillis`. The code counts checks instead of measuring
+ * time. Otherwise a process whose own event loop was blocked would declare its peers lost.
+ */
 export const checksPerSilence = 4
 
 export const minFailoverMillis = 200

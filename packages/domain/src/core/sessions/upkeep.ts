@@ -12,7 +12,10 @@ const isOfHeld = (key: Key): boolean => key[0] === shared.sessions[0] && held.so
 
 const isOfSession = (write: Write): boolean => write._tag === "Set" && write.key.startsWith(shared.sessions)
 
-/** A release of a lock and an acknowledgement delete the cleanup action that the session has for them. */
+/**
+ * Whether a write releases something. The release of a lock and the acknowledgement of an item each delete their
+ * cleanup action from the session.
+ */
 const isRelease = (write: Write): boolean => write._tag === "Delete" && isOfHeld(write.key)
 
 /** Also true for the commit that opens a session. */

@@ -31,7 +31,7 @@ export const sizeOf = (node: Node, value: unknown): number => {
 export const bytesOf = (node: Node, value: unknown, schema: number): Uint8Array =>
   buffer.slice(0, putValue(node, value, schema))
 
-/** The same, into `target`. */
+/** Like `bytesOf`, but writes the bytes into `target`. */
 export const writeTo = (node: Node, value: unknown, schema: number, target: Uint8Array, at: number): void => {
   const end = putValue(node, value, schema)
   if (end > maxLoopBytes) target.set(buffer.subarray(0, end), at)
@@ -187,7 +187,8 @@ const putTuple = (elements: ReadonlyArray<Node>, values: ReadonlyArray<unknown>,
         at = endSizedPart(at, putString(value as string, at + 1))
         break
       default:
-        // Its size tells the kind, so it replaces the tag.
+        // In a tuple a number has no tag, because its size tells how it is written. `putAnyNumber` puts its tag into
+        // the byte at `at`, which `endSizedPart` then overwrites with the size.
         at = endSizedPart(at, putAnyNumber(value as number, at, at + 1))
     }
   }

@@ -22,7 +22,10 @@ export type Shape = (
       readonly t: "array"
       readonly elements: ReadonlyArray<Field>
       readonly rest: ReadonlyArray<Shape>
-      /** The elements and the rest are one Schema object, as in `NonEmptyArray`. Structs then have other bytes. */
+      /**
+       * Set if the elements and the rest are the same Schema object, as in `NonEmptyArray`. `SchemaBinary` writes the
+       * structs of such an array differently, so the shape must record it.
+       */
       readonly isUniform?: true | undefined
       readonly checks?: ReadonlyArray<string> | undefined
     }
@@ -78,7 +81,10 @@ const walk = (ast: SchemaAST.AST, above: Path): Shape => {
   return ast.encoding === undefined ? node(ast, [...above, ast]) : coded(ast, ast.encoding, [...above, ast])
 }
 
-/** A suspended literal is no tag of its struct, so it gets the shape that has the same bytes. */
+/**
+ * `SchemaBinary` treats a literal field as a tag of its struct, but not a literal behind `Schema.suspend`. So a
+ * suspended literal gets the shape of a union with one member, which has the same bytes.
+ */
 const behindSuspend = (ast: SchemaAST.Suspend, above: Path): Shape => {
   const shape = walk(ast.thunk(), above)
   return shape.t === "literal" ? { t: "union", of: [shape] } : shape
@@ -101,14 +107,17 @@ const typeSide = (ast: SchemaAST.AST, path: Path): Shape => {
 }
 
 const storedAsOf = (ast: SchemaAST.AST): string | undefined => {
-  // `annotate` writes to the last check, if there is one.
+  // On a Schema with checks, `annotate` puts the annotation on the last check. So the checks are searched too.
   const found = [ast, ...(ast.checks ?? [])].findLast(({ annotations }) => annotations?.["storedAs"] !== undefined)
   return found === undefined ? undefined : String(found.annotations!["storedAs"])
 }
 
 let known: ReadonlyMap<unknown, string> | undefined
 
-/** Effect's transformations that share both their shapes with another one. */
+/**
+ * Names for Effect's transformations that their shapes don't tell apart. Hex and base64, for example, both turn bytes
+ * into a string. Without a name, a change from hex to base64 would go unnoticed.
+ */
 const knownTransformations = (): ReadonlyMap<unknown, string> =>
   (known ??= new Map(
     Object.entries({

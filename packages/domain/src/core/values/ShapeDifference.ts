@@ -222,7 +222,8 @@ class Comparison {
       if (successor === undefined) return this.#report(path, `${describe(member)} is gone from the union`)
       const name = layouts.stored(member).map((each) => this.#tagsText(each))[0] || describe(member)
       this.#compare(member, successor, position, old.length > 1 ? `${path} (${name})` : path)
-      // A Schema takes the first member that fits, whichever the bytes name.
+      // When a Schema decodes a union, it takes the first member that accepts the value, even if the bytes name another
+      // member. So a member that now stands earlier (a rival) can change what a stored value reads as.
       const rivals = unionChecks(nextUnion).includes(oneOf) ? next : next.slice(0, next.indexOf(successor))
       const rival = rivals.find((each) => {
         const before = successors.indexOf(each)
@@ -234,8 +235,10 @@ class Comparison {
   }
 
   /**
-   * Whether `rival` may change a stored value of `member`. If it stood before it all along, no such value was written.
-   * Structs are the exception: `SchemaBinary` skips the Schema as long as there is no check or transformation in it.
+   * Whether a stored value of `member` may be decoded as `rival`, and so change. If `rival` already stood before
+   * `member` in the old union (`wasBefore`), it took such values when they were written, so `member` has none. Structs
+   * are the exception: `SchemaBinary` bypasses the Schema if it has no check or transformation, so such values may
+   * exist.
    */
   #mayTake(rival: Shape, member: Shape, wasBefore: boolean, position: Position): boolean {
     if (isPassedOn(rival) && isPassedOn(member)) return false
@@ -281,7 +284,10 @@ const includesLeaf = (next: Shape, old: Shape): boolean => {
   return kindOf(old) === kindOf(next) && !next.kind.startsWith("template ") && next.kind !== "ObjectKeyword"
 }
 
-/** A field says how its number is written. Elsewhere only the Schema does. */
+/**
+ * Whether a number has the same bytes under both shapes. In a field of a struct, the tag says how the number is
+ * written, so an integer can become any number. Elsewhere there is no tag, and the layouts must be equal.
+ */
 const hasSameBytes = (old: Shape, next: Shape, position: Position): boolean => {
   const [was, is] = [numberLayout(old), numberLayout(next)]
   const isVariable = (layout: string) => layout === "number" || layout === "integer"
