@@ -66,10 +66,10 @@ import { type ObservedRun, RunObserver } from "./worker/observeRun.ts"
 import { isTemporary, runWorker, type SharingOptions } from "./worker/runWorker.ts"
 import { Maintenance } from "./worker/Maintenance.ts"
 
-/** Default length of a list. */
+/** How many jobs or schedules a list has by default. */
 const defaultPageJobs = 100
 
-/** Longest list. It must fit into one request. */
+/** Most jobs or schedules of one list. They must fit into one response of the store. */
 const maxPageJobs = 10_000
 
 const labelOf = (id: string): string => `job ${JSON.stringify(id)}`
@@ -83,11 +83,11 @@ const observedOf = ({ id, record }: ActiveJob<unknown>): ObservedRun => ({
 
 export interface Settings<B> {
   readonly backoffs: Backoffs
-  /** The same as `result`, for typed errors. */
+  /** Converts the typed errors of handlers to JSON and back. `undefined`: errors are kept only as text. */
   readonly error: ResultCodec<any> | undefined
-  /** How long jobs are kept that are done. */
+  /** How long the jobs in each finished state are kept, in milliseconds. */
   readonly keepMillis: { readonly completed: number; readonly dead: number; readonly cancelled: number }
-  /** How many of them are kept, if that is limited. */
+  /** How many finished jobs are kept, for each state that has such a limit. */
   readonly keepCounts: KeepCounts
   readonly timeoutMillis: number | undefined
   /** Converts results to JSON and back. `undefined`: results are not kept. */
@@ -104,14 +104,17 @@ export interface JobsForClients<A, B> {
     any
   >
   readonly end: ClientLeases<ActiveJob<A>, B>["end"]
-  /** Runs a method of the run. Returns `false` if the job does not belong to it any more. */
+  /** Calls a method of `Run` for a client's handler. Returns `false` if the job no longer belongs to that run. */
   readonly use: (
     id: RequestId,
     step: (run: Run<B, any>) => Effect.Effect<void, JobLost | StoreError, any>
   ) => Effect.Effect<boolean, StoreError, any>
-  /** Waits until the cancellations of the client's runs have another version than `seen`. */
+  /**
+   * Waits until the signal for cancels of the client's session has another version than `seen`. Returns the session's
+   * cancelled runs.
+   */
   readonly cancellations: (seen: number) => Effect.Effect<Cancellations, StoreError, any>
-  /** Does what is due, as a part of each worker does. */
+  /** Runs the scheduler's rounds (`Maintenance.ts`) for a client's worker, as each local worker does. */
   readonly schedule: Effect.Effect<never, StoreError, any>
 }
 
@@ -123,7 +126,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
   readonly #limits: JobLimits
   readonly #settings: Settings<B>
   readonly #handlers: LeasedHandlers<ActiveJob<A>>
-  /** What it is called in messages. */
+  /** The queue's name in messages, such as `Job queue "mails"`. */
   readonly #label: string
   readonly #maintenance: Maintenance
   readonly #controls: QueueControls<any>
@@ -220,7 +223,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
         .map((child) => ({
           id: child.id,
           state: child.state,
-          // A shape is JSON.
+          // The cast is right: a child's result is stored as in a job's record, and the JSON of its `resultShape` is a
+          // `Shape`.
           result: this.#settings.result?.decode(child.id, child as Pick<JobRecord, "result">) ?? Option.none(),
           failure: child.failure
         }))
@@ -239,7 +243,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     const allowed = this.#limits.countStartable(tx, count)
     const jobs = allowed === 0 ? [] : cells.listJobs(tx, "waiting", { limit: allowed })
     if (jobs.length === 0) {
-      // Waiting would undo these changes, and more jobs may be due behind them.
+      // No job can start now, but this transaction has moved due jobs, for example into the wait queue of their group.
+      // A wait would undo that, and more jobs may be due behind them. So the take commits, and the caller takes again.
       if (due > 0) return [{ isPrepared: true }]
       const next = cells.nextTimeAfter(tx, "delayed", tx.nowMillis())
       if (next !== undefined) tx.wakeAt(next)
@@ -249,7 +254,8 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     if (Sessions.cleanupAt(tx, session, activeList) === undefined) {
       Sessions.addCleanup(tx, session, activeList, { kind: "jobs", name: this.name })
     }
-    // All are decoded before anything is written, because a codec may stop this operation.
+    // A codec that needs an effect stops this operation and runs it again, without undoing its writes. So all values
+    // are decoded before any job is made active.
     const values = this.#base.convertAll(jobs, (job) => this.#decode(tx, job))
     this.#limits.recordStarts(tx, () => values.filter(Result.isSuccess).length)
     return jobs.map((job, i) => {
@@ -261,7 +267,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     })
   }
 
-  /** Decodes the jobs that the store has made active. Those that were removed since are left out. */
+  /**
+   * Decodes the jobs that a worker's round has taken, from their entries in the active list. Leaves out the jobs that
+   * were removed since. A job that this process can't decode is delayed for another process.
+   */
   #open(tx: TxView, entries: ReadonlyArray<Item | Entry>, session: Sessions.Session) {
     const cells = this.#cells
     const found: Array<{ readonly key: Key; readonly cell: Cell | undefined; readonly job: StoredJob }> = []
@@ -312,14 +321,22 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     }
   }
 
-  /** Ends a run if the job still belongs to it. Returns whether it does. */
+  /**
+   * Calls `end` with the stored job, if the job still belongs to this run. Returns whether it does. The key of the
+   * active entry names the run, so the job belongs to the run as long as that entry exists.
+   */
   #ifStillOurs(tx: TxView, { key }: ActiveJob<A>, end: (stored: StoredJob) => void): boolean {
     const stored = this.#cells.activeJob(tx, key)
     if (stored !== undefined) end(stored)
     return stored !== undefined
   }
 
-  /** `isRunning`: the handler has not ended. Then a job that is cancelled or put off must stay active. */
+  /**
+   * Completes one job. Returns `false` if the job no longer belongs to this run.
+   *
+   * `isRunning` says that the handler itself calls this, by `run.complete`. A job that was cancelled or put off must
+   * stay active until its handler has ended. So such a job is left alone then, and the result is `false`.
+   */
   #complete(job: ActiveJob<A>, result: B, isRunning = false): Effect.Effect<boolean, StoreError, any> {
     return this.#base.operation("complete", (tx) => {
       job.entry = undefined
@@ -328,13 +345,17 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     })
   }
 
-  /** Returns those that don't belong to their run any more. */
+  /**
+   * Completes jobs in a transaction. Returns the jobs that could not be completed, because they no longer belong to
+   * their run.
+   */
   #completeIn(tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>): ReadonlyArray<Succeeded<A, B>> {
     const completions: Array<Completion> = []
     const lost = succeeded.filter(({ job, result }) => {
       const encoded = this.#settings.result?.encode(result)
       const stored = this.#cells.activeJobOf(tx, job)
-      // A new epoch may lack the commits of the handler, so the job must run again. The read may show that epoch.
+      // If the store has begun a new epoch during the run, it may have lost what the handler has committed. The job
+      // must then run again. The read above may be what reveals the new epoch, so the session is checked after it.
       if (stored === undefined || job.session.isOutdated()) return true
       completions.push({ job: stored, result: encoded })
       return false
@@ -343,7 +364,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     return lost
   }
 
-  /** Requeues a job after its handler has failed. */
+  /**
+   * Ends a run whose handler has failed or was interrupted. After an interruption the job waits again at once. After a
+   * failure it is retried after a backoff, or is dead. Returns `false` if the job no longer belongs to this run.
+   */
   #fail(job: ActiveJob<A>, cause: Cause.Cause<unknown>): Effect.Effect<boolean, StoreError, any> {
     const cells = this.#cells
     if (Cause.hasInterruptsOnly(cause)) {
@@ -365,7 +389,9 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
           cells.endFailed(tx, stored, reason, backoff)
         })
       )
-      // A cancel interrupts a handler in the same way, and is no failure.
+      // `RunObserver` has logged ordinary failures already. It skips two cases, because only the stored job shows
+      // whether they are failures: a handler that was interrupted may have been cancelled, and the transaction of a
+      // `postpone` may have failed.
       const isByItself = Exit.isFailure(interruptedByItself) && cause === interruptedByItself.cause
       if (isFailure && (isByItself || job.isPostponed)) yield* this.#observer.failed(observedOf(job), cause)
       if (isOurs && isFailure && backoff === undefined) {
@@ -427,7 +453,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     })
   }
 
-  /** Ends a run. Returns `false` if the job was lost. */
+  /**
+   * Ends a run as its handler's exit says. Returns `false` if the job was lost, and the handler had not completed it
+   * itself.
+   */
   readonly #endRun = (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>): Effect.Effect<boolean, StoreError, any> => {
     const ended = Exit.isSuccess(exit) ? this.#completeOrFail(job, exit.value) : this.#fail(job, exit.cause)
     return Effect.map(ended, (isOurs) => isOurs || job.isCompleted)
@@ -466,7 +495,10 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     return new JobLost({ id, message })
   }
 
-  /** Completes a job. If its result can't be stored, the job has failed. */
+  /**
+   * Completes a job. If its result is invalid or too large, completing it again would not help. So the run counts as
+   * failed instead.
+   */
   #completeOrFail(job: ActiveJob<A>, result: B): Effect.Effect<boolean, StoreError, any> {
     return Effect.catch(this.#complete(job, result), (error) =>
       isTemporary(error)
@@ -482,7 +514,7 @@ export class JobsImpl<A, B> implements DJobs<A, B, any, any> {
     const { added, failure, finished, priority, progress, ready, session, started } = record
     return {
       id,
-      // Lists never contain `used`.
+      // The cast is right, because callers never pass a `used` record.
       state: record.state as State,
       value: Result.getSuccess(this.#decode(tx, stored)),
       result: this.#settings.result?.decode(id, record) ?? Option.none(),

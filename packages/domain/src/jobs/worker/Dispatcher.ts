@@ -1,11 +1,31 @@
 /**
- * Takes jobs for one worker, and starts their handlers. Each round is one commit: it completes
- * the jobs whose handlers have succeeded, and lets the store choose the next ones. It reads nothing that other workers
- * write, so workers don't conflict.
+ * Takes jobs for one worker, and starts their handlers. It works in *rounds*. Each round is one commit, which completes
+ * the jobs whose handlers have succeeded, and takes the next jobs.
  *
- * If a take may find too few jobs, the same commit joins the idle workers. So no job can arrive between the two.
+ * Workers that read the first jobs would all read the same, and conflict. So a round reads nothing that other workers
+ * write, and lets the store choose its jobs. The price is that a worker takes blindly. It learns only from the reply
+ * which jobs it has, and must find and requeue them if the round fails. It also has one round in flight at a time, so a
+ * completion may wait for the round before it.
  *
- * A round validates the queue's controls without reading them. While they limit the queue, it reads what the limits need.
+ * A worker that finds too few jobs joins the idle workers (`IdleWorkers.ts`), and waits to be woken. It must join in
+ * the same commit as a take. Otherwise a job could arrive between the two, and wake no worker. Joining costs writes, so
+ * a worker does it only if the take may find too few jobs. That gives four states:
+ *
+ * | state | meaning | its next round |
+ * | --- | --- | --- |
+ * | `unknown` | The worker has just started, or can't tell whether jobs are left. | takes, and joins the idle workers |
+ * | `busy` | The last take got all the jobs that it asked for. | takes without joining |
+ * | `idle` | The worker waits for a wake-up, or until the limits let a job start. | only completes jobs |
+ * | `woken` | That wait has ended. | takes, and joins if it asks for several jobs |
+ *
+ * A take that gets all its jobs leads to `busy`. A take that gets fewer leads to `idle` if it has joined, and else to
+ * `unknown`. A round that the limits allow no job leads to `idle`. A failed take or an ended session leads to
+ * `unknown`. A worker that has joined and then is `busy` leaves the list in its next round, and wakes another worker
+ * instead.
+ *
+ * Every round has the queue's controls in its read set, so that a pause is exact. It assumes the cell that it saw last,
+ * which costs no round trip. While the queue has a limit, a round must read what that limit counts, and the rounds of
+ * different workers can conflict.
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -39,7 +59,7 @@ export interface Dispatched<A, B> {
   readonly cells: JobStates
   readonly limits: JobLimits
   readonly handlers: LeasedHandlers<ActiveJob<A>>
-  /** Set if the worker shares its concurrency with those of other stores. */
+  /** Set if the worker shares its concurrency with the workers of other stores. */
   readonly slots: SharedSlots | undefined
   readonly handler: (job: ActiveJob<A>) => Effect.Effect<B, unknown, any>
   /** Decodes the jobs of entries that the store has moved to the active list. */
@@ -48,68 +68,78 @@ export interface Dispatched<A, B> {
     entries: ReadonlyArray<Item | Entry>,
     session: Sessions.Session
   ) => ReadonlyArray<ActiveJob<A> | Unreadable>
-  /** Returns those that don't belong to their run any more. */
+  /** Completes jobs. Returns the jobs that could not be completed, because they no longer belong to their run. */
   readonly complete: (tx: TxView, succeeded: ReadonlyArray<Succeeded<A, B>>) => ReadonlyArray<Succeeded<A, B>>
-  /** Ends a run in a transaction of its own. */
+  /** Ends a run in a transaction of its own, outside the rounds. */
   readonly end: (job: ActiveJob<A>, exit: Exit.Exit<B, unknown>) => Effect.Effect<boolean, StoreError, any>
 }
 
-/** What one round does. */
+/** The plan for one round. */
 interface Round<A, B> {
   readonly session: Sessions.Session
   readonly succeeded: ReadonlyArray<Succeeded<A, B>>
-  /** How many jobs to take. */
+  /** How many jobs to take. `joinsIdle` says whether the round also joins the idle workers. */
   readonly count: number
   readonly joinsIdle: boolean
-  /** How many handlers were running when it began. */
+  /** How many handlers were running when the round began. The less busy of two idle workers is woken first. */
   readonly running: number
-  /** The cell among the idle workers that it removes. */
+  /** The worker's old cell among the idle workers, if this round removes it. */
   readonly leaves: Key | undefined
-  /** When its jobs start. Set by its first attempt, so that they can be found if the commit's outcome is unknown. */
+  /**
+   * The start time of the jobs that this round takes. It is in the keys of their entries. The round's first attempt
+   * sets it, and later attempts keep it. So the jobs can be found even if the commit's reply is lost.
+   */
   started: number | undefined
-  /** Whether its jobs belong to their handlers. Then the take must not be undone. */
+  /**
+   * Whether the handlers of the taken jobs have started. From then on, a failure of the round must not requeue these
+   * jobs.
+   */
   isHandedOver: boolean
 }
 
 /** What a round has committed, apart from the jobs that it took. */
 interface RoundResult<A, B> {
   readonly lost: ReadonlyArray<Succeeded<A, B>>
-  /** The cell of the session. `undefined` if the session has ended, or the round has not looked. */
+  /**
+   * The cell that shows that the session exists. `undefined` if the session has ended, or if the round takes no jobs
+   * and has not read it.
+   */
   readonly exists: Cell | undefined
-  /** How many jobs the limits let it take. */
+  /** How many jobs the limits allowed the round to take. */
   readonly allowed: number
 }
 
-/**
- * - `unknown`: it has not looked yet, or the last take found too few jobs
- * - `busy`: the last take found all that it wanted
- * - `idle`: it waits for a wake-up, or until the limits let a job start
- * - `woken`: it got one, and must take
- */
+/** The header of this file explains the states. */
 type DispatcherState = "unknown" | "busy" | "idle" | "woken"
 
 export class Dispatcher<A, B> {
   readonly #queue: Dispatched<A, B>
   readonly #concurrency: number
   readonly #running: Running
-  /** Runs that end in a transaction of their own. */
+  /** The fibers of the runs that are being ended in transactions of their own. */
   readonly #ending = new Set<Fiber.Fiber<unknown, unknown>>()
   readonly #changed = Latch.makeUnsafe()
   #succeeded: Array<Succeeded<A, B>> = []
   #state: DispatcherState = "unknown"
-  /** Its cell among the idle workers, if it may have one. */
+  /** The key of this worker's cell among the idle workers. A wake-up may have deleted that cell already. */
   #idleKey: Key | undefined
-  /** The session under which it has last taken, and that session's cell. */
+  /** The session of the last take, and that session's cell. The next round assumes this cell instead of reading it. */
   #known: { readonly session: Sessions.Session; readonly exists: Cell } | undefined
-  /** The cell of the queue's controls when it last looked, unless they limited the queue. */
+  /**
+   * The cell of the queue's controls as the last round saw it, which the next round assumes. `undefined` if there was
+   * no such cell, and `"limited"` if the queue was paused or had a limit.
+   */
   #controls: Cell | undefined | "limited"
-  /** When it first joined the idle workers. */
+  /** When this worker first joined the idle workers. Among equally busy workers, the oldest is woken first. */
   #beganMillis: number | undefined
   #isStopping = false
   #willNotify = false
   /** The fiber that waits for a wake-up. */
   #waiter: Fiber.Fiber<unknown, unknown> | undefined
-  /** Starts a fiber with the services of the worker. It outlives the rounds, for the grace. */
+  /**
+   * Starts a fiber with the services of the worker. It is no child of a round. So a handler goes on during the grace,
+   * after the rounds have been interrupted.
+   */
   readonly #fork: (self: Effect.Effect<unknown, unknown, any>) => Fiber.Fiber<unknown, unknown>
 
   constructor(queue: Dispatched<A, B>, concurrency: number, running: Running, context: Context.Context<any>) {
@@ -124,7 +154,8 @@ export class Dispatcher<A, B> {
     const { slots } = this.#queue
     const wanted = this.#state === "idle" ? 0 : Math.min(maxTakenJobs, this.#concurrency - this.#running.size)
     const free = slots?.reserve(this.#notify, wanted) ?? wanted
-    // Without a slot it passes its wake-up on, because another process may have one.
+    // The worker was woken for a job, but this process has no free slot. Another process may have capacity. So the
+    // worker goes to `busy`, whose round passes the wake-up on.
     if (wanted > 0 && free === 0 && this.#state === "woken") this.#state = "busy"
     const mustLeave = this.#state === "busy" && this.#idleKey !== undefined
     if (free === 0 && this.#succeeded.length === 0 && !mustLeave) {
@@ -170,7 +201,9 @@ export class Dispatcher<A, B> {
     const undone = Effect.onExit(started, (exit) =>
       Exit.isSuccess(exit) ? Effect.void : this.#undo(round, open, exit)
     )
-    // A result may be invalid, or several too large together. Their own transactions deal with that.
+    // The completions may be why the round has failed: a result is invalid, or all together are too large. That must
+    // not stop the worker. `#undo` has ended each of these runs in a transaction of its own, where only the bad run
+    // fails.
     return Effect.catch(undone, (error) => (open.length > 0 && !isTemporary(error) ? Effect.void : Effect.fail(error)))
   }
 
@@ -195,7 +228,8 @@ export class Dispatcher<A, B> {
     const allowed = exists === undefined ? 0 : this.#admit(tx, round)
     if (allowed > 0) {
       if (!isKnown) Sessions.addCleanup(tx, session, cells.lists.active, { kind: "jobs", name: this.#queue.base.name })
-      // The first take of the commit.
+      // This must be the commit's first take, because `#runRound` finds the jobs in `taken[0]`. Waking a worker is a
+      // take, too.
       cells.take(tx, allowed, session.id, started)
       if (round.joinsIdle) cells.idleWorkers.join(tx, this.#idleKeyOf(round))
     }
@@ -210,7 +244,7 @@ export class Dispatcher<A, B> {
     }
   }
 
-  /** Returns how many jobs a round may take. */
+  /** Returns how many jobs a round may take. If the queue has a rate limit, also records their starts. */
   #admit(tx: TxView, { count, succeeded }: Round<A, B>): number {
     const { cells, limits } = this.#queue
     if (!limits.isLimited(tx)) {
@@ -219,19 +253,26 @@ export class Dispatcher<A, B> {
       return count
     }
     this.#controls = "limited"
-    // Completed jobs may make others ready, whose starts would not be recorded.
+    // A round that completes jobs takes none while the queue has a limit. A completion may make other jobs ready in the
+    // same commit. The store would take these, too, and their starts would not be recorded.
     const allowed = succeeded.length > 0 ? 0 : limits.countStartable(tx, count)
     const { waiting } = cells.lists
     if (allowed > 0) limits.recordStarts(tx, () => tx.range({ ...keysAfter(waiting), limit: allowed }).length)
     return allowed
   }
 
-  /** The cell by which a round joins the idle workers. Its first attempt must have begun. */
+  /**
+   * Returns the key of the cell by which a round joins the idle workers. The round's first attempt must have set
+   * `started`.
+   */
   #idleKeyOf({ running, session, started }: Round<A, B>): Key {
     return this.#queue.cells.idleWorkers.keyOf(running, (this.#beganMillis ??= started!), started!, session.id)
   }
 
-  /** Starts the handlers of the jobs that a round has taken. `taken` is missing if the store's first reply was lost. */
+  /**
+   * Starts the handlers of the jobs that a round has taken, and sets the next state. `taken` is `undefined` if the
+   * reply did not list the jobs, as after a lost reply. They are then looked up in the active list.
+   */
   #startTaken(
     round: Round<A, B>,
     count: number,
@@ -247,7 +288,8 @@ export class Dispatcher<A, B> {
       entries = taken ?? cells.activeEntries(tx, runSuffix(session.id, started!))
       return open(tx, entries, session)
     })
-    // Jobs that this process cannot read are written again.
+    // A job that this process can't decode is written back as delayed. Many such jobs may be too large for one commit,
+    // so this is the fallback.
     const oneByOne = () =>
       Effect.map(
         Effect.forEach(entries, (entry) => base.operation("worker.open", (tx) => open(tx, [entry], session))),
@@ -274,7 +316,8 @@ export class Dispatcher<A, B> {
     fiber.addObserver((exit) => {
       unsubscribe()
       this.#running.delete(fiber)
-      // A round that reads limits can conflict, and should not hold up completions.
+      // A success is normally completed by the next round. But while the queue has a limit, rounds can conflict, and
+      // would delay the completion. So it gets its own transaction then, as does every failure.
       if (Exit.isSuccess(exit) && !this.#isStopping && this.#controls !== "limited")
         this.#succeeded.push({ job, result: exit.value })
       else {
@@ -282,11 +325,12 @@ export class Dispatcher<A, B> {
         const isByItself = isInterrupted && !this.#running.isGraceOver && !job.session.isLost()
         this.#endAlone(job, isByItself ? interruptedByItself : exit)
       }
-      // Handlers that end in the same turn share the next round.
+      // The next round is triggered in a microtask, so that all handlers that end in the same turn share it.
       if (!this.#willNotify) queueMicrotask(this.#notify)
       this.#willNotify = true
     })
-    // A handler may have stopped the worker while it started.
+    // The worker may have stopped while this handler's fiber started. The fiber was not in `#running` yet, and has
+    // missed the interruption.
     if (this.#running.isGraceOver) fiber.interruptUnsafe()
   }
 
@@ -322,7 +366,7 @@ export class Dispatcher<A, B> {
   }
 
   #idleUntil(session: Sessions.Session, woken: Effect.Effect<void, StoreError, any>): void {
-    // The next round meets the same error, if it lasts.
+    // If the wait fails, the worker backs off and then counts as woken. If the error lasts, its next round reports it.
     const ended = Effect.catch(woken, () => Effect.sleep(storeBackoff))
     const fiber = (this.#waiter = this.#fork(ended))
     const unsubscribe = session.whenLost(() => fiber.interruptUnsafe())
@@ -333,7 +377,10 @@ export class Dispatcher<A, B> {
     })
   }
 
-  /** After a round that failed or was interrupted: requeues what it may have taken, and ends its runs one by one. */
+  /**
+   * Cleans up after a round that has failed or was interrupted. Its commit may or may not have taken effect. So this
+   * requeues the jobs that the round may have taken, and completes the jobs in `open` one by one.
+   */
   #undo(
     round: Round<A, B>,
     open: ReadonlyArray<Succeeded<A, B>>,
@@ -342,12 +389,13 @@ export class Dispatcher<A, B> {
     const { base, cells } = this.#queue
     const { count, isHandedOver, session, started } = round
     for (const { job, result } of open) {
-      // The round may have completed it, so it is not lost if it is gone.
+      // The round may have completed this job after all. If the job is gone, that must not be reported as a lost lease.
       job.isCompleted = true
       this.#endAlone(job, Exit.succeed(result))
     }
     if (count === 0 || started === undefined || isHandedOver) return Effect.void
-    // Its cell among the idle workers, from this round or an earlier one, is removed below.
+    // The worker may have a cell among the idle workers from this round or from an earlier round. Both are removed
+    // below.
     const keys = [this.#idleKeyOf(round), this.#idleKey ?? []].flat()
     this.#idleKey = undefined
     this.#state = "unknown"
@@ -368,7 +416,10 @@ export class Dispatcher<A, B> {
     return releaseInBackground(base.store, requeue, exit)
   }
 
-  /** Runs after the last round. Waits until all handlers have ended, and their ends are recorded. */
+  /**
+   * Stops the dispatcher after its last round. Leaves the idle workers, and waits until all handlers have ended and
+   * their ends are recorded.
+   */
   readonly stop: Effect.Effect<void, never, any> = Effect.gen({ self: this }, function* () {
     const { base, cells } = this.#queue
     this.#isStopping = true
