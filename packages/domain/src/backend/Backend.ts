@@ -53,8 +53,8 @@ export interface Capabilities {
    */
   readonly reads?: "latest" | "local" | undefined
   /**
-   * A random name, only for a store that can end with its processes. By it, a client of a server notices that it has
-   * reached another store than the one that it opened.
+   * A random name, only for a store whose data can end with its processes. A client of a server compares the name when
+   * it connects again, and so notices that it has reached a different store.
    */
   readonly identity?: string | undefined
   /** How long a failover may take, in milliseconds, if that was set. Sessions derive their default lease from it. */
@@ -120,15 +120,19 @@ export interface ReadCache {
   /** Returns the entries of a range, or `undefined` if the cache does not have all of them. */
   readonly range: (range: Range) => ReadonlyArray<Entry> | undefined
   /**
-   * For a cache that loads what it lacks from a store on this host: how many calls of `cell` and `range` have found that
-   * `version` was the store's newest. An attempt that makes such a call needs no check of its own.
+   * Only for a cache that loads what it lacks from a store on this host. Counts the calls of `cell` and `range` that
+   * have asked the store, and found that `version` is its newest version. If the count rises during an attempt, the
+   * attempt's reads are current, and need no further check.
    */
   readonly confirmations?: (() => number) | undefined
 }
 
-/** Of a store in a database in which users also run transactions of their own. */
+/** Offered by a store in a database in which the application also runs transactions of its own. */
 export interface ExternalTransactions {
-  /** Returns an error if a fiber with this context is inside such a transaction, whose rollback a write would survive. */
+  /**
+   * Returns an error if a fiber with this context is inside such a transaction. Weft's write would commit separately,
+   * and so would survive a rollback of that transaction.
+   */
   readonly refuseWrite: (context: Context.Context<never>) => StoreError | undefined
 }
 
@@ -161,8 +165,8 @@ export class Backend extends Context.Service<
      */
     readonly changes: (request: ChangesRequest) => Stream.Stream<Change, StoreError>
     /**
-     * Streams the changes after `from` of the keys on one channel (`core/keys/Signals.ts`), in order. Optional. It spares
-     * an idle job worker the commits of all others. Ends only by failure or interruption.
+     * Streams the changes after `from` of the keys on one channel (`core/keys/Signals.ts`), in order. Optional. Without
+     * it, an idle job worker must hear of every commit of all other workers. Ends only by failure or interruption.
      */
     readonly signals?: ((channel: string, from: Version) => Stream.Stream<Signal, StoreError>) | undefined
     /**

@@ -1,5 +1,6 @@
 /**
- * Decides how long work may wait in a queue. Like CoDel, it tells a burst from overload.
+ * Decides how long work may wait in a queue. Like the CoDel algorithm of routers, it tells a short burst from lasting
+ * overload.
  *
  * After a burst or a failover, the queue is long but gets shorter. Its work may wait `burstFactor` times as long as
  * `maxQueueMillis`. Under overload, the queue keeps growing. Then work may wait only `maxQueueMillis`, so that what is
@@ -15,19 +16,31 @@ export const defaultMaxQueueMillis = 500
 /** The work of a burst may wait so many times as long as `maxQueueMillis`. */
 export const burstFactor = 20
 
-/** The queue is compared with itself once in a period, which takes at least this part of `maxQueueMillis`. */
+/**
+ * Time is divided into periods. At the end of each, the work that arrived is compared with the work that ended. A
+ * period lasts at least this fraction of `maxQueueMillis`.
+ */
 const periodFactor = 0.5
 
 /** A queue is overloaded once it has grown for so many times `maxQueueMillis`. */
 const overloadFactor = 3
 
-/** One period counts as at most so many times `maxQueueMillis`. A queue also grows while the store is away. */
+/**
+ * One period counts as growth for at most this many times `maxQueueMillis`. An outage of the store makes one very long
+ * period in which the queue grows, and must not count as overload.
+ */
 const maxPeriodFactor = 1.25
 
-/** A period without growth takes back this part of its time, because work may arrive in waves. */
+/**
+ * A period without growth reduces `#grown` by only this fraction of its length. Work may arrive in waves, and the gap
+ * between two waves must not hide an overload.
+ */
 const recovery = 0.25
 
-/** A queue grows if so many times as much arrives as ends. Callers that wait for their results stay below it. */
+/**
+ * A queue counts as growing if this many times as much work arrives as ends. Callers that wait for their results before
+ * they send more stay below this ratio.
+ */
 const growth = 1.25
 
 export class Backlog {
@@ -40,10 +53,16 @@ export class Backlog {
   /** How long the queue has grown, in units of `maxQueueMillis`. */
   #grown = 0
   #lastMillis = 0
-  /** An error costs as much as a call, and most calls may be refused. */
+  /**
+   * The errors of `tooLate`, by what was refused. They are reused, because making an error costs as much as a call, and
+   * under overload most calls may be refused.
+   */
   readonly #errors = new Map<string, StoreError>()
   #unloadedMillis: number | undefined
-  /** The longest period since the queue was last short. Its work may wait longer by that, as after an outage. */
+  /**
+   * The length of the longest period since the queue was last short. After an outage it is about as long as the outage,
+   * and waiting work gets that much extra time.
+   */
   stallMillis = 0
 
   constructor(maxQueueMillis: number) {
@@ -63,11 +82,14 @@ export class Backlog {
   /** How much work has ended within the last `targetMillis`, roughly. */
   get recentlyEnded(): number {
     const { targetMillis } = this
-    // The present period counts, too, so that a burst need not wait for its end.
+    // The unfinished period counts, too. Otherwise a burst would be held at the old rate until the period ends.
     return Math.max(this.#rate * targetMillis, this.#ended * Math.min(1, targetMillis / this.#lastMillis))
   }
 
-  /** Records how long a small piece of work has taken. Others may have loaded the store all the time, so it is capped. */
+  /**
+   * Records how long a small piece of work has taken. The shortest such time estimates the latency without load. Other
+   * processes may have loaded the store all along, so the estimate is at most `maxQueueMillis`.
+   */
   took(millis: number): void {
     this.#lastMillis = millis
     this.#unloadedMillis = Math.min(this.#unloadedMillis ?? this.maxQueueMillis, millis)
@@ -82,7 +104,8 @@ export class Backlog {
     if (Number.isNaN(this.#periodStart)) this.#periodStart = Math.min(now, oldestSince)
     const elapsed = now - this.#periodStart
     if (elapsed >= this.maxQueueMillis * periodFactor) this.#endPeriod(elapsed, now - oldestSince)
-    // It belongs to the new period, as does the work that its callers send next.
+    // The ended work is counted in the new period. Its callers will send their next work in that period, which would
+    // otherwise look like growth.
     this.#ended += count
   }
 

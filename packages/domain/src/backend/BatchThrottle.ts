@@ -1,17 +1,24 @@
 /**
- * Keeps the reads or the commits of a client within what its server can do in time. It sizes each batch so that the server
- * answers within the `targetMillis` of its `backlog`, which also says how long the rest may wait for a batch.
+ * Limits the batches of reads or commits that a client sends to a server. Each batch is sized so that the server
+ * answers it within `backlog.targetMillis`. The requests that don't fit wait in the client, for as long as `backlog`
+ * allows.
  */
 import type { Clock } from "effect/Clock"
 import { Backlog } from "./Backlog.ts"
 
-/** Each batch may have so many requests beyond its share. So clients that compete end up with equal shares (FAST TCP). */
+/**
+ * Each batch may have this many requests more than the last response time justifies. The addition matters more for a
+ * client with small batches, so competing clients end up with equal shares, as in FAST TCP.
+ */
 const spareRequests = 2
 
 /** A batch may have so many requests unless the server is known to be slow. */
 const firstBatchLength = 16
 
-/** A fast response proves little about a batch that is much larger, or has other requests. So the limit grows in steps. */
+/**
+ * A fast response to a small batch says little about a much larger batch. So the limit grows to at most this many times
+ * the length of the last batch.
+ */
 const maxGrowth = 4
 
 export class BatchThrottle {
@@ -30,7 +37,10 @@ export class BatchThrottle {
     return Number(this.#clock.monotonicTimeNanosUnsafe()) / 1e6
   }
 
-  /** Records the response to a batch of `length` requests. `oldestSince`: when the oldest one that still waits has come. */
+  /**
+   * Records the response to a batch of `length` requests. `oldestSince` is the arrival time of the oldest request that
+   * still waits.
+   */
   answered(length: number, sentMillis: number, oldestSince: number | undefined): void {
     const now = this.now()
     const millis = Math.max(now - sentMillis, 0.001)

@@ -138,7 +138,10 @@ const finish = (read: QueuedRead, result: Exit.Exit<ReadReply, StoreError>): voi
   resume?.(result)
 }
 
-/** Fails the reads that have waited too long for a call. Upkeep stays. */
+/**
+ * Fails the reads that have waited too long for a call. Reads that keep a session or release a lock are never refused
+ * (`core/sessions/upkeep.ts`).
+ */
 const refuseLate = (queue: Set<QueuedRead>, { backlog }: BatchThrottle, now: number): void => {
   const latest = now - backlog.maxWaitMillis
   const late: Array<QueuedRead> = []
@@ -177,7 +180,8 @@ const send = (options: Options, reads: ReadonlyArray<QueuedRead>): Effect.Effect
     return Effect.flatMap(Effect.exit(options.send(joined, since)), (exit) => {
       if (Exit.isSuccess(exit)) {
         cache.addRead(joined, exit.value, since)
-        // A fiber that gets its reply runs at once, and may change the cache.
+        // A fiber that gets its reply runs at once, and may change the cache. So all replies are made before the first
+        // is delivered.
         split(reads, exit.value, cache).forEach((reply, i) => finish(reads[i]!, Exit.succeed(reply)))
         return Effect.succeed(true)
       }

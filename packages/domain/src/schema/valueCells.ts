@@ -35,7 +35,9 @@ export const readPage = (
     )
   )
 
-/** Whether a collection has a value of a schema. Reads up to the first one. */
+/**
+ * Whether a collection has a value with the schema number `number`. Reads the collection until it finds such a value.
+ */
 export const hasValueOf = Effect.fnUntraced(function* (store: StoreKey<any>, name: string, number: number) {
   const { end, start: first } = keysOf(name)
   for (let start: Key | undefined = first; start !== undefined;) {

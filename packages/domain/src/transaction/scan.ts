@@ -70,7 +70,7 @@ export interface Page {
   readonly version: Version
   /** The index of the range. */
   readonly range: number
-  /** Whether this is the first page of its range, and the last one. */
+  /** Whether this is the first page of its range, and whether it is the last. */
   readonly isFirst: boolean
   readonly isLast: boolean
   /** In key order. May be empty. */

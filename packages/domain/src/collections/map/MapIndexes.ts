@@ -94,7 +94,7 @@ export class MapIndexes<K, V> {
     return known
   }
 
-  /** Returns the generation that this process uses for an index, if it has found or added one. */
+  /** Returns the generation that this process uses for an index, if it has found or added that generation already. */
   usedIn(tx: TxView, name: string): IndexCells<K, V> | undefined {
     return this.#byStore.get(tx.store)?.indexes.get(name)
   }

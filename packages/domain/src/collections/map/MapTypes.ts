@@ -615,6 +615,6 @@ export interface StoredIndex {
   readonly isUnique: boolean
   /** `dropping`: a drop has begun, and has not finished. */
   readonly state: "building" | "ready" | "dropping"
-  /** Whether the given map uses it. Other processes may use the others. */
+  /** Whether the given map uses this index. Other processes may use the other indexes of the same name. */
   readonly isUsed: boolean
 }

@@ -52,7 +52,10 @@ const observeHandlers = (base: Collection<any>, cells: QueueCells) =>
     (isAny) => (isAny ? Effect.as(Sessions.observe(base.store), undefined) : Effect.undefined)
   )
 
-/** A caller without types can misspell a word, which would silently act as another one. */
+/**
+ * Refuses an option that is none of the allowed words. A caller without types can misspell a word, and the queue would
+ * silently behave as for a different word.
+ */
 const checkWord = (what: string, given: string, words: ReadonlyArray<string>): void => {
   if (!words.includes(given)) throw new RangeError(`${what} must be "${words.join('" or "')}", not "${given}"`)
 }

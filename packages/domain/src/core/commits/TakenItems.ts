@@ -90,7 +90,7 @@ interface View {
 const isUnique = ({ bytes, size }: Value): boolean =>
   size === uniqueMarker.size && bytes.every((byte, i) => byte === uniqueMarker.bytes[i])
 
-/** Whether a cell was added after `version` whose key differs from this one only in the last part. */
+/** Whether a cell was added after `version` whose key differs from `key` only in its last part. */
 const hasSuccessor = (tx: View, key: Key, version: Version): boolean => {
   let last = 0
   for (let next = 0; next < key.length; next = decodePart(key, next).next) last = next

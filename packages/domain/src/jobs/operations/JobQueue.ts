@@ -11,7 +11,7 @@ export interface JobQueue<A> {
   readonly cells: JobStates
 }
 
-/** Returns the job with an id that comes from a caller. Throws `StoreError` (`InvalidInput`) if it can't be one. */
+/** Returns the job with an id that comes from a caller. Throws `StoreError` (`InvalidInput`) if the id is not valid. */
 export const findJob = <A>({ cells, ids }: JobQueue<A>, tx: TxView, id: string): StoredJob | undefined => {
   ids.encode(cells.jobs, id)
   return cells.getJob(tx, id)

@@ -27,7 +27,9 @@ export type State = typeof JobSchemas.State.Type
 /** The state of a job that is done. */
 export type FinishedState = typeof JobSchemas.FinishedState.Type
 
-/** Names a job among all queues of a store. `DJobs.ref` makes one, and a `Run` is one. */
+/**
+ * Names a job among all queues of a store. `DJobs.ref` makes a `JobRef`, and a `Run` can be passed as a `JobRef`, too.
+ */
 export type JobRef = typeof JobSchemas.JobRef.Type
 
 /** A child as its parent sees it. The parent keeps this, even if the child is gone. */
@@ -453,7 +455,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Cost: 1 round trip for the delayed jobs, and 1 for each priority.
    */
   readonly oldestAgeMillis: Effect.Effect<number, StoreError, R>
-  /** Names a job of this queue, as a child of another one. */
+  /** Names a job of this queue, so that another job can have it as a child. */
   readonly ref: (id: string) => JobRef
   /**
    * Returns the jobs of this queue that are children of `parent`, in the order in which they were given. In a handler,

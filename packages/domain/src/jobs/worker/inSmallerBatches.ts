@@ -10,7 +10,10 @@ import { isTemporary } from "./runWorker.ts"
 /** Whether the store has refused a request for its size. */
 export const isTooLarge = (error: StoreError): boolean => error.reason._tag === "LimitExceeded" && !isTemporary(error)
 
-/** Runs a transaction for at most `max` jobs. While that is too large, runs it for fewer, and at last for one. */
+/**
+ * Runs a transaction for at most `max` jobs. If the transaction is too large for the store, runs it again for fewer
+ * jobs, down to a single job.
+ */
 export const inSmallerBatches = <A, R>(
   run: (max: number) => Effect.Effect<A, StoreError, R>,
   max = maxTimedJobs

@@ -80,11 +80,13 @@ export abstract class Guard<R> {
           Context.add(this.fence(context), Lock.Holding, [...Context.get(context, Lock.Holding), this])
         )
       })
-      // A race with one participant: interrupting this fiber interrupts the child and waits for it.
+      // `raceAllFirst` with a single effect only serves to run the work in a child fiber. Interrupting this fiber then
+      // interrupts the child, and waits for it.
       return Effect.matchCauseEffect(Effect.raceAllFirst([inside]), {
         onSuccess: (value): Effect.Effect<A, E | Lock.LockError> =>
           isInterrupted ? Effect.fail(lost(this.label)) : Effect.succeed(value),
-        // A transaction that finds the lock gone ends with an interruption.
+        // A transaction of the work may find that the lock is gone before `whenLost` is called. It then ends with an
+        // interruption, which is reported as a lost lock, too.
         onFailure: (cause): Effect.Effect<A, E | Lock.LockError> =>
           isInterrupted || (this.isLost && Cause.hasInterruptsOnly(cause))
             ? Effect.fail(lost(this.label))

@@ -53,8 +53,9 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   }
 
   /**
-   * [7 to 9] Waits until no earlier request conflicts. The token follows from the version of the read that found this. Each
-   * waiter watches one ticket, so a release wakes few of them. Waiters count towards `maxWaiters`.
+   * [7 to 9] Waits until no earlier request conflicts with this request. The fencing token is derived from the version
+   * of the read that shows this. Each waiter watches only one ticket, so a release wakes few waiters. Waiters count
+   * towards `maxWaiters`.
    */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     return Effect.flatMap(this.findBlocker(), (behind) => {
@@ -70,11 +71,13 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   }
 
   /**
-   * Returns the key of the ticket to wait for, or `undefined` if the lock is granted. First waits until `ticket` is
-   * gone. It does both in one transaction, because each would need a response of a remote store.
+   * Returns the key of the ticket to wait for, or `undefined` if the lock is granted. If `ticket` is given, first waits
+   * until that ticket is gone. The wait and the check are one transaction, because each would cost a round trip to a
+   * remote store.
    *
-   * Earlier requests never come back, so a grant is final even if the store has newer commits. If this process has a copy
-   * of the store, the commit that releases a lock is then all that the next holder waits for.
+   * A request that has left the queue never comes back. So a grant that was read from an outdated copy of the store is
+   * still valid, and needs no check. If this process has such a copy, the next holder waits only for the commit that
+   * releases the lock.
    */
   private findBlocker(ticket?: Key): Effect.Effect<Key | undefined, Lock.LockError | StoreError.StoreError, Id> {
     const { prefix, store, tree } = this.target
@@ -118,7 +121,8 @@ export class HeldLock<Id> extends HeldRecord<Id> {
     const uncovered = Rules.uncovered(this.nodes, nodes).at(-1)
     if (uncovered !== undefined) return Effect.fail(notCovered(this.label, uncovered.node))
     const before = this.nodes
-    // Set before the commit: if its response is lost, an upgrade must not rely on more than this.
+    // The smaller lock is recorded before the commit. If the response is lost, the downgrade may have taken effect, and
+    // a later upgrade must not assume that more is held.
     this.nodes = nodes
     const run = Operation.make(store, `lock.${tree}.downgrade`, (tx) => lockOps.downgrade(tx, this.recordKey, nodes))
     const reduced = Effect.tapError(outsideLocks(run), ({ reason }) =>
@@ -165,7 +169,8 @@ export class HeldLock<Id> extends HeldRecord<Id> {
       )
       const cancel = Operation.make(store, `lock.${tree}.cancelUpgrade`, (tx) => {
         lockOps.releaseByNonce(tx, this.session.id, nonce)
-        // The upgrade may have taken effect. This can run late, when a later upgrade relies on the stronger tickets.
+        // The failed upgrade may have taken effect, so it is taken back. But this cleanup may run late, after another
+        // upgrade has begun that relies on the stronger tickets. Then they must stay.
         if (this.latestUpgrade === nonce) lockOps.downgrade(tx, this.recordKey, this.nodes)
       })
       return outsideLocks(
@@ -197,7 +202,7 @@ export class HeldLock<Id> extends HeldRecord<Id> {
   }
 }
 
-/** Returns those of a caller's locks that are tree locks in a store. */
+/** Returns the tree locks that a caller holds in one store. */
 export const treeLocksOf = (engine: Engine, holding: ReadonlyArray<object>): ReadonlyArray<HeldLock<unknown>> =>
   holding.filter((held): held is HeldLock<unknown> => HeldLock.is(held) && held.engine === engine && held.isHeld())
 

@@ -81,8 +81,9 @@ export abstract class HeldRecord<Id> extends Guard<Id> implements Fence {
 }
 
 /**
- * Returns the result of a request that does not wait, or `undefined` if its session has ended. An earlier copy of a
- * client's request may be in the queue, granted or not.
+ * Returns the result of a request that does not wait, or `undefined` if its session has ended. A client of a server may
+ * have sent the request twice. The first copy is then in the queue already, and the store is asked whether it is
+ * granted.
  */
 export const heldIfGranted = <Id, H extends HeldRecord<Id>>(
   queued: Queued | "taken" | undefined,

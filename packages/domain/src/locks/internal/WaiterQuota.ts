@@ -96,21 +96,21 @@ const quotaOf = <Id>(queue: LimitedQueue<Id>, session: Sessions.Session): Waiter
   if (ofSession === undefined) quotas.set(session, (ofSession = new Map<Key, WaiterQuota<any>>()))
   let quota = ofSession.get(queue.prefix)
   if (quota === undefined) ofSession.set(queue.prefix, (quota = new WaiterQuota(queue, session)))
-  // Two handles of one queue may have different limits. The latest caller's applies.
+  // Two handles of one queue may have different limits. The limit of the latest caller applies.
   quota.queue = queue
   return quota
 }
 
 class WaiterQuota<Id> {
   queue: LimitedQueue<Id>
-  /** Number of waits in progress, with those that are not counted yet. */
+  /** The number of waits in progress, including the waits that still need a reservation. */
   users = 0
   private count = 0
   /** Most waiters since the last check for unused reservations. */
   private peak = 0
   /** Waiters that this process has reserved, as far as it knows. */
   private size = 0
-  /** The cell may have more than `size`, since the response to a commit was lost. */
+  /** Set if the response to a commit was lost. The reservation in the store may then be larger than `size`. */
   private isUnsure = false
   private isTrimming = false
   /** Only one change of the cell at a time. */
@@ -141,12 +141,15 @@ class WaiterQuota<Id> {
     if (this.isTrimming || !this.hasUnused) return Effect.void
     this.isTrimming = true
     return Effect.map(this.queue.store, (shape: StoreShape) => {
-      // The store is all that R requires.
+      // The cast is right, because the store is the only service that `trimming` requires.
       engine.fork(outsideLocks(Effect.provideService(this.trimming, this.queue.store, shape) as Effect.Effect<void>))
     })
   }
 
-  /** Forgets this quota if it reserves nothing. An application may have another lock for each of its customers. */
+  /**
+   * Forgets this quota if it reserves nothing. An application may have one lock for each of its customers, and their
+   * quotas would otherwise stay in memory for the whole session.
+   */
   forgetIfUnused(): void {
     if (this.users > 0 || this.size > 0 || this.isUnsure || this.isTrimming) return
     quotas.get(this.session)?.delete(this.queue.prefix)
@@ -197,7 +200,8 @@ class WaiterQuota<Id> {
 
 /** Reserves one more block for a session if the limit allows. Returns the session's reservation. */
 const grow = (tx: TxView, queue: Key, session: Sessions.Session, max: number): number => {
-  // The session has ended. Waiters under it will find their records gone.
+  // If the session has ended, no limit is applied. Its waiters will find their records gone, and fail with the right
+  // error.
   if (!Sessions.exists(tx, session)) return Number.POSITIVE_INFINITY
   const start = Cells.queuePrefix(queue, session.id)
   const key = Cells.quotaKey(queue, session.id)

@@ -14,9 +14,9 @@ import { latestBlocker, conflictingTicketRanges, type StoredRequest, requestsIn 
 import type { TxView } from "../../transaction/run/TxView.ts"
 
 /**
- * Returns a cycle of waits that starts at this request, or `undefined`. If a cycle contains a younger request, that one
- * must give way, so it is not reported here. Reads the conflicting tickets of each request it reaches, and the records
- * of its session.
+ * Returns a cycle of waits that starts at this request, or `undefined`. The youngest request of a cycle is the request
+ * that fails. So a cycle with a younger request than this one is not reported here. Reads the conflicting tickets of
+ * each request that it reaches, and the records of its session.
  */
 export const cycleThrough = (tx: TxView, recordKey: Key, sid: string): ReadonlyArray<StoredRequest> | undefined => {
   const record = tx.get(recordKey)
@@ -32,9 +32,11 @@ class WaitGraph {
   private readonly start: StoredRequest
   /** Makes each request one node of the graph, however often it is reached. */
   private readonly known = new Map<Key, StoredRequest>()
-  /** By the start of a range of tickets: up to where `blockers` has returned them. */
+  /** For each range of tickets, by its start: the key up to which the search has listed that range. */
   private readonly listedUpTo = new Map<Key, Key>()
-  /** By session and stamp: the requests that a caller made while it held the request of that stamp. */
+  /**
+   * For each session, and each stamp of a held request: the further requests that its holder has made while holding it.
+   */
   private readonly nested = new Map<string, ReadonlyMap<Key, ReadonlyArray<StoredRequest>>>()
 
   constructor(tx: TxView, start: StoredRequest) {
@@ -54,8 +56,8 @@ class WaitGraph {
   }
 
   /**
-   * Returns the ranges of tickets that may block a request, without what was listed for others. Otherwise the search
-   * would read the whole queue for each request in it.
+   * Returns the ranges of tickets that may block a request, without the parts that were listed for other requests.
+   * Otherwise the search would read the whole queue again for each request in it.
    */
   private unlistedRanges({ stamp, cleanup }: StoredRequest): ReadonlyArray<Range> {
     const { nodes, tree, upgrades } = cleanup
@@ -68,7 +70,10 @@ class WaitGraph {
     })
   }
 
-  /** An upgrade waits for all requests before its base, and for later ones that are granted. */
+  /**
+   * Returns the requests that block a request. An upgrade waits for all conflicting requests that are older than the
+   * lock that it extends, and for younger requests only if they are granted.
+   */
   private blockers(request: StoredRequest, ranges: ReadonlyArray<Range>): ReadonlyArray<StoredRequest> {
     const { upgrades } = request.cleanup
     const conflicting = this.requestsOf(request, ranges)
@@ -93,7 +98,7 @@ class WaitGraph {
     return [...found]
   }
 
-  /** Returns the waiting requests of the caller that holds this one. */
+  /** Returns the requests for which the holder of the given request is waiting. */
   private waitingRequestsOfHolder({ sid, stamp, cleanup }: StoredRequest): ReadonlyArray<StoredRequest> {
     const nested = this.nestedRequests(sid).get(stamp) ?? []
     return nested.filter(

@@ -144,7 +144,7 @@ export class RunningTransaction implements PrioritizedTransaction, TransactionSt
     return typeof operationOrLabel === "object" ? labelOf(operationOrLabel) : operationOrLabel
   }
 
-  /** Durability that the only operation asks for, if this transaction was made for one. */
+  /** If this transaction consists of a single operation, the durability that this operation asks for. */
   get durability(): Durability | undefined {
     const { operationOrLabel } = this
     return typeof operationOrLabel === "object" ? operationOrLabel.durability : undefined

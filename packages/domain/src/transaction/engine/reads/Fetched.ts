@@ -52,7 +52,10 @@ export class Fetched {
    * has invalidated. The next request fetches these, too.
    */
   expected: Reads = noReads
-  /** What `KnownRows.overflows` of the speculative rows was when the attempt first missed one of them. */
+  /**
+   * The value of `KnownRows.overflows` when the attempt first lacked a speculative row. `KnownRows.addRead` compares
+   * it, to notice that the attempt needs more rows than the cache holds.
+   */
   overflows: number | undefined = undefined
 
   /**
