@@ -1,6 +1,6 @@
 /**
- * Reads whole collections that are too large for one read. The result comes in pages, all as of the version of the
- * first one.
+ * Reads whole collections that are too large for one read. The result comes in pages, which all show the version of the
+ * first page.
  *
  * Stores keep few old versions or none, so a later page may be read at a newer version than the first page. The scan
  * therefore follows the store's stream of changes, and undoes in each page what has changed since the first.

@@ -126,8 +126,8 @@ interface ClearOptions {
 }
 
 /**
- * Clears a collection. A small one, or one inside a transaction, is cleared in one step. Otherwise many short
- * transactions clear it in key order, so that other writers never wait for long.
+ * Clears a collection. If the collection is small, or the call is inside a transaction, that is one step. Otherwise
+ * many short transactions clear it in key order, so that other writers never wait for long.
  */
 export const clearInSteps = (
   base: Collection<any>,

@@ -95,7 +95,10 @@ export class IndexCells<K, V> {
     return cellKey.slice(this.base.items.length)
   }
 
-  /** The index cells of an entry, or why this process cannot tell them. Throws if a new value has no valid index keys. */
+  /**
+   * Returns the index cells of an entry, or the reason why this process can't compute them. Throws if a new value has
+   * no valid index keys.
+   */
   cellsOf(tx: TxView, cellKey: Key, value: Value | undefined, isNew = false): Result.Result<EntryCells, StoreError> {
     if (value === undefined) return Result.succeed(noCells)
     const { items } = this.base

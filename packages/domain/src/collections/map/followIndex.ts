@@ -1,6 +1,7 @@
 /**
- * Implements `follow` of an index. A change of an entry need not touch its index cells, so no range of the store's
- * change stream has all that concerns a range of an index. Instead, this compares the results of a live query.
+ * Implements `follow` of an index. The obvious way is to follow the index cells in the store's change stream. But an
+ * entry can change without a change of its index cells, and that stream would miss it. So this runs a live query, and
+ * compares each result with the previous result.
  */
 import type * as Effect from "effect/Effect"
 import * as Result from "effect/Result"

@@ -25,8 +25,8 @@ export const root = SystemKeys.shared.locks
 export const treePrefix = (tree: string): Key => root + encodePart(tree)
 
 /**
- * Key of a ticket without its stamp. The node is one key part, so tickets of a node never share a prefix with those of
- * another.
+ * The key of a ticket without its stamp. The node's path is encoded as a single key part. Otherwise the range of a
+ * node's tickets would include the tickets of the nodes below it.
  */
 export const ticketPrefix = (tree: Key, node: Key, mode: Mode): Key => tree + encodePart(node) + modeParts[mode]!
 

@@ -81,8 +81,8 @@ export interface NodeMode<Node = string> {
 export type NodePath<Node = string> = ReadonlyArray<Node>
 
 /**
- * Returns the nodes of a request: its paths in S or X, and their ancestors in IS or IX. Ancestors come first. Takes
- * O(depth x paths).
+ * Returns the nodes of a request, with their modes: S or X for its paths, and IS or IX for their ancestors. Ancestors
+ * come first. Cost: O(depth x paths).
  */
 export const expand = <Node>(
   read: ReadonlyArray<NodePath<Node>>,

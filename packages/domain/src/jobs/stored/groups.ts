@@ -6,7 +6,8 @@
  * A job keeps its slot until it is done, also between its attempts. Then it hands the slot to the first blocked job, which
  * goes to the end of the waiting list. So groups take turns.
  *
- * `join` reads the end of the wait queue, and `leave` its beginning. They conflict only while it is almost empty.
+ * `join` reads the end of the group's wait queue, and `leave` reads its beginning. So the two conflict only while that
+ * queue is almost empty.
  */
 import type { Range } from "../../core/commits/Commit.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"

@@ -89,7 +89,10 @@ const timeoutMillisOf = (subject: string, timeout: Duration.Input): number => {
   return finiteMillis(millis)
 }
 
-/** Returns `given`. Throws `StoreError` (`InvalidInput`) for other words, which can come from callers without types. */
+/**
+ * Returns `given` if it is one of the allowed words. Otherwise throws `StoreError` (`InvalidInput`), since a caller
+ * without types can pass any word.
+ */
 export const oneOf = <W extends string>(subject: string, words: ReadonlyArray<W>, given: W): W => {
   if (words.includes(given)) return given
   throw invalidJobInput(`${subject} must be "${words.join('" or "')}", not ${JSON.stringify(given)}`)

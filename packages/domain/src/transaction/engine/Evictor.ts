@@ -25,7 +25,10 @@ export interface ExpiringCollection {
    * The `StoreKey` of the collection's store. Naming that type here would be circular, because it includes the evictor.
    */
   readonly store: Context.Key<any, any>
-  /** Removes some expired values in one transaction. Returns the next expiry time, which is past if there are more. */
+  /**
+   * Removes some expired values in one transaction. Returns the next expiry time. That time is in the past if more
+   * values have expired already.
+   */
   readonly evict: Effect.Effect<number | undefined, StoreError, any>
 }
 

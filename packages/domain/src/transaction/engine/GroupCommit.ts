@@ -299,7 +299,8 @@ export class GroupCommit {
         durability
       })
     }
-    // Notified transactions continue at once, and must see that this batch is in flight.
+    // Some commits of the queue may have been refused above. Their transactions continue as soon as they are notified,
+    // and must then see that this batch is in flight. So `inFlight` is set first.
     this.inFlight = batch
     if (refused.length > 0) this.notifyAll(refused)
     return { batch, requests }

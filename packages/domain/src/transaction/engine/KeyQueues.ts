@@ -44,7 +44,10 @@ interface KeyQueue {
 const maxIdleReleases = 64
 /** Idle queues are removed when there are this many queues, or twice as many as the last removal has left. */
 const minQueuesToClean = 1024
-/** Transactions to resume in one go. The rest is scheduled, so that the stack stays flat and other work can run. */
+/**
+ * How many waiting transactions are resumed in one go. The rest are resumed in a later task, so that the stack stays
+ * flat and other work can run.
+ */
 const maxResumed = 32
 
 /** The queues of one engine. */

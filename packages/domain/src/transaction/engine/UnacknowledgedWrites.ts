@@ -99,7 +99,8 @@ export class UnacknowledgedWrites {
           this.addWrite(write.key, pending, write.delta, undefined)
           break
         case "Count":
-          // Only the store knows the amount, so readers of the counter wait for the outcome.
+          // A `Count` adds the number of keys that are new, which only the store knows. `NaN` marks the amount as
+          // unknown, so readers of the counter wait for the outcome.
           this.addWrite(write.key, pending, Number.NaN, undefined)
           break
         case "Append":

@@ -46,8 +46,9 @@ export interface TxView {
    */
   readonly peek: (range: Range) => ReadonlyArray<Item>
   /**
-   * Says what a cell held when this process last saw it, so that a `get` needs no round trip. The commit validates it.
-   * After a conflict the cell is read as usual. Only for operations that are a transaction of their own, and write.
+   * Tells the engine what a cell held when this process last saw it, so that a `get` of that key needs no round trip.
+   * The commit validates the assumption. After a conflict, the cell is read as usual. This is only for operations that
+   * write, and that are a transaction of their own.
    */
   readonly assume: (key: Key, cell: Cell | undefined) => void
   /** Fetches keys and ranges in one round trip, if the store is on a network. Adds nothing to the read set. */
@@ -84,8 +85,8 @@ export interface TxView {
   /** Returns a number that no other append of this transaction has, for `index`. */
   readonly nextIndex: () => number
   /**
-   * Runs the operation again, without what it has read and written so far. So a change of what it has read is no conflict
-   * any more.
+   * Runs the operation again, and forgets what it has read and written so far. A later change of those reads then
+   * causes no conflict.
    */
   readonly startOver: () => never
   /** Returns the wall time in milliseconds since 1970. It is read once per attempt. */
@@ -98,13 +99,15 @@ export interface TxView {
   /** Whether the transaction may wait after this operation. If not, the operation need not read a time for `wakeAt`. */
   readonly mayWait: boolean
   /**
-   * Waits like `retry`, for one of the things that all operations with the same `waitsFor` wait for. If the operation is a
-   * transaction of its own, a change wakes only the first of them. The next one follows when that has succeeded.
+   * Waits like `retry`, in a queue of all operations with the same `waitsFor`, such as all takers of one collection.
+   * Waking them all for a single item would only make them conflict. So if the operation is a transaction of its own, a
+   * change wakes only the first operation in the queue. The next is woken when the first has succeeded.
    */
   readonly waitInQueue: (waitsFor: object) => never
   /**
-   * Something expires at this wall time, in milliseconds since 1970. This process removes it soon after. `cause` tells
-   * whether this transaction writes it, or another process may have written it.
+   * Tells the engine that a value expires at this wall time, in milliseconds since 1970. This process then evicts the
+   * value soon after that time. `cause` says whether this transaction writes the value, or another process may have
+   * written it.
    */
   readonly scheduleEviction: (expiring: ExpiringCollection, millis: number, cause: EvictionCause) => void
   /** Identifies the engine, one per opened store. Collections use it as a key for what they remember per store. */

@@ -108,7 +108,8 @@ const prepareNextAttempt = (
 ): Effect.Effect<void, StoreError> => {
   const { engine, options } = transaction
   if (Context.get(transaction.context, IsYielding)) return Effect.void
-  // The body of an external transaction may be slow, so others wait for it only if the caller asks for that.
+  // A transaction with priority makes other writers wait. The body of an external transaction may be slow, so it gets
+  // priority only if its caller asks for it with `escalate`.
   if (options.external !== undefined && options.escalate !== true) return Effect.void
   const footprint = transaction.addToFootprint(attempt.journal)
   const hasManyKeys = conflicts.keys.size > maxQueuedKeys

@@ -14,7 +14,10 @@ interface Merged {
   readonly last: Key | undefined
 }
 
-/** Reads in chunks until the limit is reached. `read` returns stored entries, `valueOf` the value of an own write. */
+/**
+ * Reads a range in chunks until the limit is reached. `read` returns the stored entries, and `valueOf` returns the
+ * value of a key that the transaction has written.
+ */
 export const readMerged = (
   journal: Journal,
   range: Range,

@@ -1,7 +1,7 @@
 /**
- * Implements the option `timeout` of a transaction. One limit covers all attempts and waits, but never cuts a commit in
- * flight. The attempts run in a child fiber, so that a body can be ended without ending the caller. Transactions
- * without a limit don't pay for this.
+ * Implements the option `timeout` of a transaction. One limit covers all attempts and waits, but a commit that was sent
+ * is never cut short. The attempts run in a child fiber, so that the body can be interrupted without interrupting the
+ * caller. A transaction without a limit needs no such fiber.
  */
 import * as Cause from "effect/Cause"
 import type * as Duration from "effect/Duration"

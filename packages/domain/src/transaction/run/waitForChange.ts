@@ -11,7 +11,10 @@ import type { AttemptWaiter, ChangeFeed } from "../engine/ChangeFeed.ts"
 import { SyncReader } from "../engine/SyncReader.ts"
 import { sleepUntil } from "../engine/timers.ts"
 
-/** Whether nothing can ever end a wait of this attempt: it read nothing, and nothing becomes visible by time. */
+/**
+ * Whether nothing can ever end a wait of this attempt, because it has read nothing and has set no time to wake
+ * (`TxView.wakeAt`).
+ */
 export const waitsForNothing = ({ journal, version, wakeMillis }: Attempt): boolean =>
   wakeMillis === Number.POSITIVE_INFINITY &&
   (version < 0 || (journal.ranges === undefined && !journal.entries.some((entry) => entry.read)))

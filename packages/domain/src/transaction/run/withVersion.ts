@@ -40,7 +40,8 @@ export const versioned = <Id, A>(
   if (isFinal === undefined) return versionedOf(store, label, operation)
   const unchecked = Effect.tap(operation, (value) =>
     Effect.withFiber((fiber) => {
-      // A speculative snapshot is still checked, because commits that have no outcome yet could fail.
+      // `confirm` spares the round trip that checks the snapshot. It has no effect on a speculative snapshot, whose
+      // pending commits could still fail.
       if (isFinal(value)) attemptOf(fiber)!.snapshot.confirm()
       return Effect.void
     })
