@@ -93,10 +93,10 @@ const packageRules = (home: string): Array<OxlintOverride> => [
 ]
 
 /** A rule for some files in the `src` of a package. */
-const layer = (name: string, files: ReadonlyArray<string>, ban: Ban): OxlintOverride =>
+const layer = (name: string, files: ReadonlyArray<string>, ...bans: Array<Ban>): OxlintOverride =>
   banImports(
     files.map((file) => `packages/${name}/src/${file}`),
-    [...inSource(`packages/${name}`), ban]
+    [...inSource(`packages/${name}`), ...bans]
   )
 
 const engine = ["backend", "transaction", "schema"]
@@ -127,15 +127,21 @@ const domainBan = (folder: string, more: ReadonlyArray<string> = []): Ban => {
   }
 }
 
-const domainLayer = (folder: string): OxlintOverride => layer("domain", [`${folder}/**`], domainBan(folder))
+const attempt: Ban = {
+  regex: "/transaction/run/Attempt\\.ts$",
+  message: "Only transaction/ knows Attempt. Use TxView, and give it the member that you need."
+}
+
+const domainLayer = (folder: string): OxlintOverride => layer("domain", [`${folder}/**`], domainBan(folder), attempt)
 
 const clientOnly = "The client loads nothing of the server: import only client/ and protocol/."
 const stores = ["file", "postgres", "redis", "ceph", "raft"]
 
 const layers = [
+  layer("domain", ["index.ts", "extension.ts", "internalClient.ts"], attempt),
   ...Object.keys(domainArrows).map(domainLayer),
   // Any process cleans up after any other, so the cleanup knows the cells of jobs.
-  layer("domain", ["sessions/cleanup.ts"], domainBan("sessions", ["jobs"])),
+  layer("domain", ["sessions/cleanup.ts"], domainBan("sessions", ["jobs"]), attempt),
   // These three allow only each other, so the client can't load the server through a third module either.
   layer("server", ["protocol/**"], { regex: "^\\.\\./", message: "protocol/ must import neither client nor server." }),
   layer("server", ["client/**"], { regex: `^\\.\\./${noneOf(["protocol/"])}`, message: clientOnly }),

@@ -42,6 +42,7 @@ const rejected: Readonly<Record<string, ReadonlyArray<Example>>> = {
     ...imports("tuplespace/src/core/*.ts", "@weft/domain/Store"),
     ...texts(core, `import { Option, Ref } from "effect"`, `import * as E from "effect"`, `import("../../Store.ts")`),
     ...imports("domain/src/transaction/run/*.ts", "../../sessions/Sessions.ts", "../../collections/DMap.ts", "node:fs"),
+    ...imports("domain/src/collections/*.ts", "../transaction/run/Attempt.ts"),
     ...imports("domain/src/transaction/*.ts", "../schema/Codec.ts", "../admin/Catalog.ts"),
     ...imports("domain/src/schema/json/*.ts", "../../collections/DRef.ts", "../../jobs/DJobs.ts"),
     ...imports("domain/src/collections/map/*.ts", "../../jobs/DJobs.ts", "../../admin/migrate/rewrite.ts"),

@@ -21,7 +21,7 @@ export { inSmallSteps } from "./transaction/scan.ts"
 export { ShardedCapacity } from "./collections/base/ShardedCapacity.ts"
 
 // Takes of many fibers in one commit, and cleanup that must happen although its caller is interrupted.
-export { GroupTake, hasLostToOtherProcess, shapeOf, type Source } from "./transaction/run/GroupTake.ts"
+export { GroupTake, shapeOf, type Source } from "./transaction/run/GroupTake.ts"
 export { outsideLocks, releaseInBackground } from "./transaction/run/eventually.ts"
 
 // Options that are durations or whole numbers.

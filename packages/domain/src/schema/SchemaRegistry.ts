@@ -19,7 +19,6 @@ import { describe } from "../core/values/ShapeDifference.ts"
 import type { Value } from "../core/values/Value.ts"
 import { maxSchemaNumber, schemaNumberOf } from "../core/values/ValueCodec.ts"
 import type { StoreKey } from "../transaction/engine/StoreKey.ts"
-import type { Attempt } from "../transaction/run/Attempt.ts"
 import * as Operation from "../transaction/run/Operation.ts"
 import type { Opening } from "../transaction/run/OperationSpec.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
@@ -310,8 +309,7 @@ export class Registration {
   #isCommitted(tx: TxView, recordKey: Key): boolean {
     // If a pending commit of this process writes the history, `versionOf` waits for its outcome.
     tx.versionOf(this.#historyKey)
-    // The view of a transaction is always an `Attempt`.
-    return tx.versionOf(recordKey) > 0 && !(tx as Attempt).determines(this.#historyKey)
+    return tx.versionOf(recordKey) > 0 && !tx.determines(this.#historyKey)
   }
 
   // Reading ----------------------------------------------------------------------------------------------------------
@@ -322,7 +320,7 @@ export class Registration {
    * Reads nothing unless the store has begun a new epoch since.
    */
   checkSchemaOf(tx: TxView, value: Value, key: Key, version: Version): void {
-    if (epochOf(version) >= (tx as Attempt).engine.epoch) return
+    if (epochOf(version) >= tx.epoch) return
     const number = schemaNumberOf(value.bytes)
     if (number === 0) return
     const registered = tx.versionOf(Records.recordKey(this.name, number))

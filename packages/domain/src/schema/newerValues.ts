@@ -10,7 +10,6 @@ import { format } from "../core/keys/KeyDecode.ts"
 import { fits, type Numbered, withoutNewFields } from "../core/values/Lineage.ts"
 import { equal, type Shape } from "../core/values/Shape.ts"
 import { Value } from "../core/values/Value.ts"
-import type { Attempt } from "../transaction/run/Attempt.ts"
 import type { TxView } from "../transaction/run/TxView.ts"
 import { Codec } from "./Codec.ts"
 import { restoreSchema } from "./restoreSchema.ts"
@@ -89,13 +88,12 @@ class NewerReads {
   /** Records that a transaction has seen the value of a key. A later write of that key is an update. */
   noteKey(tx: TxView, key: Key): void {
     this.isAny = true
-    // The view of a transaction is always an `Attempt`.
-    const { root } = tx as Attempt
+    const { root } = tx
     this.#keysByAttempt.set(root, (this.#keysByAttempt.get(root) ?? new Set<Key>()).add(key))
   }
 
   hasKey(tx: TxView, key: Key): boolean {
-    return this.isAny && this.#keysByAttempt.get((tx as Attempt).root)?.has(key) === true
+    return this.isAny && this.#keysByAttempt.get(tx.root)?.has(key) === true
   }
 }
 

@@ -8,7 +8,6 @@ import * as TokenRules from "../core/locks/TokenRules.ts"
 import * as Cells from "../core/sessions/SessionCells.ts"
 import { runAction } from "./cleanup.ts"
 import { restrictedTo } from "../transaction/run/refusals.ts"
-import type { Attempt } from "../transaction/run/Attempt.ts"
 import { retry, type TxView } from "../transaction/run/TxView.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
@@ -32,8 +31,7 @@ export const tokenOrigin = (tx: TxView, nowMicros: number): TokenRules.TokenOrig
   tx.prefetch([TokenRules.originKey], [anySession])
   const value = tx.get(TokenRules.originKey)
   const before = value && TokenRules.originOf(value)
-  // The view of a transaction is always an `Attempt`.
-  const { version } = (tx as Attempt).root
+  const version = tx.snapshotVersion
   const isOfEpoch = before !== undefined && epochOf(before.version) === epochOf(version)
   if (isOfEpoch && (user !== undefined || tx.range(anySession).length > 0)) return before
   if (user !== undefined) throw retry

@@ -17,8 +17,7 @@ import type { Version } from "../core/commits/Version.ts"
 import type { Attempt } from "./run/Attempt.ts"
 import { deepFreeze } from "../core/values/Sharing.ts"
 import { type QueryResult, runQuery, untilOutdated } from "./run/liveQuery.ts"
-import * as Operation from "./run/Operation.ts"
-import { attemptOf, transact } from "./run/runTransaction.ts"
+import { attemptOf, transact, inAttempt } from "./run/runTransaction.ts"
 import type { StoreKey, StoreShape } from "./engine/StoreKey.ts"
 import { Store } from "./Store.ts"
 import type { StoreError } from "../backend/StoreError.ts"
@@ -95,11 +94,10 @@ export const make = <A, R, Id = Store>(
       // `sandbox` makes the retry also cover a defect, such as an exception in `read`.
       Effect.forever(Effect.retry(Effect.sandbox(refresh), { schedule: backoffs, while: () => !engine.isClosing }))
     )
-    const getFromCopy = Operation.make(store, "View.get", (tx) => {
-      // A view's transaction is always an `Attempt`.
-      const attempt = tx as Attempt
-      return useCopy(attempt, computed) ? { value: computed.value } : undefined
-    })
+    const getFromCopy = inAttempt((attempt) =>
+      // In a transaction of another store, `read` reports the mistake.
+      attempt.engine === engine && useCopy(attempt, computed) ? { value: computed.value } : undefined
+    )
     const get = Effect.flatMap(getFromCopy, (found) => (found === undefined ? read : Effect.succeed(found.value)))
     const getInTransaction = transact(get, store, {})
     // Inside a transaction, run `read` there if the copy can't be used.

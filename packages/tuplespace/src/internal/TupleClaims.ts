@@ -7,7 +7,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { hasLostToOtherProcess, releaseInBackground, shapeOf, type TxView, versionedOf } from "@weft/domain/extension"
+import { releaseInBackground, shapeOf, type TxView, versionedOf } from "@weft/domain/extension"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { stampBytes } from "@weft/domain/core/keys/KeyCodec"
 import * as Sessions from "@weft/domain/internal/Sessions"
@@ -89,7 +89,7 @@ export class TupleClaims<T extends ReadonlyArray<unknown>> {
       const known = this.#contended.get(name)
       if (known !== undefined) return byClaim(known)
       const unlessContended = base.operation(label, (tx) => {
-        if (hasLostToOtherProcess(tx)) return undefined
+        if (tx.hasLostToOtherProcess) return undefined
         const max = wanted()
         const taken = byRead(tx, max)
         return taken.length === 0 && request.skipsClaimed !== true && isBusy(tx, claimants, max) ? undefined : taken

@@ -14,7 +14,6 @@ import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import * as Shape from "../../core/values/Shape.ts"
 import type { Value } from "../../core/values/Value.ts"
 import * as Operation from "../../transaction/run/Operation.ts"
-import type { Attempt } from "../../transaction/run/Attempt.ts"
 import { wholeOption } from "../../transaction/run/numbers.ts"
 import { outsideTransactions } from "../../transaction/run/outsideTransactions.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
@@ -35,9 +34,6 @@ const sampleItems = 16
 
 /** A build logs its progress each time it has indexed so many more entries. */
 const entriesPerReport = 50_000
-
-/** Runs the whole transaction again, at a newer version. The view of a transaction is always an `Attempt`. */
-const restart = (tx: TxView): never => (tx as Attempt).root.abandon({ keys: [], ranges: [], local: true })
 
 export const isDenied = ({ reason }: StoreError): boolean => reason._tag === "Denied"
 
@@ -84,7 +80,12 @@ export class MapIndexes<K, V> {
     base.opening = { name: base.name, open: Effect.andThen(registration.open, this.#open), openedIn: undefined }
     base.catchUpIndexes = Effect.withFiber((fiber) => {
       const complete = outsideTransactions(this.complete)
-      return attemptOf(fiber) === undefined ? complete : Effect.andThen(complete, this.operation(restart))
+      return attemptOf(fiber) === undefined
+        ? complete
+        : Effect.andThen(
+            complete,
+            this.operation((tx) => tx.restart())
+          )
     })
   }
 

@@ -15,7 +15,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
-import type { Attempt } from "../../transaction/run/Attempt.ts"
 import { limitsOf } from "../../transaction/run/refusals.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { isExpiredNow, outdatedIndex, presenceMarker } from "../base/Collection.ts"
@@ -75,7 +74,7 @@ export const warnOnce = (tx: TxView, owner: object, topic: string, message: () =
     topics.add(topic)
     return Effect.logWarning(message())
   })
-  ;(tx as Attempt).onCommit({ effect })
+  tx.onCommit({ effect })
 }
 
 const readEntry = (index: Index, tx: TxView, entrySuffix: Key): ReadEntry => {
@@ -121,7 +120,7 @@ const readEntries = (
     if (entry.isLive && Result.isFailure(entry.found)) onUnreadable?.({ entrySuffix, error: entry.found.failure })
     // Each entry costs a write for each index cell, and one more to remove its note. An entry that this transaction has
     // noted itself does not count against the limit, because no other transaction could index it.
-    if (Result.isSuccess(entry.found) && !(tx as Attempt).determines(index.changedEntries + entrySuffix)) {
+    if (Result.isSuccess(entry.found) && !tx.determines(index.changedEntries + entrySuffix)) {
       writes += entry.found.success.size + 1 + (tx.get(itemKeys[i]!)?.size ?? 0) / bytesPerWrite
     }
     if (writes > maxWrites && entries.length > 0) break

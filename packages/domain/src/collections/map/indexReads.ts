@@ -3,7 +3,6 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Range as CellRange } from "../../core/commits/Commit.ts"
-import type { Attempt } from "../../transaction/run/Attempt.ts"
 import { attemptOf } from "../../transaction/run/runTransaction.ts"
 import type { TxView } from "../../transaction/run/TxView.ts"
 import { tryRead } from "../base/Collection.ts"
@@ -63,7 +62,7 @@ const read = <K, V, A>(
         unreadable.push(entry)
       })
       const result = run({ tx, index, cells: cells!, unreadable })
-      if (!keepsWrites) (tx as Attempt).rollback(false)
+      if (!keepsWrites) tx.undoWrites()
       return result
     })
   return Effect.withFiber((fiber) =>

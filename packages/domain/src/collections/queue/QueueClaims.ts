@@ -31,9 +31,8 @@ import { encodePart } from "../../core/keys/KeyCodec.ts"
 import type { MoveBack } from "../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../transaction/engine/Engine.ts"
-import { Attempt } from "../../transaction/run/Attempt.ts"
 import { eventually, releaseInBackground } from "../../transaction/run/eventually.ts"
-import { hasLostToOtherProcess, shapeOf } from "../../transaction/run/GroupTake.ts"
+import { shapeOf } from "../../transaction/run/GroupTake.ts"
 import type { Item, TxView } from "../../transaction/run/TxView.ts"
 import type { Collection } from "../base/Collection.ts"
 import { moveBack, type QueueCells } from "./QueueCells.ts"
@@ -106,10 +105,10 @@ export class QueueClaims {
     let wokenMillis: number | undefined
     const read = this.#base.operation(request.label, (tx) => {
       const max = request.wanted()
-      if (isWoken(tx)) {
+      if (tx.isAfterWait) {
         if (this.#standBackMillis.has(engine)) return "standBack"
         wokenMillis = tx.nowMillis()
-      } else if (wokenMillis !== undefined && hasLostToOtherProcess(tx)) {
+      } else if (wokenMillis !== undefined && tx.hasLostToOtherProcess) {
         // This take was woken, and has lost the item to another process. The winner was faster, so it needs less time
         // than this attempt took. Twice that time is enough to stand back.
         this.#standBackMillis.set(engine, Math.min(2 * (tx.nowMillis() - wokenMillis), maxStandBackMillis))
@@ -120,7 +119,7 @@ export class QueueClaims {
       const isContended =
         mayClaim &&
         max > 0 &&
-        hasLostToOtherProcess(tx) &&
+        tx.hasLostToOtherProcess &&
         this.#cells.findAvailable(tx, max, (range) => tx.range(range)).length === max
       return isContended ? "claim" : takeByRead(tx, request, max)
     })
@@ -221,9 +220,6 @@ export class QueueClaims {
     })
   }
 }
-
-/** Whether this attempt runs because a change has ended the transaction's wait. */
-const isWoken = (tx: TxView): boolean => Attempt.is(tx) && tx.transaction.reason === "retry"
 
 const takeByRead = <R>(tx: TxView, { byRead, found }: TakeRequest<R>, max: number): ReadonlyArray<R> => {
   const taken = byRead(tx, max)

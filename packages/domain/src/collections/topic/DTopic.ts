@@ -22,7 +22,6 @@ import { withExpiry } from "../../core/values/ValueMetadata.ts"
 import type { StoreKey } from "../../transaction/engine/StoreKey.ts"
 import { wholeNumber } from "../../transaction/run/numbers.ts"
 import { type Item, retry, type TxView } from "../../transaction/run/TxView.ts"
-import type { Attempt } from "../../transaction/run/Attempt.ts"
 import type { Store } from "../../transaction/Store.ts"
 import type { Transaction } from "../../transaction/Transaction.ts"
 import { codecOf, Collection } from "../base/Collection.ts"
@@ -389,7 +388,7 @@ class Impl<A> implements DTopic<A, any> {
     // A sweep may have removed the cursor's message from the middle of the topic. A sweep leaves the last of the
     // expired messages, so the next message is then an expired one.
     if (next !== undefined && (next.key === items + cursor || this.#base.isExpired(tx, next.value))) return false
-    if (epochOfCursor(cursor) < epochIn(tx)) return true
+    if (epochOfCursor(cursor) < tx.epoch) return true
     throw unknownPosition(this.name)
   }
 
@@ -447,7 +446,7 @@ class Impl<A> implements DTopic<A, any> {
    */
   readonly messagesFrom = (from: From | undefined) => {
     const begin = this.#base.operation("messages", (tx) => {
-      if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: epochIn(tx) }
+      if (!isPosition(from)) return { cursor: this.#startCursor(tx, from), epoch: tx.epoch }
       const cursor = this.#withTag(tx, from)
       this.#isLost(tx, cursor)
       return { cursor, epoch: epochOfCursor(cursor) }
@@ -482,7 +481,7 @@ class Impl<A> implements DTopic<A, any> {
       const cursor = this.#startCursor(tx, from)
       this.#base.registerSchema(tx)
       tx.set(key, cursorValue(cursor))
-      tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : epochIn(tx)))
+      tx.set(this.#epochKey(name), fromCounter(isPosition(from) ? epochOf(from.version) : tx.epoch))
     })
     return Effect.as(create, this.subscription(name))
   }
@@ -515,7 +514,7 @@ class Impl<A> implements DTopic<A, any> {
     const readOne = (tx: TxView, cursor: Cursor): Message<A> => {
       const message = this.#readAfter(tx, cursor, 1)[0]!
       const epoch = lastEpoch(tx)
-      return epoch !== undefined && epoch < epochIn(tx) ? { ...message, hasMissed: true } : message
+      return epoch !== undefined && epoch < tx.epoch ? { ...message, hasMissed: true } : message
     }
     const lastEpoch = (tx: TxView) => {
       const value = tx.get(this.#epochKey(name))
@@ -525,7 +524,7 @@ class Impl<A> implements DTopic<A, any> {
      * Moves the subscription past a message. `epoch` is the epoch in which the message was read, which may be over when
      * a handler ends.
      */
-    const moveAfter = (tx: TxView, { position }: Message<A>, epoch = epochIn(tx)) => {
+    const moveAfter = (tx: TxView, { position }: Message<A>, epoch = tx.epoch) => {
       if (lastEpoch(tx) !== epoch) tx.set(this.#epochKey(name), fromCounter(epoch))
       tx.set(this.#subscriptionKey(name), cursorValue(this.#cursorAt(position)))
     }
@@ -540,7 +539,7 @@ class Impl<A> implements DTopic<A, any> {
         Effect.flatMap(
           this.#base.operation("process", (tx) => {
             const cursor = cursorIn(tx)
-            return { cursor, message: readOne(tx, cursor), epoch: epochIn(tx) }
+            return { cursor, message: readOne(tx, cursor), epoch: tx.epoch }
           }),
           ({ cursor, epoch, message }) =>
             Effect.tap(
@@ -606,9 +605,6 @@ class Impl<A> implements DTopic<A, any> {
     )
   }
 }
-
-/** The epoch of what the transaction has read. Its view is always an `Attempt`. */
-const epochIn = (tx: TxView): number => (tx as Attempt).engine.epoch
 
 const epochOfCursor = (cursor: Cursor): number => epochOf(positionOf(cursor).version)
 

@@ -38,7 +38,6 @@ import { failedAddition, keyTooLong, notCounter, overflow, tooManyAppends, value
 import { hasEndedBySignal, isRetry, restart, restartExit, retryExit, suspend } from "../engine/signals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { type Item, retry, type TxView } from "./TxView.ts"
-import { typeId } from "../../core/typeId.ts"
 
 /** Most keys that an engine remembers as absent. */
 const maxAbsentKeys = 65_536
@@ -62,7 +61,6 @@ interface Savepoint {
 
 /** Members without a comment are described in `TxView`. */
 export class Attempt extends AttemptState implements TxView, TransactionHandle {
-  static readonly is = typeId(this, "Attempt")
   // With `declare`, the constructor sets each field once, not first to `undefined`. This makes transactions in memory 8 %
   // faster.
   declare readonly engine: Engine
@@ -105,6 +103,22 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     return this.engine
   }
 
+  get epoch(): number {
+    return this.engine.epoch
+  }
+
+  get snapshotVersion(): Version {
+    return this.root.version
+  }
+
+  get isAfterWait(): boolean {
+    return this.transaction.reason === "retry"
+  }
+
+  get hasLostToOtherProcess(): boolean {
+    return this.transaction.reason === "conflict" && this.transaction.conflicts!.foreign > 0
+  }
+
   get label(): string | undefined {
     return this.transaction.label
   }
@@ -142,7 +156,7 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
   // Operations and branches ------------------------------------------------------------------------------------------
 
   /** Runs an operation. If it needs data that is not in memory, runs it again when the data has arrived. */
-  perform<A>(operation: (tx: TxView) => A, fiber: Fiber.Fiber<any, any>): Effect.Effect<A, StoreError> {
+  perform<A>(operation: (tx: Attempt) => A, fiber: Fiber.Fiber<any, any>): Effect.Effect<A, StoreError> {
     try {
       this.begin()
       const { changeCount } = this.journal
@@ -436,7 +450,6 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
     if (reason !== undefined) throw failedAddition({ key, delta, reason })
   }
 
-  /** Whether the transaction's own writes alone determine what a key holds. */
   determines(key: Key): boolean {
     const entry = this.journal.find(key)
     if (entry !== undefined && entry.kind !== WriteKind.none && entry.kind !== WriteKind.add) return true
@@ -466,6 +479,14 @@ export class Attempt extends AttemptState implements TxView, TransactionHandle {
 
   startOver(): never {
     return this.root.suspend(Effect.void)
+  }
+
+  restart(): never {
+    return this.root.abandon({ keys: [], ranges: [], local: true })
+  }
+
+  undoWrites(): void {
+    this.rollback(false)
   }
 
   waitInQueue(waitsFor: object): never {

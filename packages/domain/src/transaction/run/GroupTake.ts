@@ -19,7 +19,6 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { WaitList } from "../../core/WaitList.ts"
 import { isInTransaction } from "./runTransaction.ts"
 import type { Engine } from "../engine/Engine.ts"
-import { Attempt } from "./Attempt.ts"
 import type { TxView } from "./TxView.ts"
 import { eventually } from "./eventually.ts"
 import { fencesOf } from "./LockFences.ts"
@@ -237,13 +236,6 @@ export const shapeOf = ({ context }: Fiber.Fiber<any, any>, { mayNeedEffect, sto
   if (engine.backend.external?.refuseWrite(context) !== undefined) return undefined
   return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? shape : undefined
 }
-
-/**
- * Whether the transaction runs again because of a conflict, and has had a conflict with another process since its last
- * wait.
- */
-export const hasLostToOtherProcess = (tx: TxView): boolean =>
-  Attempt.is(tx) && tx.transaction.reason === "conflict" && tx.transaction.conflicts!.foreign > 0
 
 const oneItem = () => 1
 const ignored = () => {}

@@ -9,6 +9,7 @@
  *
  * An operation fails by throwing a `StoreError`, which becomes its typed error. It waits by throwing `retry`.
  */
+import type * as Effect from "effect/Effect"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Cell, Range } from "../../core/commits/Commit.ts"
 import type { Value } from "../../core/values/Value.ts"
@@ -36,6 +37,8 @@ export interface TxView {
   readonly versionOf: (key: Key) => Version
   /** Whether the transaction has written or deleted this very key. Reads nothing. */
   readonly hasWritten: (key: Key) => boolean
+  /** Whether the transaction's own writes alone determine what a key holds, as after a `set` but not an `add`. */
+  readonly determines: (key: Key) => boolean
   /** Like `get` for a counter, 0 if absent. Throws `StoreError` (`Corrupt`) if the cell is no counter. */
   readonly counter: (key: Key) => number
   /** Returns the items of a range, including own writes. Adds the range up to the last key returned to the read set. */
@@ -89,6 +92,20 @@ export interface TxView {
    * causes no conflict.
    */
   readonly startOver: () => never
+  /** Ends the attempt, so that the whole transaction runs again on a newer snapshot. */
+  readonly restart: () => never
+  /** Drops what the running operation has written so far. Its reads stay in the read set. */
+  readonly undoWrites: () => void
+  /** Runs an effect once, after the transaction has committed. */
+  readonly onCommit: (hook: { readonly effect: Effect.Effect<unknown> }) => void
+  /** Whether the attempt before this one waited for a change (`retry`). */
+  readonly isAfterWait: boolean
+  /** Whether this attempt follows a conflict, and there was one with another process since the last wait. */
+  readonly hasLostToOtherProcess: boolean
+  /** The version of the snapshot, or -1 before the first read from the store. */
+  readonly snapshotVersion: Version
+  /** The newest epoch that the store has reported to this process. */
+  readonly epoch: number
   /** Returns the wall time in milliseconds since 1970. It is read once per attempt. */
   readonly nowMillis: () => number
   /**
@@ -112,6 +129,8 @@ export interface TxView {
   readonly scheduleEviction: (expiring: ExpiringCollection, millis: number, cause: EvictionCause) => void
   /** Identifies the engine, one per opened store. Collections use it as a key for what they remember per store. */
   readonly store: object
+  /** Identifies the attempt, and is the same in all its branches. A key for what a collection remembers per attempt. */
+  readonly root: object
 }
 
 /** Thrown by an operation to wait until something that it read changes, like `Tx.retry`. */

@@ -30,7 +30,7 @@ import { isSignal } from "../engine/signals.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { withTimeout, type Progress } from "./timeLimit.ts"
 import { type Conflicts, RunningTransaction, type TransactOptions } from "./RunningTransaction.ts"
-import { retry, type TxView } from "./TxView.ts"
+import { retry } from "./TxView.ts"
 import { isPauseNear } from "./withoutYield.ts"
 import { OnWait } from "./OnWait.ts"
 import { waitForChange, waitsForNothing } from "./waitForChange.ts"
@@ -65,7 +65,7 @@ export const engineOf = (fiber: AnyFiber, store: StoreKey<any>): Engine =>
 // Operations -----------------------------------------------------------------------------------------------------------
 
 /** Runs one of the engine's own operations in the current attempt. */
-const inAttempt = <A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError> =>
+export const inAttempt = <A>(run: (attempt: Attempt) => A): Effect.Effect<A, StoreError> =>
   Effect.withFiber((fiber: AnyFiber) => attemptOf(fiber)!.perform(run, fiber))
 
 /**
